@@ -22,6 +22,7 @@ _MODEL = {"trimast.model"}
 _LAUNCHER_VALUES = ("trimast.agent.launcher.cgroups.interface", "trimast.agent.launcher.json_codec")
 """Pure modules that the agent's core shares with the launcher."""
 _SHARED = {
+    "trimast.link",
     "trimast.protos",
     *(f"trimast.{name}" for name in ("model", "process", "net", "auth", "mesos", "stores")),
 }
@@ -236,6 +237,14 @@ def test_the_api_of_a_master_is_imported_only_to_assemble_it() -> None:
     assert {name for name in importers if not name.startswith("master/api/")} == {
         "master/assembly.py"
     }
+
+
+def test_the_mesos_codecs_know_nothing_of_the_agent_link() -> None:
+    def problems_of(path: Path) -> Iterator[str]:
+        if path.parent.name == "codecs" and "agent_link" in path.read_text(encoding="utf-8"):
+            yield "converts messages that belong in trimast/link"
+
+    assert problems_in(sources(), problems_of) == []
 
 
 def test_no_test_imports_another_test_file() -> None:

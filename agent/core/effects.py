@@ -18,6 +18,7 @@ from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import AgentMessage, LinkId, TaskSecret
 from trimast.model.checks import Probe
 from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
+from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resource_kind import VolumeName
 from trimast.model.resources import Resources
@@ -73,6 +74,7 @@ class StartProcess(Value):
     owner: str = ""
     inputs: tuple[JobInput, ...] = ()
     secrets: tuple[TaskSecret, ...] = ()
+    options: ProcessOptions = DEFAULT_OPTIONS
 
 
 class FindProcess(Value):
@@ -226,6 +228,7 @@ class RunProbe(Value):
     user: str = ""
     group: ExecutorId | None = None
     address: str = ""
+    secret_variables: tuple[str, ...] = ()
 
 
 AgentEffect = (

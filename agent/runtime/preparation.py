@@ -40,8 +40,9 @@ from trimast.agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_co
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
-from trimast.model.jobs.info import ERROR, JOBS, OUTPUT, PEERS, STDIN, SURVIVES_OOM
+from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import volumes_in
+from trimast.model.task import has_image
 from trimast.model.value import Value
 
 log = structlog.get_logger()
@@ -126,10 +127,10 @@ class LaunchPreparer:
             order = replace(order, task=job_size.apply(order.task))
         has_allocated_uid = order.user.startswith(CLIENT) and not order.task.command.user
         client = order.user if has_allocated_uid else ""
-        container = order.task.container
-        has_image = container is not None and container.image is not None
+        image_uids = None
         # The tasks of a group share a directory, so they need the same user.
-        image_uids = self._isolation.image_uids if has_image and order.group is None else None
+        if has_image(order.task) and order.group is None:
+            image_uids = self._isolation.image_uids
         uids = image_uids or self._isolation.client_uids
         if client and uids is not None:
             order = replace(order, user=uids.user(client))
@@ -144,13 +145,17 @@ class LaunchPreparer:
         image_chooses_user = runs_as_image_user(order) or (
             has_allocated_uid and image_uids is not None
         )
-        options: list[str] = []
+        podman_options: list[str] = []
         if order.secrets:
-            order, options = self._secrets.deliver(order, user, is_for_any_user=image_chooses_user)
-        if client and user is not None and has_image and not image_chooses_user:
-            options.append(f"--passwd-entry={format_passwd_entry(user, SANDBOX)}")
-            options.extend(f"--group-add={group}" for group in user.groups if group != user.gid)
-        prepared = self._fill_sandbox(order, sandbox, user, job_size, options, client=client)
+            order, podman_options = self._secrets.deliver(
+                order, user, is_for_any_user=image_chooses_user
+            )
+        if client and user is not None and has_image(order.task) and not image_chooses_user:
+            podman_options.append(f"--passwd-entry={format_passwd_entry(user, SANDBOX)}")
+            podman_options.extend(
+                f"--group-add={group}" for group in user.groups if group != user.gid
+            )
+        prepared = self._fill_sandbox(order, sandbox, user, job_size, podman_options, client=client)
         # This comes last: from now on, the user can replace anything in the sandbox with a symlink.
         if user is not None:
             os.chown(sandbox, user.uid, user.gid, follow_symlinks=False)
@@ -164,59 +169,59 @@ class LaunchPreparer:
         sandbox: Path,
         user: User | None,
         job_size: JobSize,
-        options: list[str],
+        podman_options: list[str],
         *,
         client: str,
     ) -> Prepared:
         """Create the files of a sandbox that no user can enter yet, and return the start order.
 
         Args:
-            options: Further options of `podman run`.
+            podman_options: Further options of `podman run`.
             client: A name like `client:ann` if the task runs as its cluster user, or else "".
         """
         container = order.task.container
-        has_image = container is not None and container.image is not None
         if order.outputs:
             record_outputs(sandbox, order.outputs)
         variables = environment(order, sandbox, user)
-        if peers := variables.get(PEERS):
+        if order.options.peers:
             hostfile = _create_file(f"{sandbox}/hostfile", user)
-            Path(hostfile).write_text(_hostfile(peers), encoding="utf-8")
+            Path(hostfile).write_text(_hostfile(order.options.peers), encoding="utf-8")
         shared: Path | None = None
         if order.group is not None:
             shared = self._share(order, order.group, sandbox, user)
         self._link_volumes(order, sandbox, user)
         program, arguments = program_and_arguments(order.task.command)
-        strings = (program, *arguments, *variables, *variables.values())
+        paths = (order.options.output, order.options.error, order.options.workdir or "")
+        strings = (program, *arguments, *variables, *variables.values(), *paths)
         if len(os.fsencode("".join(strings))) > _START_BYTES_MAX:
             raise CannotStart(
                 f"its command and environment have more than {_START_BYTES_MAX} bytes"
             )
         bounds = bounds_of(order.task.resources, order.task.limits, self._isolation.rules)
-        if variables.get(SURVIVES_OOM):
+        if order.options.survives_oom:
             bounds = dataclasses.replace(bounds, survives_oom=True)
         launch = LaunchId(order.key, order.fence)
-        has_cgroup = self._has_cgroups()
-        size = None if container is None else container.terminal
         start = StartTask(
-            launch,
-            program,
-            tuple(arguments),
-            variables,
-            str(sandbox),
-            f"{sandbox}/stdout",
-            f"{sandbox}/stderr",
-            None if user is None else (user.uid, user.gid, user.groups),
-            self._restrictions(order, user, has_allocated_uid=bool(client)),
-            cgroup_name(launch) if has_cgroup else "",
-            bounds if has_cgroup else None,
-            None if size is None else self._terminals.order(launch, size),
+            launch=launch,
+            program=program,
+            arguments=tuple(arguments),
+            environment=variables,
+            directory=str(sandbox),
+            stdout=f"{sandbox}/stdout",
+            stderr=f"{sandbox}/stderr",
+            user=None if user is None else (user.uid, user.gid, user.groups),
+            restrictions=self._restrictions(order, user, has_allocated_uid=bool(client)),
             own_shm=not self._isolation.share_dev_shm,
             predecessor=order.predecessor,
-            streams=None if size else self._streams(launch, variables, has_image=has_image),
             rss_bytes=job_size.rss_bytes,
             oom_score_adj=job_size.oom_score_adj,
         )
+        if self._has_cgroups():
+            start = replace(start, cgroup=cgroup_name(launch), bounds=bounds)
+        if container is not None and container.terminal is not None:
+            start = replace(start, terminal=self._terminals.order(launch, container.terminal))
+        else:
+            start = replace(start, streams=self._streams(launch, order))
         if container is None or container.image is None:
             if client and user is not None:
                 passwd = write_passwd(sandbox, user) if order.user.isdecimal() else ""
@@ -224,19 +229,19 @@ class LaunchPreparer:
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
-        return self._for_container(order, start, shared, bounds, options)
+        return self._for_container(order, start, shared, bounds, podman_options)
 
-    def _streams(
-        self, launch: LaunchId, variables: dict[str, str], *, has_image: bool
-    ) -> Streams | None:
-        """Return what the task's variables request of a relay. Raises CannotStart, OSError."""
-        output = variables.get(OUTPUT, "")
-        error = variables.get(ERROR, "")
-        if has_image and (output or error):
+    def _streams(self, launch: LaunchId, order: StartProcess) -> Streams | None:
+        """Return the work of a relay, or None if none is needed. Raises CannotStart, OSError."""
+        options = order.options
+        has_files = bool(options.output or options.error)
+        if has_files and has_image(order.task):
             # The relay would open the files as the user of podman, not as that of the task.
-            raise CannotStart(f"a task with an image cannot have {OUTPUT} or {ERROR}")
-        socket = self._terminals.input_socket(launch) if variables.get(STDIN) else ""
-        return Streams(socket, output, error) if socket or output or error else None
+            raise CannotStart("a task with an image cannot have `output` or `error`")
+        if not has_files and not options.has_stdin:
+            return None
+        socket = self._terminals.input_socket(launch) if options.has_stdin else ""
+        return Streams(socket, options.output, options.error)
 
     def _with_gpus(self, order: StartProcess, start: StartTask) -> StartTask:
         machine = self._isolation.gpus
@@ -292,16 +297,18 @@ class LaunchPreparer:
         return shared
 
 
-def _hostfile(peers: str) -> str:
+def _hostfile(peers: tuple[str, ...]) -> str:
     """Return the hosts of all instances of a job, one per line, as `mpirun` reads them.
 
     Args:
         peers: See docs/jobs.md. An IPv6 address is in brackets if a port follows.
     """
     hosts: list[str] = []
-    for peer in peers.split(","):
+    for peer in peers:
         host, bracket, _ = peer.removeprefix("[").partition("]")
-        hosts.append(host if bracket or peer.count(":") != 1 else peer.partition(":")[0])
+        if not bracket and peer.count(":") == 1:
+            host = peer.partition(":")[0]
+        hosts.append(host)
     return "".join(f"{host}\n" for host in hosts)
 
 

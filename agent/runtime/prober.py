@@ -204,18 +204,13 @@ async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecPro
             directory=directory,
             environment=environment(as_task, directory, user),
             user=None if user is None else (user.uid, user.gid, user.groups),
-            inherited=(*GPU_VARIABLES, *_secret_variables(order)),
+            inherited=(*GPU_VARIABLES, secrets.DIRECTORY, *order.secret_variables),
         )
     )
     try:
         return await process.ended
     finally:
         await exec_processes.end(process)
-
-
-def _secret_variables(order: RunProbe) -> list[str]:
-    """Return the variables with secrets, which are not recorded with the task's environment."""
-    return [secrets.DIRECTORY, *dict(order.environment).get(secrets.VARIABLES, "").split(",")]
 
 
 def _as_task(order: RunProbe, command: CommandInfo) -> StartProcess:

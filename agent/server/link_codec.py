@@ -9,20 +9,24 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from typing import Final, TypeVar
 
+from google.protobuf.message import Message
 from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
 from trimast.auth.codec import access_rules_from_proto, client_grant_from_proto
-from trimast.mesos.codecs.agents import (
+from trimast.link.compat.option_variables import upgrade_order
+from trimast.link.instances import RUN_INSTANCE
+from trimast.link.orders import (
     KILL,
+    LINK_VERSION,
     PAUSE,
     SINGLE_ORDERS,
-    agent_info_to_proto,
     held_volume_to_proto,
     kept_volume_from_proto,
 )
+from trimast.link.reports import status_report_to_proto
+from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.frameworks import framework_info_from_proto
-from trimast.mesos.codecs.statuses import status_report_to_proto
 from trimast.mesos.codecs.tasks import task_info_from_proto
 from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import (
@@ -47,6 +51,7 @@ from trimast.model.agent_link import (
 from trimast.model.framework import FrameworkInfo
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
+from trimast.model.jobs.launch_rules import check_launch
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resource_syntax import resources_from_text
@@ -106,6 +111,9 @@ def _decode_order(message: pb.MasterMessage) -> ev.Order:
     """Decode an order. Ids that are only looked up need no validation: an invalid id is unknown."""
     name = message.WhichOneof("what")
     match name:
+        case "run_instances":
+            runs, errors = _read_each(_run_instance_from_proto, message.run_instances.instances)
+            return _with_errors(ev.RunTasks(runs), errors)
         case "run":
             runs, errors = _read_each(run_task_from_proto, message.run.tasks)
             return _with_errors(ev.RunTasks(runs), errors)
@@ -179,6 +187,7 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
                 volume_roots=message.volume_roots,
                 broken_gpus=map(_broken_gpu, message.broken_gpus),
                 stall=message.stall,
+                link_version=LINK_VERSION,
             )
             yield pb.AgentMessage(hello=hello)
 
@@ -250,19 +259,44 @@ def _with_errors(order: ev.Order, errors: tuple[str, ...]) -> ev.Order:
     return ev.UnreadableOrder(errors, order) if errors else order
 
 
-def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
-    """Decode an order to run a task.
-
-    Raises:
-        BadMessage: The order has no valid key or fence, so no status could be reported for it.
-    """
-    if not message.fence:
+def _check_identity(framework_id: str, task_id: str, fence: int) -> None:
+    """Raise BadMessage for an order about which not even a status could be reported."""
+    if not fence:
         raise BadMessage("an order to run a task must contain its fence")
+    if error := validate_id(framework_id):
+        raise BadMessage(f"framework id: {error}")
+    if error := validate_id(task_id):
+        raise BadMessage(f"task id: {error}")
+
+
+def _run_instance_from_proto(message: pb.RunInstance) -> RunTask:
+    """Decode an order to run a task of a job. Raises BadMessage for an invalid key or fence."""
+    framework_id = FrameworkId(message.framework_id)
+    task_id = TaskId(message.task.task_id)
+    _check_identity(framework_id, task_id, message.fence)
+    try:
+        _refuse_unknown_fields(message)
+        order = RUN_INSTANCE.read(message)
+        check_launch(order.task, order.options)
+        _check_resources(order.task.resources)
+    except Exception as error:  # Catch our own bugs too: the master would resend forever.
+        return RunTask(
+            framework_id,
+            _placeholder_task(task_id),
+            message.fence,
+            message.user,
+            role=message.role,
+            owner=message.owner,
+            predecessor=TaskId(message.predecessor) or None,
+            decode_error=describe_decode_error(error),
+        )
+    return order
+
+
+def run_task_from_proto(message: pb.RunTask) -> RunTask:
+    """Decode an order with a task of Mesos. Raises BadMessage for an invalid key or fence."""
     task_id = TaskId(valid_text(message.task.task_id.value))
-    for what, text in (("framework", message.framework_id), ("task", task_id)):
-        id_error = validate_id(text)
-        if id_error is not None:
-            raise BadMessage(f"{what} id: {id_error}")
+    _check_identity(message.framework_id, task_id, message.fence)
     framework: FrameworkInfo | None = None
     decode_error = ""
     try:
@@ -270,24 +304,25 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
         if message.HasField("framework"):
             framework = framework_info_from_proto(message.framework)
     except Exception as error:  # Catch our own bugs too: the master would resend forever.
-        task = _placeholder_task(task_id, message.task)
+        task = _placeholder_task(task_id, _placeholder_executor(message.task.executor))
         decode_error = describe_decode_error(error)
-    return RunTask(
-        FrameworkId(message.framework_id),
-        task,
-        message.fence,
-        message.user,
-        message.ends_with_agent,
-        framework,
-        message.group_size,
-        message.role,
-        message.owner,
-        decode_error,
-        TaskId(message.predecessor) if message.HasField("predecessor") else None,
+    order = RunTask(
+        framework_id=FrameworkId(message.framework_id),
+        task=task,
+        fence=message.fence,
+        user=message.user,
+        ends_with_agent=message.ends_with_agent,
+        framework=framework,
+        group_size=message.group_size,
+        role=message.role,
+        owner=message.owner,
+        decode_error=decode_error,
+        predecessor=TaskId(message.predecessor) if message.HasField("predecessor") else None,
         results=_RESULTS.read(message.results) if message.HasField("results") else None,
         inputs=tuple(map(_INPUT.read, message.inputs)),
         secrets=tuple(map(_SECRET.read, message.secrets)),
     )
+    return upgrade_order(order)
 
 
 def describe_decode_error(error: Exception) -> str:
@@ -298,15 +333,20 @@ def describe_decode_error(error: Exception) -> str:
 def _decode_task(message: mesos_pb2.TaskInfo) -> TaskInfo:
     """Decode and validate a task. Raises BadMessage."""
     check_text(message)
+    _refuse_unknown_fields(message)
+    task = task_info_from_proto(message)
+    _check_resources(task.resources)
+    return task
+
+
+def _refuse_unknown_fields(message: Message) -> None:
+    """Raise BadMessage, so that no task runs without a setting that it has asked for."""
     known_bytes = message.ByteSize()
     message.DiscardUnknownFields()
     if message.ByteSize() != known_bytes:
         raise BadMessage(
             "Task uses a field or a value that only later versions know: update this agent"
         )
-    task = task_info_from_proto(message)
-    _check_resources(task.resources)
-    return task
 
 
 @lru_cache(maxsize=1024)
@@ -318,12 +358,16 @@ def _check_resources(resources: Resources) -> None:
         raise BadMessage(f"Task's resources cannot be recorded: {error}") from None
 
 
-def _placeholder_task(task_id: TaskId, message: mesos_pb2.TaskInfo) -> TaskInfo:
+def _placeholder_task(task_id: TaskId, executor: ExecutorInfo | None = None) -> TaskInfo:
     """Return the minimum that is needed to refuse a task: its id and its task group's executor."""
-    executor_id = message.executor.executor_id.value
-    executor: ExecutorInfo | None = None
-    if isinstance(executor_id, str) and validate_id(executor_id) is None:
-        is_default = message.executor.type == mesos_pb2.ExecutorInfo.DEFAULT
-        kind = ExecutorKind.DEFAULT if is_default else ExecutorKind.CUSTOM
-        executor = ExecutorInfo(ExecutorId(executor_id), kind)
     return TaskInfo(task_id, task_id, AgentId(""), NOTHING, NO_COMMAND, executor=executor)
+
+
+def _placeholder_executor(message: mesos_pb2.ExecutorInfo) -> ExecutorInfo | None:
+    executor_id = message.executor_id.value
+    # Protobuf returns a string that is not UTF-8 as bytes.
+    if type(executor_id) is not str or validate_id(executor_id) is not None:
+        return None
+    is_default = message.type == mesos_pb2.ExecutorInfo.DEFAULT
+    kind = ExecutorKind.DEFAULT if is_default else ExecutorKind.CUSTOM
+    return ExecutorInfo(ExecutorId(executor_id), kind)

@@ -13,6 +13,18 @@ from msgspec.structs import replace
 
 from trimast.auth.codec import access_rules_to_proto, split_access_rules
 from trimast.auth.principal import Principal, current_principal
+from trimast.link.compat.option_variables import downgrade_order
+from trimast.link.instances import RUN_INSTANCE
+from trimast.link.orders import (
+    INSTANCES_SINCE,
+    KILL,
+    LINK_VERSION,
+    PAUSE,
+    RUN_TASK,
+    SINGLE_ORDERS,
+    held_volume_from_proto,
+)
+from trimast.link.reports import status_report_from_proto
 from trimast.master.auth.grpc_users import ip_address_of
 from trimast.master.leader import events as ev
 from trimast.master.leader.events import AgentDisconnected
@@ -21,17 +33,9 @@ from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.streams import IdleStreams, Streams
-from trimast.mesos.codecs.agents import (
-    KILL,
-    PAUSE,
-    SINGLE_ORDERS,
-    agent_info_from_proto,
-    held_volume_from_proto,
-)
-from trimast.mesos.codecs.frameworks import framework_info_from_proto, framework_info_to_proto
+from trimast.mesos.codecs.agents import agent_info_from_proto
 from trimast.mesos.codecs.resources import check_resource_count
-from trimast.mesos.codecs.statuses import UUID_BYTES, status_report_from_proto
-from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
+from trimast.mesos.codecs.statuses import UUID_BYTES
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent import BrokenGpu, HeldTask
@@ -46,15 +50,12 @@ from trimast.model.agent_link import (
     RunTask,
     StatusReports,
 )
-from trimast.model.framework import FrameworkInfo
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
+from trimast.model.ids import JOBS, AgentId, ExecutorId, FrameworkId, TaskId, validate_id
 from trimast.model.status_update import CallCounts, StatusReason, StatusSource, StatusUpdate
 from trimast.model.strings import printable
-from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
-from trimast.net.message_map import Converter, MessageMap
 from trimast.net.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, cluster_pb2
@@ -129,7 +130,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
                     async for batch in batches:
                         if ticket.timer is not None:  # This is the response to the hello.
                             admission.release(ticket)
-                        for message in self._messages(leader, link_id, batch):
+                        for message in self._messages(leader, link_id, batch, receiver.version):
                             yield message
             finally:
                 leader.submit(AgentDisconnected(link_id))
@@ -150,11 +151,12 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         return message
 
     def _messages(
-        self, leader: ActiveLeader, link_id: LinkId, orders: list[Order]
+        self, leader: ActiveLeader, link_id: LinkId, orders: list[Order], link_version: int
     ) -> Iterator[agent_link_pb2.MasterMessage]:
         return messages_from_orders(
             map(self._decrypt, orders),
             epoch=leader.state.epoch,
+            link_version=link_version,
             on_unsendable=partial(_on_unsendable, leader, link_id),
         )
 
@@ -198,6 +200,9 @@ class _Receiver:
 
     Malformed messages after the hello are skipped. Closing the stream would not help, because the
     agent resends them when it reconnects. The agent may also be newer than its masters.
+
+    Attributes:
+        version: The newest version of the link that the agent understands.
     """
 
     def __init__(
@@ -209,6 +214,7 @@ class _Receiver:
         self._link_id = link_id
         self._has_received_hello = False
         self._inventory: list[HeldTask] = []
+        self.version = 1
 
     def receive(self, message: agent_link_pb2.AgentMessage) -> None:
         try:
@@ -220,6 +226,7 @@ class _Receiver:
             return
         if isinstance(event, Hello):
             event = _apply_certificate_id(event, current_principal())
+            self.version = message.hello.link_version or 1
             self._on_hello()
         is_hello = isinstance(event, Hello)
         if is_hello is self._has_received_hello:
@@ -252,15 +259,6 @@ def _apply_certificate_id(hello: Hello, principal: Principal) -> Hello:
     return replace(hello, agent_id=AgentId(principal.name))
 
 
-_RUN: Final = MessageMap(
-    RunTask,
-    pb.RunTask,
-    {
-        TaskInfo: Converter(task_info_to_proto, task_info_from_proto),
-        FrameworkInfo: Converter(framework_info_to_proto, framework_info_from_proto),
-    },
-    exclude=("decode_error",),
-)
 _FIELD_OF: Final = {codec.value_type: name for name, codec in SINGLE_ORDERS.items()}
 _MERGEABLE: Final = (RunTask, KillTask, PauseTask, ReportsTaken)
 """Consecutive orders of these types are merged into one message."""
@@ -351,6 +349,7 @@ def messages_from_orders(
     orders: Iterable[Order],
     *,
     epoch: int,
+    link_version: int = LINK_VERSION,
     on_unsendable: Callable[[Order, str], None] = _raise_cannot_send,
 ) -> Iterator[pb.MasterMessage]:
     """Encode orders in sequence, merging consecutive orders of one type up to a size limit.
@@ -358,20 +357,19 @@ def messages_from_orders(
     Each message is encoded on demand, so that the event loop runs between large ones.
 
     Args:
+        link_version: The newest version of the link that the agent understands.
         on_unsendable: Called with each order that cannot be sent, and the reason. The other orders
             are still sent. The default raises CannotSend.
     """
     messages: list[pb.MasterMessage] = []
     last_bytes = 0
-    previous: Order | None = None
     for order in _split_order(orders):
         if isinstance(order, AccessRules):
             messages += _ACCESS_MESSAGES.of(order, epoch)
-            previous = order
             continue
         message = pb.MasterMessage(epoch=epoch)
         try:
-            _put(message, order)
+            _put(message, order, link_version)
             data = message.SerializeToString()
         except (ValueError, TypeError, EncodeError) as error:
             on_unsendable(order, str(error))
@@ -379,9 +377,11 @@ def messages_from_orders(
         if len(data) > MESSAGE_BYTES_MAX:
             on_unsendable(order, f"it has {len(data)} bytes; {MESSAGE_BYTES_MAX} are allowed")
             continue
+        # Merging another field of the `oneof` would erase the orders in the last message.
         if (
             isinstance(order, _MERGEABLE)
-            and type(order) is type(previous)
+            and messages
+            and message.WhichOneof("what") == messages[-1].WhichOneof("what")
             and last_bytes + len(data) <= BATCH_BYTES_MAX
         ):
             messages[-1].MergeFromString(data)
@@ -390,7 +390,6 @@ def messages_from_orders(
             yield from messages
             messages = [message]
             last_bytes = len(data)
-        previous = order
     yield from messages
 
 
@@ -471,10 +470,14 @@ def _executor(framework_id: str, executor_id: str) -> tuple[FrameworkId, Executo
     return FrameworkId(framework_id), ExecutorId(executor_id)
 
 
-def _put(message: pb.MasterMessage, order: Order) -> None:
+def _put(message: pb.MasterMessage, order: Order, link_version: int) -> None:
     match order:
+        case RunTask() if order.framework_id != JOBS:
+            RUN_TASK.fill(message.run.tasks.add(), order)
+        case RunTask() if link_version < INSTANCES_SINCE:
+            RUN_TASK.fill(message.run.tasks.add(), downgrade_order(order))
         case RunTask():
-            _RUN.fill(message.run.tasks.add(), order)
+            RUN_INSTANCE.fill(message.run_instances.instances.add(), order)
         case KillTask():
             KILL.fill(message.kill.tasks.add(), order)
         case PauseTask():

@@ -98,6 +98,9 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
     return {
         command_key: command_line,
         "cwd": info.cwd,
+        "output": info.output,
+        "error": info.error,
+        "stdin": info.has_stdin,
         "env": sorted(name for name, _ in command.environment),
         "secrets": [
             {"name": use.name, "env": use.variable or None, "file": use.file or None}

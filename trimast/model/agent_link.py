@@ -18,6 +18,7 @@ from trimast.model.ids import (
     TaskId,
     TaskKey,
 )
+from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.status_update import CallCounts, StatusUpdate
 from trimast.model.task import TaskInfo
@@ -94,6 +95,7 @@ class RunTask(Value):
     results: ResultPlan | None = None
     inputs: tuple[JobInput, ...] = ()
     secrets: tuple[TaskSecret, ...] = ()
+    options: ProcessOptions = DEFAULT_OPTIONS
 
     @property
     def key(self) -> TaskKey:

@@ -8,6 +8,7 @@ from urllib.parse import quote, unquote, urlsplit
 from msgspec.structs import replace
 
 from trimast.model.jobs.choices import ROTATED
+from trimast.model.strings import validate_argument
 from trimast.model.value import Value
 
 SCHEMES: Final = ("http", "https", "file", "s3", "gs", "az", "trimast")
@@ -250,3 +251,30 @@ class CommandInfo(Value):
     environment: tuple[tuple[str, str], ...] = ()
     user: str = ""
     uris: tuple[Uri, ...] = ()
+
+
+def validate_command(command: CommandInfo, *, has_image: bool = False) -> str | None:
+    """Return an error that continues "the command ...", or None if Linux can execute it.
+
+    Args:
+        has_image: The command may be empty, to run the entrypoint of the image.
+    """
+    if not command.value and (command.shell or not has_image):
+        return "has no value"
+    for text in (command.value, *command.arguments):
+        if error := validate_argument(text):
+            return f"has an argument that {error}"
+    for name, text in command.environment:
+        if error := validate_argument(f"{name}={text}"):
+            return f"has a variable {name!r} that {error}"
+    return None
+
+
+def validate_uris(uris: tuple[Uri, ...]) -> str | None:
+    """Return an error if a command has too many URIs or an invalid one, or None."""
+    if len(uris) > URIS_MAX:
+        return f"at most {URIS_MAX} are allowed"
+    for uri in uris:
+        if error := validate_uri(uri):
+            return error
+    return None

@@ -14,6 +14,9 @@ _NAMES: Final = """
 """
 CAPABILITIES: Final = tuple(_NAMES.split())
 """The Linux capabilities, indexed by their kernel numbers."""
+TERMINAL_SIDE_MAX: Final = 2**16 - 1
+PROTOCOLS: Final = ("tcp", "udp")
+PORT_NUMBERS: Final = range(1, 65_536)
 
 
 class Rlimit(Value):
@@ -48,6 +51,16 @@ class Volume(Value):
     container_path: str
     host_path: str
     read_only: bool = False
+
+
+def validate_volume(volume: Volume) -> str | None:
+    """Return an error that continues "the volume ...", or None if podman can mount its paths."""
+    for field, path in (("container_path", volume.container_path), ("host_path", volume.host_path)):
+        if not path or not path.isprintable() or set(path) & set(",:\"'"):
+            return f"must have a {field} without any of , : \" ': {path!r}"
+        if ".." in path.split("/") or not path.strip("/."):
+            return f"must have a {field} that is not empty: {path!r}"
+    return None
 
 
 class ImageInfo(Value):

@@ -123,6 +123,10 @@ class TaskInfo(Value):
     discovery: DiscoveryInfo | None = None
 
 
+def has_image(task: TaskInfo) -> bool:
+    return task.container is not None and task.container.image is not None
+
+
 def network_of(task: TaskInfo) -> Network:
     container = task.container
     if container is None:

@@ -104,26 +104,32 @@ class MessageMap(Generic[ValueT, MessageT]):
         if inner is not None:
             body = indent(self._write_source(inner, value, target), "    ")
             return f"if {value} is not None:\n{body}"
-        is_repeated = get_origin(kind) is tuple and kind not in self._converters
-        kind = get_args(kind)[0] if is_repeated else kind
+        if target.is_repeated:
+            # Protobuf creates an object for each repeated field that is touched.
+            body = indent(self._write_repeated_source(kind, value, target), "    ")
+            return f"if {value}:\n{body}"
         nested = self._nested(kind, target)
         if nested is not None:
-            fill = self._named(nested.fill)
-            if is_repeated:
-                return f"for each in {value}:\n    {fill}({field}.add(), each)"
-            return f"{field}.SetInParent()\n{fill}({field}, {value})"
+            return f"part = {field}\npart.SetInParent()\n{self._named(nested.fill)}(part, {value})"
         if kind in self._converters:
-            write = self._named(self._converters[kind].write)
-            if is_repeated:
-                return f"{field}.extend(map({write}, {value}))"
-            if target.is_repeated:
-                return f"{field}.extend({write}({value}))"
-            if target.message_type is not None:
-                return f"{field}.CopyFrom({write}({value}))"
-            return f"{field} = {write}({value})"
-        if target.enum_type is not None:
+            value = f"{self._named(self._converters[kind].write)}({value})"
+        elif target.enum_type is not None:
             value = f"{self._named(_numbers(kind, target))}[{value}]"
-        return f"{field}.extend({value})" if is_repeated else f"{field} = {value}"
+        if target.message_type is not None:
+            return f"{field}.CopyFrom({value})"
+        return f"{field} = {value}"
+
+    def _write_repeated_source(self, kind: Any, value: str, target: FieldDescriptor) -> str:
+        field = f"message.{target.name}"
+        if kind in self._converters:
+            return f"{field}.extend({self._named(self._converters[kind].write)}({value}))"
+        item_kind = get_args(kind)[0]
+        nested = self._nested(item_kind, target)
+        if nested is not None:
+            return f"for item in {value}:\n    {self._named(nested.fill)}({field}.add(), item)"
+        if item_kind in self._converters:
+            return f"{field}.extend(map({self._named(self._converters[item_kind].write)}, {value}))"
+        return f"{field}.extend({value})"
 
     def _read_source(self, kind: Any, value_field: Any, target: FieldDescriptor) -> str:
         """Return an expression that reads the value of a field."""
@@ -132,16 +138,17 @@ class MessageMap(Generic[ValueT, MessageT]):
         inner = _optional(kind)
         if inner is not None:
             return f"{self._read_source(inner, value_field, target)} if {is_set} else None"
-        is_repeated = get_origin(kind) is tuple and kind not in self._converters
-        read = self._reader(get_args(kind)[0] if is_repeated else kind, target)
-        if is_repeated:
-            return f"tuple({field})" if read is None else f"tuple(map({read}, {field}))"
+        if target.is_repeated:
+            field += "[:]"  # Iterating over a list is much faster than over protobuf's container.
+        if get_origin(kind) is tuple and kind not in self._converters:
+            read_item = self._reader(get_args(kind)[0], target)
+            if read_item is None:
+                return f"tuple({field})"
+            return f"tuple(map({read_item}, {field}))"
+        read = self._reader(kind, target)
         value = field if read is None else f"{read}({field})"
-        if (
-            target.message_type is not None
-            and value_field.default not in (MISSING, NODEFAULT)
-            and value_field.default
-        ):
+        has_default = value_field.default not in (MISSING, NODEFAULT) and value_field.default
+        if target.message_type is not None and has_default:
             return f"{value} if {is_set} else {self._named(value_field.default)}"
         return value
 
@@ -153,7 +160,9 @@ class MessageMap(Generic[ValueT, MessageT]):
         if target.enum_type is not None:
             numbers = _numbers(kind, target)
             return self._named({number: value for value, number in numbers.items()}.__getitem__)
-        return self._named(kind) if isinstance(kind, type) and issubclass(kind, Enum) else None
+        if isinstance(kind, type) and issubclass(kind, Enum):
+            return self._named(kind)
+        return None
 
     def _nested(self, kind: Any, target: FieldDescriptor) -> "MessageMap[Any, Any] | None":
         known = self._converters.get(kind)
@@ -185,4 +194,4 @@ def _optional(kind: Any) -> Any:
 def _numbers(kind: Any, target: FieldDescriptor) -> dict[Any, int]:
     """Return the protobuf number of each member of an enum, matched by name."""
     assert target.enum_type is not None
-    return {each: target.enum_type.values_by_name[each.name].number for each in kind}
+    return {member: target.enum_type.values_by_name[member.name].number for member in kind}

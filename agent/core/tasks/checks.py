@@ -86,6 +86,7 @@ def on_probe_due(
         user=watch.user,
         group=task.metadata.group,
         address=task.address,
+        secret_variables=watch.secret_variables,
     )
     return [probe]
 

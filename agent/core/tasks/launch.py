@@ -24,8 +24,7 @@ from trimast.model.agent_link import RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
-from trimast.model.jobs.choices import KILL_SIGNALS
-from trimast.model.jobs.info import CALLS, ERROR, JOBS, KILL_SIGNAL, OUTPUT, SERVICE
+from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
@@ -61,16 +60,9 @@ def on_run_tasks(
             gpus = ()
             shortage = str(error)
         metadata = _metadata(state, run, gpus)
-        task = Task(key, run.fence, Phase.ACCEPTED, metadata=metadata, info=run.task, user=run.user)
-        task.role, task.owner, task.inputs = run.role, run.owner, run.inputs
-        task.secrets = run.secrets
-        task.predecessor = (
-            None if run.predecessor is None else TaskKey(key.framework_id, run.predecessor)
-        )
+        task = _accepted_task(run, metadata)
         if run.framework is not None:
             state.record_framework(key.framework_id, run.framework)
-        if run.task.check is not None:
-            task.check = CheckResult(run.task.check.probe.kind)
         state.tasks[key] = task
         records.append(TaskAccepted(key, run.fence, metadata=metadata))
         rejection = _validate_start(state, run, shortage)
@@ -96,6 +88,27 @@ def on_run_tasks(
     for task, end in refused:
         effects += finish_task(state, stamps, task, *end)
     return effects
+
+
+def _accepted_task(run: RunTask, metadata: TaskMetadata) -> Task:
+    task = Task(
+        run.key,
+        run.fence,
+        Phase.ACCEPTED,
+        metadata=metadata,
+        info=run.task,
+        user=run.user,
+        role=run.role,
+        owner=run.owner,
+        inputs=run.inputs,
+        secrets=run.secrets,
+        options=run.options,
+    )
+    if run.predecessor is not None:
+        task.predecessor = TaskKey(run.framework_id, run.predecessor)
+    if run.task.check is not None:
+        task.check = CheckResult(run.task.check.probe.kind)
+    return task
 
 
 def _validate_start(state: AgentState, run: RunTask, shortage: str) -> _Rejection | None:
@@ -126,25 +139,35 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
     task.phase = Phase.STARTING
     environment = task_environment(state, task.info, task.role, task.metadata.gpus)
     task_info = replace(task.info, command=replace(task.info.command, environment=environment))
-    group = task.metadata.group
-    before = None if task.predecessor is None else state.tasks.get(task.predecessor)
-    predecessor = None if before is None else LaunchId(before.key, before.fence)
-    order = (state.agent_id, task.key, task.fence, task_info, task.user, group, predecessor)
-    inputs = task.inputs
+    results = task.metadata.results
+    order = fx.StartProcess(
+        agent_id=state.agent_id,
+        key=task.key,
+        fence=task.fence,
+        task=task_info,
+        user=task.user,
+        group=task.metadata.group,
+        predecessor=_predecessor_of(state, task),
+        gpus=task.metadata.gpus,
+        outputs=results.outputs if results else (),
+        owner=task.owner,
+        inputs=task.inputs,
+        secrets=task.secrets,
+        options=task.options,
+    )
+    # A task starts only once, so the core need not keep its inputs and secrets.
     task.inputs = ()
-    secrets = task.secrets
     task.secrets = ()
-    outputs = task.metadata.results.outputs if task.metadata.results else ()
-    return [
-        fx.StartProcess(
-            *order,
-            owner=task.owner,
-            inputs=inputs,
-            gpus=task.metadata.gpus,
-            outputs=outputs,
-            secrets=secrets,
-        )
-    ]
+    return [order]
+
+
+def _predecessor_of(state: AgentState, task: Task) -> LaunchId | None:
+    if task.predecessor is None:
+        return None
+    predecessor = state.tasks.get(task.predecessor)
+    if predecessor is None:
+        return None
+    return LaunchId(predecessor.key, predecessor.fence)
 
 
 def on_process_started(
@@ -202,39 +225,37 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     return finish_task(state, stamps, task, task_state, reason, message)
 
 
-def _is_custom(run: RunTask) -> bool:
-    """Return whether a custom executor runs the task."""
-    executor = run.task.executor
-    return executor is not None and executor.kind is ExecutorKind.CUSTOM
-
-
 def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMetadata:
     info = run.task
-    is_custom = _is_custom(run)
+    options = run.options
     is_job = run.framework_id == JOBS
-    variables = dict(info.command.environment) if is_job else {}
-    name = variables.get(KILL_SIGNAL, "")
-    output = variables.get(OUTPUT, "")
     has_terminal = is_job and info.container is not None and info.container.terminal is not None
-    return TaskMetadata(
-        state.info.boot_id,
-        info.kill_grace_ms,
-        info.name,
-        _format_resources(info.resources),
-        run.ends_with_agent,
-        info.executor.executor_id if info.executor is not None and is_custom else None,
-        None if is_custom else _monitoring(state, run, gpus),
-        None if info.executor is None or is_custom else info.executor.executor_id,
-        info.limits if is_custom or is_job else (),
-        network_of(info) is not Network.HOST,
-        run.group_size if is_custom else 0,
-        gpus,
+    metadata = TaskMetadata(
+        boot_id=state.info.boot_id,
+        kill_grace_ms=info.kill_grace_ms,
+        name=info.name,
+        resources=_format_resources(info.resources),
+        ends_with_agent=run.ends_with_agent,
+        limits=info.limits if is_job else (),
+        has_own_network=network_of(info) is not Network.HOST,
+        gpus=gpus,
         results=run.results,
-        kill_signal=int(Signals[name] if name in KILL_SIGNALS else Signals.SIGTERM),
-        counts_calls=CALLS in variables,
-        is_service=SERVICE in variables,
-        merges_stderr=has_terminal or (bool(output) and variables.get(ERROR, output) == output),
+        kill_signal=int(Signals[options.kill_signal]),
+        counts_calls=options.counts_calls,
+        is_service=options.is_service,
+        merges_stderr=has_terminal or options.merges_stderr,
     )
+    executor = info.executor
+    if executor is not None and executor.kind is ExecutorKind.CUSTOM:
+        # A custom executor runs the checks of its tasks itself.
+        return replace(
+            metadata,
+            executor_id=executor.executor_id,
+            limits=info.limits,
+            group_size=run.group_size,
+        )
+    group = None if executor is None else executor.executor_id
+    return replace(metadata, watch=_monitoring(state, run, gpus), group=group)
 
 
 @lru_cache(64)
@@ -251,9 +272,14 @@ def _monitoring(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskM
     is_watched = info.check or info.health_check or info.max_completion_ms is not None
     if not is_watched:
         return None
-    environment = task_environment(state, info, run.role, gpus)
-    user = info.command.user or run.user
-    return TaskMonitoring(info.check, info.health_check, info.max_completion_ms, environment, user)
+    return TaskMonitoring(
+        check=info.check,
+        health_check=info.health_check,
+        max_completion_ms=info.max_completion_ms,
+        environment=task_environment(state, info, run.role, gpus),
+        user=info.command.user or run.user,
+        secret_variables=run.options.secret_variables,
+    )
 
 
 def _refusal(state: AgentState, run: RunTask) -> OrderRefusal | None:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from trimast.model.agent_link import TaskSecret
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
+from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resources import Resources
 from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate
@@ -149,6 +150,7 @@ class TaskMonitoring(Value):
 
     Attributes:
         environment, user: The context in which command checks run.
+        secret_variables: The variables that checks take from the task, since they are not recorded.
     """
 
     check: Check | None = None
@@ -156,6 +158,7 @@ class TaskMonitoring(Value):
     max_completion_ms: int | None = None
     environment: tuple[tuple[str, str], ...] = ()
     user: str = ""
+    secret_variables: tuple[str, ...] = ()
 
 
 class OverDisk(Value):
@@ -242,7 +245,7 @@ class Task:
         metadata: The part of its description that is written to the journal.
         info: Its full description, or None after an agent restart.
         role: The role to which its resources were offered, or "" if unknown.
-        owner, inputs, secrets: Copied from its order, and only needed for its start.
+        owner, inputs, options: Copied from its order, and only needed for its start.
         exit: Set while it is uploading.
         predecessor: The task whose resources it inherits, or None once it has them.
         is_revoked: True if the masters revoked it. This has no effect once it has started.
@@ -266,6 +269,7 @@ class Task:
     owner: str = field(default="", compare=False)
     inputs: tuple[JobInput, ...] = field(default=(), compare=False)
     secrets: tuple[TaskSecret, ...] = field(default=(), compare=False)
+    options: ProcessOptions = field(default=DEFAULT_OPTIONS, compare=False)
     exit: Exit | None = None
     predecessor: TaskKey | None = None
     is_revoked: bool = False

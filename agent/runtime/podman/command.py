@@ -21,7 +21,6 @@ from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
 from trimast.model.ids import LaunchId
-from trimast.model.jobs.info import STDIN, WORKDIR
 from trimast.model.resource_kind import volumes_in
 
 SANDBOX: Final = "/mnt/mesos/sandbox"
@@ -88,7 +87,7 @@ def run_arguments(
     assert container is not None
     assert container.image is not None
     image = container.image
-    workdir = dict(order.task.command.environment).get(WORKDIR, SANDBOX)
+    workdir = SANDBOX if order.options.workdir is None else order.options.workdir
     return [
         *_global_options(layout, rules),
         "run",
@@ -125,7 +124,7 @@ def run_arguments(
         ),
         *([f"--workdir={os.path.join(SANDBOX, workdir)}"] if workdir else []),
         *(["--tty", "--interactive"] if container.terminal is not None else []),
-        *(["--interactive"] if dict(order.task.command.environment).get(STDIN) else []),
+        *(["--interactive"] if order.options.has_stdin else []),
         *rules.run_args,
         *options,
         *_program(order.task.command, image),

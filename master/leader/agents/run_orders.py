@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.collections import keep_newest
@@ -16,35 +18,48 @@ from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName, TaskKey
-from trimast.model.jobs.info import JOBS, JobInfo, outputs_of, ports_of, run_info, task_id_of
+from trimast.model.jobs.info import (
+    JOBS,
+    JobInfo,
+    options_of,
+    outputs_of,
+    ports_of,
+    run_info,
+    task_id_of,
+)
 from trimast.model.jobs.results import JobInput, ResultPlan
-from trimast.model.task import TaskInfo
+from trimast.model.task import TaskInfo, has_image
 
 _INPUTS_CACHED: Final = 200
 
 
 def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
     if task.framework_id == JOBS:
-        return _run_instance(state, link_id, task)
+        return SendOrder(link_id, _order_for_job(state, task))
+    return SendOrder(link_id, _order_for_framework(state, task))
+
+
+def _order_for_framework(state: LeaderState, task: TaskRecord) -> RunTask:
+    order = RunTask(
+        task.framework_id,
+        task.info,
+        task.fence,
+        user="",
+        group_size=task.group_size,
+        role=task.role,
+    )
     framework = state.registry.frameworks.get(task.framework_id)
-    user = framework.info.user if framework is not None else ""
-    ends_with_agent = framework is not None and not framework.info.checkpoint
-    info = None if framework is None else framework.info
-    if info is not None and task.info.executor is None:
+    if framework is None:
+        return order
+    info = framework.info
+    if task.info.executor is None:
         info = truncate_framework_info(info)  # Only for the agent's listings.
-    return SendOrder(
-        link_id,
-        RunTask(
-            task.framework_id,
-            task.info,
-            task.fence,
-            user,
-            ends_with_agent,
-            info,
-            task.group_size,
-            task.role,
-            framework.info.principal if framework is not None else "",
-        ),
+    return replace(
+        order,
+        user=framework.info.user,
+        ends_with_agent=not framework.info.checkpoint,
+        framework=info,
+        owner=framework.info.principal,
     )
 
 
@@ -61,60 +76,62 @@ def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, .
 
 def _host_of(state: LeaderState, agent: AgentRecord) -> str:
     """Return the agent's IP address if known, since other machines may not resolve its name."""
+    if address := address_in(agent.info.hostname):
+        return address
     link = state.agents.link_of.get(agent.agent_id)
-    hostname = agent.info.hostname
-    return address_in(hostname) or (link.ip_address if link is not None else "") or hostname
+    if link is not None and link.ip_address:
+        return link.ip_address
+    return agent.info.hostname
 
 
-def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
+def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
     instance_id = task.instance_id
-    name = instance_id.job
     number = instance_id.number
-    attempt = instance_id.attempt
-    job = state.registry.jobs.records.get(name)
-    info = task.info
-    role = DEFAULT_ROLE
-    owner = ""
-    results = None
-    inputs = tuple[JobInput, ...]()
-    secrets = tuple[TaskSecret, ...]()
-    # Otherwise the task was replaced, and is about to be killed. A later job may have its name.
-    if job is not None and job.index < task.fence:
-        instance = state.registry.jobs.instance(name, number)
-        is_old = job.good is not None and instance is not None and instance.version != job.version
-        described = job.good.info if is_old and job.good is not None else job.info
-        info = run_info(described, number, attempt, info, _peers(state, job, task))
-        role = job.info.role
-        owner = job.owner
-        if described.secrets:
-            secrets = _select_secrets(state.registry, job, described, task.info)
-        results = _plan_results(job, described, number, attempt)
-        inputs = tuple(_locate_input(state, job, each) for each in job.info.input_from)
-    order = RunTask(
+    job = state.registry.jobs.records.get(instance_id.job)
+    if job is None or job.index >= task.fence:
+        # The task was replaced, and is about to be killed. A later job may have its name.
+        return RunTask(
+            JOBS, task.info, task.fence, user="", role=DEFAULT_ROLE, predecessor=task.behind
+        )
+    version = _version_of(state.registry, job, number)
+    peers = _peers(state, job, task)
+    task_info = run_info(version, number, instance_id.attempt, task.info, peers)
+    return RunTask(
         JOBS,
-        info,
+        task_info,
         task.fence,
         user="",
-        role=role,
-        owner=owner,
+        role=job.info.role,
+        owner=job.owner,
         predecessor=task.behind,
-        results=results,
-        inputs=inputs,
-        secrets=secrets,
+        results=_plan_results(job, version, number, instance_id.attempt),
+        inputs=tuple(_locate_input(state, job, name) for name in job.info.input_from),
+        secrets=_select_secrets(state.registry, job, version, task.info),
+        options=options_of(version, number, task_info, peers),
     )
-    return SendOrder(link_id, order)
+
+
+def _version_of(registry: RegistryState, job: JobRecord, number: int) -> JobInfo:
+    """Return the version that an instance runs: the last good one until an update reaches it."""
+    instance = registry.jobs.instance(job.info.name, number)
+    if job.good is not None and instance is not None and instance.version != job.version:
+        return job.good.info
+    return job.info
 
 
 def _select_secrets(
     registry: RegistryState, job: JobRecord, info: JobInfo, task: TaskInfo
 ) -> tuple[TaskSecret, ...]:
     """Return the encrypted secrets of a task, or for each of them why the task cannot have it."""
+    if not info.secrets:
+        return ()
     # The task may be of a replaced version, which another user has submitted without secrets.
     is_current = _program_of(task) == _program_of(info.template)
     secrets: list[TaskSecret] = []
     for use in info.secrets:
         error = validate_use(registry, job.owner, info.role, use)
-        error = error if is_current else "the job has been updated since the task was created"
+        if not is_current:
+            error = "the job has been updated since the task was created"
         record = None if error else find_secret(registry, job.owner, info.role, use.name)
         sealed = b"" if record is None else record.sealed
         secrets.append(TaskSecret(use.name, use.variable, use.file, sealed, error or ""))
@@ -130,10 +147,8 @@ def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> R
     if not (info.outputs or info.store):
         return None
     prefix = f"{job.store_prefix}/{number}/{attempt}" if info.store else ""
-    container = info.template.container
-    has_image = container is not None and container.image is not None
     outputs = outputs_of(info, number)
-    return ResultPlan(outputs, info.store, prefix, info.is_default_store, has_image)
+    return ResultPlan(outputs, info.store, prefix, info.is_default_store, has_image(info.template))
 
 
 def _locate_input(state: LeaderState, job: JobRecord, name: JobName) -> JobInput:

@@ -15,6 +15,7 @@ from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from trimast.protos.mesos.v1 import mesos_pb2 as _mesos_pb2
 from trimast.protos.trimast.v1 import access_pb2 as _access_pb2
 from trimast.protos.trimast.v1 import cluster_pb2 as _cluster_pb2
+from trimast.protos.trimast.v1 import instance_pb2 as _instance_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -170,6 +171,7 @@ class MasterMessage(_message.Message):
     KEEP_VOLUMES_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
     FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
+    RUN_INSTANCES_FIELD_NUMBER: _builtins.int
     GREETING_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The epoch of the leader. Agents reject lower epochs than they have seen."""
@@ -198,6 +200,8 @@ class MasterMessage(_message.Message):
     @_builtins.property
     def framework_changed(self) -> Global___FrameworkChanged: ...
     @_builtins.property
+    def run_instances(self) -> Global___RunInstances: ...
+    @_builtins.property
     def greeting(self) -> Global___Greeting: ...
     def __init__(
         self,
@@ -215,13 +219,14 @@ class MasterMessage(_message.Message):
         keep_volumes: Global___KeepVolumes | None = ...,
         access: Global___AccessRules | None = ...,
         framework_changed: Global___FrameworkChanged | None = ...,
+        run_instances: Global___RunInstances | None = ...,
         greeting: Global___Greeting | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "run_instances", b"run_instances", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "run_instances", b"run_instances", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_changed", "greeting"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_changed", "run_instances", "greeting"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -275,6 +280,7 @@ class Hello(_message.Message):
     BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     VOLUME_ROOTS_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
+    LINK_VERSION_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     boot_id: _builtins.str
@@ -289,6 +295,10 @@ class Hello(_message.Message):
     """Whether the agent supports bridge networking for tasks without an image."""
     stall: _builtins.str
     """As in Stall."""
+    link_version: _builtins.int
+    """The newest version of the link that the agent understands. It also understands all earlier
+    ones, so the master chooses. Release 1.0 has version 1, and omits this field.
+    """
     @_builtins.property
     def info(self) -> _mesos_pb2.AgentInfo:
         """The hostname, port, resources and attributes; `id` is omitted."""
@@ -315,10 +325,11 @@ class Hello(_message.Message):
         broken_gpus: _abc.Iterable[Global___BrokenGpu] | None = ...,
         volume_roots: _abc.Iterable[_builtins.str] | None = ...,
         stall: _builtins.str = ...,
+        link_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "link_version", b"link_version", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -511,7 +522,89 @@ class HeldTask(_message.Message):
 Global___HeldTask: _TypeAlias = HeldTask  # noqa: Y015
 
 @_typing.final
+class RunInstances(_message.Message):
+    """Tasks of jobs, since version 2 of the link."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INSTANCES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunInstance]: ...
+    def __init__(
+        self,
+        *,
+        instances: _abc.Iterable[Global___RunInstance] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["instances", b"instances"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RunInstances: _TypeAlias = RunInstances  # noqa: Y015
+
+@_typing.final
+class RunInstance(_message.Message):
+    """The fields are as in RunTask. An agent refuses the task if it does not know one of them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
+    TASK_FIELD_NUMBER: _builtins.int
+    FENCE_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
+    ROLE_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    PREDECESSOR_FIELD_NUMBER: _builtins.int
+    RESULTS_FIELD_NUMBER: _builtins.int
+    INPUTS_FIELD_NUMBER: _builtins.int
+    SECRETS_FIELD_NUMBER: _builtins.int
+    OPTIONS_FIELD_NUMBER: _builtins.int
+    framework_id: _builtins.str
+    fence: _builtins.int
+    user: _builtins.str
+    role: _builtins.str
+    owner: _builtins.str
+    predecessor: _builtins.str
+    @_builtins.property
+    def task(self) -> _instance_pb2.InstanceTask: ...
+    @_builtins.property
+    def results(self) -> Global___ResultPlan: ...
+    @_builtins.property
+    def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInput]: ...
+    @_builtins.property
+    def secrets(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSecret]: ...
+    @_builtins.property
+    def options(self) -> _instance_pb2.ProcessOptions: ...
+    def __init__(
+        self,
+        *,
+        framework_id: _builtins.str = ...,
+        task: _instance_pb2.InstanceTask | None = ...,
+        fence: _builtins.int = ...,
+        user: _builtins.str = ...,
+        role: _builtins.str = ...,
+        owner: _builtins.str = ...,
+        predecessor: _builtins.str | None = ...,
+        results: Global___ResultPlan | None = ...,
+        inputs: _abc.Iterable[Global___JobInput] | None = ...,
+        secrets: _abc.Iterable[Global___TaskSecret] | None = ...,
+        options: _instance_pb2.ProcessOptions | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "options", b"options", "predecessor", b"predecessor", "results", b"results", "task", b"task"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "fence", b"fence", "framework_id", b"framework_id", "inputs", b"inputs", "options", b"options", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "secrets", b"secrets", "task", b"task", "user", b"user"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
+    _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__predecessor) -> _WhichOneofReturnType__predecessor | None: ...
+
+Global___RunInstance: _TypeAlias = RunInstance  # noqa: Y015
+
+@_typing.final
 class RunTasks(_message.Message):
+    """Tasks of frameworks. In version 1 of the link, also those of jobs."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TASKS_FIELD_NUMBER: _builtins.int

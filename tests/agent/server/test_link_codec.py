@@ -9,8 +9,8 @@ from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MAST
 from tests.harness.recorded_bytes import assert_as_recorded
 from trimast.agent.core.events import KillTasks, RunTasks, UnreadableOrder
 from trimast.agent.server.link_codec import message_to_protos, order_from_proto, run_task_from_proto
+from trimast.link.reports import status_report_from_proto
 from trimast.mesos.codecs.resources import resources_to_proto
-from trimast.mesos.codecs.statuses import status_report_from_proto
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (

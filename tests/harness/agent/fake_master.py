@@ -6,8 +6,8 @@ from typing import Any, Self
 
 import grpc.aio
 
+from trimast.link.reports import status_report_from_proto
 from trimast.mesos.codecs.resources import resources_to_proto
-from trimast.mesos.codecs.statuses import status_report_from_proto
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState

@@ -1,23 +1,49 @@
-"""An agent's core that runs an instance of a job."""
+"""Orders for instances of a job, their way over the link, and an agent's core that runs one."""
 
 from typing import Any
 
 from tests.harness.agent.one_agent import AGENT, on_disk, said, started, welcomed_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import RunTasks
+from trimast.agent.server.link_codec import order_from_proto
+from trimast.link.orders import LINK_VERSION
+from trimast.master.server.agent_service import messages_from_orders
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
-from trimast.model.jobs.info import run_info, task_of
+from trimast.model.jobs.info import JobInfo, options_of, run_info, task_of
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.validation import sample_ports
+from trimast.protos.trimast.v1.agent_link_pb2 import MasterMessage
 
 KEY = TaskKey(JOBS, TaskId("j.0.0"))
 
 
+def a_job(**fields: Any) -> JobInfo:
+    return job_from_fields({"name": "j", "command": "true", **fields})
+
+
+def order_for(job: JobInfo, number: int = 0) -> RunTask:
+    """The order for an instance, without what a leader looks up in its registry."""
+    peers = ("10.0.0.1",) * job.count if job.is_gang else ()
+    task = run_info(job, number, 0, task_of(job, number, 0, AGENT, sample_ports(job)), peers)
+    return RunTask(JOBS, task, 7, "user", options=options_of(job, number, task, peers))
+
+
+def over_the_link(orders: list[RunTask], link_version: int = LINK_VERSION) -> list[RunTask]:
+    """Encode orders as a master does, and return what an agent decodes."""
+    messages = messages_from_orders(orders, epoch=1, link_version=link_version)
+    return [order for message in messages for order in orders_in(message.SerializeToString())]
+
+
+def orders_in(data: bytes) -> tuple[RunTask, ...]:
+    decoded = order_from_proto(MasterMessage.FromString(data))
+    assert isinstance(decoded, RunTasks), decoded
+    return decoded.tasks
+
+
 def agent_running(**fields: Any) -> Agent:
-    job = job_from_fields({"name": "j", "command": "true", **fields})
-    task = run_info(job, 0, 0, task_of(job, 0, 0, AGENT))
     agent = welcomed_agent()
-    said(agent, RunTasks((RunTask(JOBS, task, 7, "user"),)))
+    said(agent, RunTasks((order_for(a_job(**fields)),)))
     on_disk(agent)
     agent.handle(started(KEY), 0)
     on_disk(agent)

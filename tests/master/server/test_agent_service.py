@@ -17,9 +17,10 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.master.agent_service import HELLO, Master
 from tests.harness.master.fake_context import Aborted
+from trimast.link.reports import status_report_to_proto
 from trimast.master.server.agent_service import event_from_message, messages_from_orders
 from trimast.mesos.codecs.agents import agent_info_to_proto
-from trimast.mesos.codecs.statuses import EXIT_CODE_LABEL, status_report_to_proto
+from trimast.mesos.codecs.statuses import EXIT_CODE_LABEL
 from trimast.mesos.codecs.tasks import task_info_from_proto
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord

@@ -217,7 +217,7 @@ def extends(current: object, released: object) -> bool:
 def test_orders_to_agents() -> None:
     sent: list[tuple[str, bytes]] = []
     for order in ORDERS:
-        [message] = messages_from_orders([order], epoch=7)
+        [message] = messages_from_orders([order], epoch=7, link_version=1)
         sent.append((type(order).__name__, message.SerializeToString()))
     assert_as_recorded(RECORDED / "orders", sent)
 

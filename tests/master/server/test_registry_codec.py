@@ -11,13 +11,13 @@ from structlog.testing import capture_logs
 from tests.harness.leader.led_cluster import ONE_CORE, TASK, a_report, a_task
 from tests.harness.mesos.full_task import DISCOVERY
 from tests.harness.registry.every_command import EVERY_COMMAND
+from trimast.link.reports import status_report_from_proto, status_report_to_proto
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks import AdmitFramework
 from trimast.master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
 from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
-from trimast.mesos.codecs.statuses import status_report_from_proto, status_report_to_proto
 from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo

@@ -10,6 +10,7 @@ from tests.fuzz.end_to_end.message_mutations import change_message, message_to_b
 from tests.fuzz.end_to_end.requests import Change
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_report
 from tests.harness.mesos.full_task import FULL
+from trimast.link.reports import status_report_to_proto
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted
 from trimast.master.leader.presence import StreamId
 from trimast.master.mesos.scheduler_codec import event_from_call
@@ -21,7 +22,6 @@ from trimast.master.server.agent_service import event_from_message
 from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
 from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.frameworks import framework_info_to_proto
-from trimast.mesos.codecs.statuses import status_report_to_proto
 from trimast.mesos.codecs.tasks import task_info_to_proto
 from trimast.model.agent_link import Hello, LinkId, StatusReports
 from trimast.model.task import TaskInfo

@@ -3,8 +3,7 @@
 from collections.abc import Iterable
 from sys import intern
 
-from trimast.model.command import URIS_MAX, CommandInfo, Uri, validate_uri
-from trimast.model.strings import validate_argument
+from trimast.model.command import URIS_MAX, CommandInfo, Uri, validate_command, validate_uri
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
@@ -13,25 +12,17 @@ def command_from_proto(
     message: mesos_pb2.CommandInfo, whose: str = "Task", *, has_image: bool = False
 ) -> CommandInfo:
     """Convert a command. With `has_image`, it may be empty to run the image's entry point."""
-    if not message.value and (message.shell or not has_image):
-        raise BadMessage(f"{whose}'s command has no value")
-    value = message.value
-    arguments = tuple(message.arguments)
-    environment = tuple(map(_variable, message.environment.variables))
-    for text in (value, *arguments):
-        if error := validate_argument(text):
-            raise BadMessage(f"{whose}'s command has an argument that {error}")
-    for name, text in environment:
-        if error := validate_argument(f"{name}={text}"):
-            raise BadMessage(f"{whose}'s command has a variable {name!r} that {error}")
-    return CommandInfo(
-        value=value,
+    command = CommandInfo(
+        value=message.value,
         shell=message.shell,
-        arguments=arguments,
-        environment=environment,
+        arguments=tuple(message.arguments),
+        environment=tuple(map(_variable, message.environment.variables)),
         user=message.user,
         uris=uris_from_proto(message.uris) if message.uris else (),
     )
+    if error := validate_command(command, has_image=has_image):
+        raise BadMessage(f"{whose}'s command {error}")
+    return command
 
 
 def _variable(variable: mesos_pb2.Environment.Variable) -> tuple[str, str]:

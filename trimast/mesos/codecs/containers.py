@@ -8,6 +8,9 @@ from typing import Final
 
 from trimast.model.container import (
     CAPABILITIES,
+    PORT_NUMBERS,
+    PROTOCOLS,
+    TERMINAL_SIDE_MAX,
     ContainerInfo,
     ContainerStatus,
     ImageInfo,
@@ -15,6 +18,7 @@ from trimast.model.container import (
     PortMapping,
     Rlimit,
     Volume,
+    validate_volume,
 )
 from trimast.model.jobs.image_reference import parse_image_reference
 from trimast.net.messages import BadMessage, valid_text
@@ -23,7 +27,6 @@ from trimast.protos.mesos.v1 import mesos_pb2
 _RLimit = mesos_pb2.RLimitInfo.RLimit
 _Capability = mesos_pb2.CapabilityInfo.Capability
 _PREFIX: Final = "RLMT_"
-TERMINAL_SIDE_MAX: Final = 2**16 - 1
 _KNOWN: Final = {
     "type",
     "linux_info",
@@ -340,12 +343,10 @@ def _volume(message: mesos_pb2.Volume) -> Volume:
         if field.name not in _KNOWN_OF_VOLUME:
             raise BadMessage(f"Task's volume uses {field.name}, which is not supported yet")
     host_path = _path_in(message.source) if message.HasField("source") else message.host_path
-    for what, path in (("container_path", message.container_path), ("host_path", host_path)):
-        if not path or not path.isprintable() or set(path) & set(",:\"'"):
-            raise BadMessage(f"Task's volume must have a {what} without any of , : \" ': {path!r}")
-        if ".." in path.split("/") or not path.strip("/."):
-            raise BadMessage(f"Task's volume must have a {what} that is not empty: {path!r}")
-    return Volume(message.container_path, host_path, message.mode == mesos_pb2.Volume.RO)
+    volume = Volume(message.container_path, host_path, message.mode == mesos_pb2.Volume.RO)
+    if error := validate_volume(volume):
+        raise BadMessage(f"Task's volume {error}")
+    return volume
 
 
 def _path_in(source: mesos_pb2.Volume.Source) -> str:
@@ -367,8 +368,6 @@ _NETWORK_NAMES: Final = {
 }
 _KNOWN_NETWORK_FIELDS: Final = {"name", "port_mappings", "labels", "groups"}
 """`labels` and `groups` are for network plugins, which Trimast does not have."""
-_PROTOCOLS: Final = ("tcp", "udp")
-_PORTS: Final = range(1, 65_536)
 _IPV4: Final = mesos_pb2.NetworkInfo.IPv4
 
 
@@ -419,9 +418,9 @@ def ports_to_proto(ports: tuple[PortMapping, ...], message: mesos_pb2.ContainerI
 
 def _port_mapping(message: mesos_pb2.ContainerInfo.DockerInfo.PortMapping) -> PortMapping:
     protocol = message.protocol.lower() or "tcp"
-    if protocol not in _PROTOCOLS:
+    if protocol not in PROTOCOLS:
         raise BadMessage(f"Task's port mapping must be for tcp or udp, not {protocol[:80]!r}")
-    if message.host_port not in _PORTS or message.container_port not in _PORTS:
+    if message.host_port not in PORT_NUMBERS or message.container_port not in PORT_NUMBERS:
         raise BadMessage("Task's port mapping must have ports from 1 to 65535")
     return PortMapping(message.host_port, message.container_port, protocol)
 

@@ -1,4 +1,4 @@
-"""Converts status updates to and from `mesos.v1.TaskStatus` and the reports of agents."""
+"""Converts status updates to and from `mesos.v1.TaskStatus`."""
 
 from sys import intern
 
@@ -7,19 +7,10 @@ from trimast.mesos.codecs.containers import container_status_from_proto, contain
 from trimast.mesos.codecs.labels import labels_from_proto, labels_to_proto
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
-from trimast.model.status_update import (
-    ERROR_LINE_CHARS_MAX,
-    CallCounts,
-    RunSummary,
-    StatusReason,
-    StatusSource,
-    StatusUpdate,
-    Upload,
-)
+from trimast.model.status_update import RunSummary, StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage, valid_text
 from trimast.protos.mesos.v1 import mesos_pb2
-from trimast.protos.trimast.v1 import agent_link_pb2
 
 UUID_BYTES = 16
 _TIMESTAMP_MS_MAX = 2**53
@@ -36,8 +27,6 @@ _SOURCE_TO_PROTO = {s: mesos_pb2.TaskStatus.Source.Value(f"SOURCE_{s.name}") for
 _SOURCE_FROM_PROTO = {number: source for source, number in _SOURCE_TO_PROTO.items()}
 _REASON_TO_PROTO = {r: mesos_pb2.TaskStatus.Reason.Value(f"REASON_{r.name}") for r in StatusReason}
 _REASON_FROM_PROTO = {number: reason for reason, number in _REASON_TO_PROTO.items()}
-_UPLOAD_TO_PROTO = {u: agent_link_pb2.RunSummary.Upload.Value(f"UPLOAD_{u.name}") for u in Upload}
-_UPLOAD_FROM_PROTO = {number: upload for upload, number in _UPLOAD_TO_PROTO.items()}
 
 
 def task_state_to_proto(state: TaskState) -> "mesos_pb2.TaskState.ValueType":
@@ -143,54 +132,6 @@ def status_from_proto(
         ),
         labels=tuple(label for label in labels if label[0] not in _OUR_LABELS),
         summary=summary,
-    )
-
-
-def status_report_to_proto(update: StatusUpdate) -> agent_link_pb2.StatusReport:
-    return agent_link_pb2.StatusReport(
-        framework_id=update.framework_id,
-        status=status_to_proto(update),
-        sequence=update.sequence,
-        fence=update.fence,
-        summary=None if update.summary is None else _summary_to_proto(update.summary),
-    )
-
-
-def status_report_from_proto(message: agent_link_pb2.StatusReport) -> StatusUpdate:
-    """Convert a status report. Raise BadMessage if it has no uuid or no sequence number."""
-    if len(message.status.uuid) != UUID_BYTES or not message.sequence:
-        raise BadMessage(
-            "an agent's report must have a uuid of 16 bytes and a positive sequence number"
-        )
-    return status_from_proto(
-        message.status,
-        FrameworkId(intern(message.framework_id)),
-        sequence=message.sequence,
-        fence=message.fence,
-        summary=_summary_from_proto(message.summary) if message.HasField("summary") else None,
-    )
-
-
-def _summary_to_proto(summary: RunSummary) -> agent_link_pb2.RunSummary:
-    return agent_link_pb2.RunSummary(
-        run_ms=summary.run_ms,
-        peak_memory_bytes=summary.peak_memory_bytes,
-        cpu_ms=summary.cpu_ms,
-        last_error_line=summary.last_error_line,
-        upload=_UPLOAD_TO_PROTO[summary.upload],
-        calls_done=summary.calls.done,
-        calls_failed=summary.calls.failed,
-    )
-
-
-def _summary_from_proto(message: agent_link_pb2.RunSummary) -> RunSummary:
-    return RunSummary(
-        message.run_ms,
-        message.peak_memory_bytes,
-        message.cpu_ms,
-        message.last_error_line[:ERROR_LINE_CHARS_MAX],
-        _UPLOAD_FROM_PROTO.get(message.upload, Upload.FAILED),
-        CallCounts(message.calls_done, message.calls_failed),
     )
 
 

@@ -19,32 +19,17 @@ from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.choices import PORTS_MAX, OomPolicy, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
+from trimast.model.jobs.process_options import ProcessOptions
 from trimast.model.jobs.routes import Routes
-from trimast.model.jobs.secrets import VARIABLES as SECRET_VARIABLES
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
 from trimast.model.resources import Resources
-from trimast.model.task import TaskInfo, network_of
+from trimast.model.task import TaskInfo, has_image, network_of
 from trimast.model.value import Value
 
 ITEM: Final = "TRIMAST_ITEM"
 """The variable with the item of an instance."""
 PEERS: Final = "TRIMAST_PEERS"
 """The variable with the addresses of all instances of a gang."""
-STDIN: Final = "TRIMAST_STDIN"
-"""The variable that tells the agent to keep the stdin of a task open."""
-KILL_SIGNAL: Final = "TRIMAST_KILL_SIGNAL"
-"""The variable that tells the agent to stop a task with another signal than SIGTERM."""
-SURVIVES_OOM: Final = "TRIMAST_SURVIVES_OOM"
-"""The variable that tells the agent to let a task continue after a kill for lack of memory."""
-CALLS: Final = "TRIMAST_CALLS"
-"""The variable with the job's number of calls. It tells the agent that the task counts calls."""
-SERVICE: Final = "TRIMAST_SERVICE"
-"""The variable that marks a task of a service. Its agent reports its CPU use."""
-WORKDIR: Final = "TRIMAST_WORKDIR"
-"""The variable with the directory of an image's entrypoint; "" for the image's own."""
-OUTPUT: Final = "TRIMAST_OUTPUT"
-ERROR: Final = "TRIMAST_ERROR"
-"""The variables that tell the agent to which files it copies the output of a task."""
 
 
 class Constraint(Value):
@@ -321,6 +306,30 @@ def run_info(
     return replace(task, health_check=health_check)
 
 
+def options_of(
+    job: JobInfo, number: int, task: TaskInfo, peers: tuple[str, ...] = ()
+) -> ProcessOptions:
+    """Return the options of an instance.
+
+    Args:
+        task: The result of `run_info`.
+        peers: For a gang, the addresses of all instances, by number.
+    """
+    runs_entrypoint = not task.command.value
+    return ProcessOptions(
+        has_stdin=job.has_stdin,
+        output=output_path(job, number, job.output),
+        error=output_path(job, number, job.error),
+        workdir=_fill_in(job, number, job.cwd) if runs_entrypoint else None,
+        kill_signal=job.kill_signal,
+        survives_oom=job.oom_policy is OomPolicy.CONTINUE,
+        is_service=job.is_service,
+        counts_calls=bool(job.calls),
+        secret_variables=tuple(use.variable for use in job.secrets if use.variable),
+        peers=peers,
+    )
+
+
 def _with_ports(task: TaskInfo, mapped: dict[int, int]) -> ContainerInfo | None:
     """Return the container with all of its ports mapped if it has a bridge, and otherwise none."""
     if task.container is None:
@@ -334,36 +343,20 @@ def _with_ports(task: TaskInfo, mapped: dict[int, int]) -> ContainerInfo | None:
 def _command_of(
     job: JobInfo, number: int, attempt: int, command: CommandInfo, ports: tuple[int, ...]
 ) -> CommandInfo:
-    own = [
+    variables = [
         ("TRIMAST_JOB", str(job.name)),
         ("TRIMAST_TASK_NUMBER", str(number)),
         ("TRIMAST_ATTEMPT", str(attempt)),
     ]
     if number < len(job.items):
-        own.append((ITEM, job.items[number]))
+        variables.append((ITEM, job.items[number]))
     if job.is_filled_in:
         command = substitute_item(command, _item_of(job, number))
-    if not command.value:
-        own.append((WORKDIR, _fill_in(job, number, job.cwd)))
-    elif job.cwd:
+    # The entrypoint of an image gets its directory from `ProcessOptions.workdir`.
+    if command.value and job.cwd:
         command = _in_directory(job, command, _fill_in(job, number, job.cwd))
-    if job.has_stdin:
-        own.append((STDIN, "1"))
-    if job.kill_signal != "SIGTERM":
-        own.append((KILL_SIGNAL, job.kill_signal))
-    if job.oom_policy is OomPolicy.CONTINUE:
-        own.append((SURVIVES_OOM, "1"))
-    if job.is_service:
-        own.append((SERVICE, "1"))
-    if variables := [use.variable for use in job.secrets if use.variable]:
-        own.append((SECRET_VARIABLES, ",".join(variables)))
-    if job.calls:
-        own.append((CALLS, str(job.calls)))
-    for name, path in ((OUTPUT, job.output), (ERROR, job.error)):
-        if path:
-            own.append((name, output_path(job, number, path)))
-    own += [(variable_of(position), str(port)) for position, port in enumerate(ports)]
-    return replace(command, environment=(*command.environment, *own))
+    variables += [(variable_of(position), str(port)) for position, port in enumerate(ports)]
+    return replace(command, environment=(*command.environment, *variables))
 
 
 def _item_of(job: JobInfo, number: int) -> str:
@@ -382,7 +375,9 @@ def outputs_of(job: JobInfo, number: int) -> tuple[str, ...]:
 
 
 def output_path(job: JobInfo, number: int, path: str) -> str:
-    """Return an output file of an instance, as an absolute path or relative to its sandbox."""
+    """Return an output file of an instance, absolute or relative to its sandbox; "" for none."""
+    if not path:
+        return ""
     path = substitute_slurm_patterns(path, job.name, _item_of(job, number), is_array=job.count > 1)
     return _fill_in(job, number, posixpath.join(job.cwd, path))
 
@@ -391,10 +386,8 @@ def _in_directory(job: JobInfo, command: CommandInfo, directory: str) -> Command
     """Return a command that changes the directory itself, and so with the task's permissions."""
     if command.shell:
         return replace(command, value=f"cd -- {quote(directory)} || exit\n{command.value}")
-    container = job.template.container
-    has_image = container is not None and container.image is not None
     # The `env` of BusyBox has no -C, and every `env` takes a program with "=" for a variable.
-    if has_image or "=" in command.value:
+    if has_image(job.template) or "=" in command.value:
         prefix: tuple[str, ...] = ("/bin/sh", "-c", 'cd -- "$0" && exec "$@"', directory)
     else:
         prefix = ("/usr/bin/env", "-C", directory)

@@ -8,8 +8,6 @@ USES_MAX: Final = 32
 """The number of secrets of one job."""
 DIRECTORY: Final = "TRIMAST_SECRETS"
 """The variable with the directory of a task's secret files."""
-VARIABLES: Final = "TRIMAST_SECRET_VARIABLES"
-"""The variable that names the variables with secrets, which health checks inherit."""
 _NAME: Final = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}"
 _VARIABLE: Final = r"[A-Za-z_][A-Za-z0-9_]{0,127}"
 

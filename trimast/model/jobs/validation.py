@@ -3,7 +3,7 @@
 from itertools import islice
 from typing import Final
 
-from trimast.model.command import URIS_MAX, validate_uri
+from trimast.model.command import validate_uris
 from trimast.model.container import Network
 from trimast.model.framework import ROLE_CHARS_MAX, validate_role
 from trimast.model.ids import AgentId
@@ -11,7 +11,10 @@ from trimast.model.jobs.choices import CALLERS_MAX
 from trimast.model.jobs.info import ITEM, JobInfo, output_path, run_info, task_of
 from trimast.model.jobs.names import NAME_CHARS_MAX, TIME_CHARS, validate_job_name
 from trimast.model.jobs.placeholders import substitute_item
+from trimast.model.jobs.process_options import RESERVED_VARIABLES
 from trimast.model.ports import number_of_ports, ports_in
+from trimast.model.resource_kind import validate_resource_name
+from trimast.model.resources import SCALAR_MILLI_MAX
 from trimast.model.strings import ARGUMENT_BYTES_MAX, validate_argument
 from trimast.model.task import network_of, validate_task_settings
 
@@ -121,6 +124,13 @@ def _check_resources(job: JobInfo) -> None:
         raise ValueError(
             f"resources: must have at most {RESOURCE_PARTS_MAX} amounts, ranges and items"
         )
+    for name, milli in resources.scalars:
+        if not name.strip():
+            raise ValueError("resources: a resource has no name")
+        if error := validate_resource_name(name):
+            raise ValueError(f"resources: {name[:SHOWN_CHARS]!r} {error}")
+        if milli > SCALAR_MILLI_MAX:
+            raise ValueError(f"resources: an amount must be at most {SCALAR_MILLI_MAX // 1000}")
     if number_of_ports(resources) > STATIC_PORTS_MAX:
         raise ValueError(f"resources: must have at most {STATIC_PORTS_MAX} ports")
 
@@ -220,15 +230,13 @@ def _check_command(job: JobInfo) -> None:
     for name, value in command.environment:
         if not name or "=" in name:
             raise ValueError(f"env: {name!r} is not a valid variable name")
+        if field := RESERVED_VARIABLES.get(name):
+            raise ValueError(f"env: {name} is reserved; use the field `{field}` instead")
         if error := validate_argument(f"{name}={value}"):
             raise ValueError(f"env: {name} {error}")
     for number, item in enumerate(job.items):
         is_short = 4 * len(item) < ARGUMENT_BYTES_MAX - len(ITEM) and "\0" not in item
         if not is_short and (error := validate_argument(f"{ITEM}={item}")):
             raise ValueError(f"items: number {number} {error}: {item[:SHOWN_CHARS]!r}")
-    if len(command.uris) > URIS_MAX:
-        raise ValueError(f"uris: at most {URIS_MAX} are allowed")
-    for uri in command.uris:
-        error = validate_uri(uri)
-        if error is not None:
-            raise ValueError(f"uris: {error}")
+    if error := validate_uris(command.uris):
+        raise ValueError(f"uris: {error}")

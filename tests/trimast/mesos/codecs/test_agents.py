@@ -2,14 +2,13 @@
 
 import pytest
 
-from trimast.mesos.codecs.agents import (
-    agent_info_from_proto,
-    agent_info_to_proto,
+from trimast.link.orders import (
     held_volume_from_proto,
     held_volume_to_proto,
     kept_volume_from_proto,
     kept_volume_to_proto,
 )
+from trimast.mesos.codecs.agents import agent_info_from_proto, agent_info_to_proto
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.attributes import Attribute
 from trimast.model.resources import Resources

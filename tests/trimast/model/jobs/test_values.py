@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from trimast.model.command import CommandInfo
-from trimast.model.jobs.info import ERROR, ITEM, OUTPUT, JobInfo, run_info
+from trimast.model.jobs.info import ITEM, JobInfo, options_of, run_info
 from trimast.model.jobs.parser import job_from_fields
 
 
@@ -56,9 +56,10 @@ def test_braces_are_not_special_for_a_count_of_one() -> None:
 
 
 def test_output_files_are_relative_to_the_working_directory() -> None:
-    command = command_of(job_with(array="7-8", cwd="/w/{}", output="%x_%3a.out", error="/e/%j%%"))
-    variables = dict(command.environment)
-    assert (variables[OUTPUT], variables[ERROR]) == ("/w/7/job_007.out", "/e/job_7%")
+    job = job_with(array="7-8", cwd="/w/{}", output="%x_%3a.out", error="/e/%j%%")
+    command = command_of(job)
+    options = options_of(job, 0, job.template)
+    assert (options.output, options.error) == ("/w/7/job_007.out", "/e/job_7%")
     assert command.arguments == ("/usr/bin/env", "-C", "/w/7", "echo", "7")
 
 

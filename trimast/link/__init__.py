@@ -1,0 +1,1 @@
+"""The protocol between masters and agents: converts values to its messages, and back."""

@@ -1,0 +1,87 @@
+"""Translates `ProcessOptions` to the environment variables of release 1.0, and back.
+
+Version 1 of the link sends the task of a job like that of a framework, as a `TaskInfo` of Mesos,
+with its options among its variables.
+"""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from trimast.model.agent_link import RunTask
+from trimast.model.ids import JOBS
+from trimast.model.jobs.choices import KILL_SIGNALS
+from trimast.model.jobs.info import PEERS
+from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
+
+
+def downgrade_order(order: RunTask) -> RunTask:
+    """Return the order of a job as an agent of release 1.0 expects it.
+
+    Raises:
+        ValueError: That release would ignore one of the options.
+    """
+    # The peers are in a documented variable, which the task has already.
+    options = replace(order.options, peers=())
+    variables = _variables_from_options(options)
+    if options_from_variables(variables) != options:
+        raise ValueError("the job uses a field that release 1.0 lacks; upgrade the agent")
+    command = order.task.command
+    command = replace(command, environment=(*command.environment, *variables.items()))
+    return replace(order, task=replace(order.task, command=command), options=DEFAULT_OPTIONS)
+
+
+def upgrade_order(order: RunTask) -> RunTask:
+    """Return an order with the options that a master of release 1.0 has put into its variables."""
+    if order.framework_id != JOBS:
+        return order
+    variables = dict(order.task.command.environment)
+    return replace(order, options=options_from_variables(variables))
+
+
+def options_from_variables(variables: Mapping[str, str]) -> ProcessOptions:
+    """Return the options that release 1.0 reads from the environment of a task."""
+    kill_signal = variables.get("TRIMAST_KILL_SIGNAL", "")
+    if kill_signal not in KILL_SIGNALS:
+        kill_signal = DEFAULT_OPTIONS.kill_signal
+    return ProcessOptions(
+        has_stdin=bool(variables.get("TRIMAST_STDIN")),
+        output=variables.get("TRIMAST_OUTPUT", ""),
+        error=variables.get("TRIMAST_ERROR", ""),
+        workdir=variables.get("TRIMAST_WORKDIR"),
+        kill_signal=kill_signal,
+        survives_oom=bool(variables.get("TRIMAST_SURVIVES_OOM")),
+        is_service="TRIMAST_SERVICE" in variables,
+        counts_calls="TRIMAST_CALLS" in variables,
+        secret_variables=_split(variables.get("TRIMAST_SECRET_VARIABLES")),
+        peers=_split(variables.get(PEERS)),
+    )
+
+
+def _variables_from_options(options: ProcessOptions) -> dict[str, str]:
+    variables: dict[str, str] = {}
+    if options.workdir is not None:
+        variables["TRIMAST_WORKDIR"] = options.workdir
+    if options.has_stdin:
+        variables["TRIMAST_STDIN"] = "1"
+    if options.kill_signal != DEFAULT_OPTIONS.kill_signal:
+        variables["TRIMAST_KILL_SIGNAL"] = options.kill_signal
+    if options.survives_oom:
+        variables["TRIMAST_SURVIVES_OOM"] = "1"
+    if options.is_service:
+        variables["TRIMAST_SERVICE"] = "1"
+    if options.secret_variables:
+        variables["TRIMAST_SECRET_VARIABLES"] = ",".join(options.secret_variables)
+    if options.counts_calls:
+        variables["TRIMAST_CALLS"] = "1"
+    if options.output:
+        variables["TRIMAST_OUTPUT"] = options.output
+    if options.error:
+        variables["TRIMAST_ERROR"] = options.error
+    return variables
+
+
+def _split(text: str | None) -> tuple[str, ...]:
+    if not text:
+        return ()
+    return tuple(text.split(","))

@@ -1,0 +1,61 @@
+"""The options with which an agent runs an instance of a job."""
+
+from typing import Final
+
+from trimast.model.value import Value
+
+
+class ProcessOptions(Value):
+    """The settings of an instance that a `TaskInfo` has no field for.
+
+    The leader derives them from the job in `options_of`, and they reach the agent's runtime as one
+    value. The defaults apply to the tasks of frameworks. See "A job field" in docs/checklists.md.
+
+    Attributes:
+        has_stdin: Keep stdin open, so that a client can write to it.
+        output, error: Files that receive a copy of the output, absolute or relative to the
+            sandbox; "" for none. Without `error`, both streams go to `output`.
+        workdir: The directory in which a container starts; "" for that of its image, and None for
+            the sandbox.
+        kill_signal: The name of the signal that asks the task to stop.
+        survives_oom: The task continues if one of its processes is killed for lack of memory.
+        is_service: The agent reports the task's CPU use.
+        counts_calls: The agent reports how many calls the task has made.
+        secret_variables: The variables with secrets, which health checks inherit.
+        peers: For a gang, the addresses of all instances, from which the agent writes `hostfile`.
+    """
+
+    has_stdin: bool = False
+    output: str = ""
+    error: str = ""
+    workdir: str | None = None
+    kill_signal: str = "SIGTERM"
+    survives_oom: bool = False
+    is_service: bool = False
+    counts_calls: bool = False
+    secret_variables: tuple[str, ...] = ()
+    peers: tuple[str, ...] = ()
+
+    @property
+    def merges_stderr(self) -> bool:
+        """Whether stdout and stderr go to the same file."""
+        return bool(self.output) and self.error in ("", self.output)
+
+
+DEFAULT_OPTIONS: Final = ProcessOptions()
+
+RESERVED_VARIABLES: Final = {
+    "TRIMAST_CALLS": "calls",
+    "TRIMAST_ERROR": "error",
+    "TRIMAST_KILL_SIGNAL": "kill_signal",
+    "TRIMAST_OUTPUT": "output",
+    "TRIMAST_SECRET_VARIABLES": "secrets",
+    "TRIMAST_SERVICE": "service",
+    "TRIMAST_STDIN": "stdin",
+    "TRIMAST_SURVIVES_OOM": "oom_policy",
+    "TRIMAST_WORKDIR": "cwd",
+}
+"""The names that `env` refuses, with the field to use instead.
+
+Agents of release 1.0 take these variables for options, which would bypass their validation.
+"""
