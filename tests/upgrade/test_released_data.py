@@ -1,0 +1,68 @@
+"""This release reads what release 1.0.0 has stored. Never record these files again.
+
+The archive has the directory of a master and the journal of its agent, copied from a running local
+cluster with the service `web`, the cron job `nightly` and one finished job. The snapshot is the one
+that the tests of that release had recorded.
+"""
+
+import subprocess
+from pathlib import Path
+from signal import SIGINT
+from typing import Final
+
+import pytest
+from msgspec import Raw, msgpack
+
+from tests.harness.agent.job_tasks import order_for, over_the_link
+from tests.harness.agent.one_agent import INFO, RULES
+from trimast.agent.core.recovery import recover
+from trimast.agent.server.journal import read_journal
+from trimast.master.recovery.data_directories import inspect_directory, registry_after
+from trimast.master.server.registry_codec import SnapshotDecoder
+from trimast.model.ids import JOBS, JobName, TaskId, TaskKey
+from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
+from trimast.model.task_lifecycle import TaskState
+
+RECORDED: Final = Path(__file__).parent / "recorded"
+WEB_TASK: Final = TaskKey(JOBS, TaskId("web.0.0"))
+LAST_INDEX: Final = 12
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Path:
+    subprocess.run(["tar", "-xzf", RECORDED / "data-1.0.0.tar.gz", "-C", tmp_path], check=True)
+    return tmp_path
+
+
+def test_the_jobs_in_a_log_can_be_launched(cluster: Path) -> None:
+    findings = inspect_directory(cluster / "m1").findings
+    assert findings.is_sound
+    registry = registry_after(findings, LAST_INDEX)
+    assert registry.tasks[WEB_TASK].state is TaskState.RUNNING
+    jobs = registry.jobs.records
+    web, nightly = orders = [order_for(jobs[JobName(name)].info) for name in ("web", "nightly")]
+    assert over_the_link(orders) == orders
+    assert web.options == ProcessOptions(
+        output="web.log", kill_signal="SIGINT", is_service=True, secret_variables=("PASSWORD",)
+    )
+    # A new job could not have this variable.
+    assert ("TRIMAST_OUTPUT", "out") in nightly.task.command.environment
+    assert nightly.options == DEFAULT_OPTIONS
+
+
+def test_a_task_in_a_journal_keeps_its_options(cluster: Path) -> None:
+    state, _ = recover(read_journal(cluster / "a1/meta/journal"), RULES, INFO)
+    metadata = state.tasks[WEB_TASK].metadata
+    assert metadata.kill_signal == SIGINT
+    assert metadata.is_service
+    assert metadata.merges_stderr
+    assert metadata.watch is not None
+    assert metadata.watch.secret_variables == ("PASSWORD",)
+
+
+def test_every_record_of_a_snapshot_is_read() -> None:
+    decoder = SnapshotDecoder()
+    for line in (RECORDED / "snapshot-1.0.0").read_text(encoding="ascii").splitlines():
+        section, digits = line.split()
+        decoder.take(msgpack.encode((section, [Raw(bytes.fromhex(digits))])))
+    assert decoder.state.jobs.records[JobName("web")].info.routes is not None
