@@ -25,17 +25,22 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo
 from trimast.model.container import CAPABILITIES, ContainerInfo, ImageInfo, Network, Rlimit
 from trimast.model.ids import ExecutorId
+from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.resource_syntax import resources_from_text
 
 
 def prepared(
-    directory: Path, settings: IsolationSettings, user: str = "", **command: Any
+    directory: Path,
+    settings: IsolationSettings,
+    user: str = "",
+    options: ProcessOptions = DEFAULT_OPTIONS,
+    **command: Any,
 ) -> StartTask:
     boxes = Sandboxes(directory)
     none = cast("Any", None)
     orders = LaunchPreparer(boxes, settings, lambda: False, none, none, Terminals(directory), none)
     task = replace(task_info(KEY), command=CommandInfo("true", **command))
-    return orders.prepare(StartProcess(AGENT, KEY, 7, task, user))[0]
+    return orders.prepare(StartProcess(AGENT, KEY, 7, task, user, options=options))[0]
 
 
 @pytest.mark.parametrize("share_dev_shm", [False, True])
@@ -141,7 +146,7 @@ def test_instances_that_start_together_have_a_hostfile(
     tmp_path: Path, peers: str, hosts: list[str]
 ) -> None:
     settings = IsolationSettings(Isolation.PROCESS)
-    start = prepared(tmp_path, settings, environment=(("TRIMAST_PEERS", peers),))
+    start = prepared(tmp_path, settings, options=ProcessOptions(peers=tuple(peers.split(","))))
     assert Path(start.directory, "hostfile").read_text().split() == hosts
 
 
