@@ -77,7 +77,7 @@ ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
 def watch_order(
     run: LaunchId, pid: int, start_ticks: int, boot_id: str, directory: str
 ) -> WatchTask:
-    return WatchTask(run, pid, start_ticks, boot_id, directory, cgroup_name(run))
+    return WatchTask(run, pid, start_ticks, boot_id, directory, cgroup=cgroup_name(run))
 
 
 class LaunchPreparer:
@@ -365,12 +365,12 @@ def restrictions_of(
         capabilities: The capabilities that the task keeps if it names none; None for all.
     """
     requested = container or DEFAULT_CONTAINER
-    kept = (
-        (capabilities if requested.capabilities is None else requested.capabilities)
-        if is_root
-        else ()
-    )
-    own = {
+    kept = requested.capabilities
+    if not is_root:
+        kept = ()
+    elif kept is None:
+        kept = capabilities
+    namespaces = {
         "pid": requested.own_pids,
         "ipc": own_ipc or requested.own_ipc,
         "net": requested.network is Network.NONE,
@@ -382,7 +382,7 @@ def restrictions_of(
             (_rlimit_number(rlimit), rlimit.soft, rlimit.hard) for rlimit in requested.rlimits
         ),
         capabilities=None if kept is None or may_gain else tuple(map(CAPABILITIES.index, kept)),
-        namespaces=tuple(name for name, is_own in own.items() if is_own),
+        namespaces=tuple(name for name, is_own in namespaces.items() if is_own),
         no_new_privs=not new_privileges,
     )
 

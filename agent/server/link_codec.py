@@ -145,12 +145,12 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
         case Pong():
             samples = (
                 pb.TaskSample(
-                    task_id=e.task_id,
-                    calls_done=e.calls.done,
-                    calls_failed=e.calls.failed,
-                    cpu_milli=e.cpu_milli,
+                    task_id=sample.task_id,
+                    calls_done=sample.calls.done,
+                    calls_failed=sample.calls.failed,
+                    cpu_milli=sample.cpu_milli,
                 )
-                for e in message.samples
+                for sample in message.samples
             )
             yield pb.AgentMessage(pong=pb.Pong(samples=samples))
         case DiskSpace():
@@ -256,7 +256,9 @@ def _read_each(
 
 
 def _with_errors(order: ev.Order, errors: tuple[str, ...]) -> ev.Order:
-    return ev.UnreadableOrder(errors, order) if errors else order
+    if errors:
+        return ev.UnreadableOrder(errors, order)
+    return order
 
 
 def _check_identity(framework_id: str, task_id: str, fence: int) -> None:

@@ -171,7 +171,9 @@ class MasterLink:
             if task is not None and task.cancelling():
                 raise
             return None  # gRPC cancels the call when the link's channel is closed.
-        return list(reply.is_running) if len(reply.is_running) == len(launches) else None
+        if len(reply.is_running) == len(launches):
+            return list(reply.is_running)
+        return None
 
     async def say_goodbye(self) -> None:
         """Tell the leader that the tasks keep running, and wait until it has closed the link."""
@@ -210,7 +212,9 @@ class MasterLink:
             self._on_lost(self._link_id, f"{invitation.master_id} is now the leader")
         self._stop_searching()
         self._link_id = link_id = LinkId(self._link_id + 1)
-        self._invitation, self._outbox, self._standby.is_linked = invitation, _Outbox(), True
+        self._invitation = invitation
+        self._outbox = _Outbox()
+        self._standby.is_linked = True
         self.leader_host = host_in(invitation.address)
         log.info(
             "link_opened", link_id=link_id, master_id=invitation.master_id, grpc=invitation.address
@@ -260,7 +264,8 @@ class MasterLink:
             size = self._standby.cluster_size
             is_small = size <= SMALL_CLUSTER
             pause_s = SEARCH_AFTER_S + SEARCH_AFTER_PER_AGENT_S * size
-            pause_s *= 1 if is_small else 2 ** min(attempt, 8)
+            if not is_small:
+                pause_s *= 2 ** min(attempt, 8)
             await asyncio.sleep(min(pause_s, SEARCH_AFTER_MAX_S) * self._random.uniform(1, 2))
             is_connecting = not self._standby.has_heard and attempt < CONNECTING_ATTEMPTS
             if is_connecting or self._standby.cluster_size > 2 * max(size, SMALL_CLUSTER):
@@ -307,10 +312,12 @@ class MasterLink:
                 heartbeats.received()
                 order: Order | None
                 if message is None:  # gRPC logs why it is not valid.
-                    epoch, order = invitation.epoch, _NOT_PROTOBUF
+                    epoch = invitation.epoch
+                    order = _NOT_PROTOBUF
                 else:
                     _record_next_heartbeat(message, heartbeats)
-                    epoch, order = message.epoch, decoder.decode(message)
+                    epoch = message.epoch
+                    order = decoder.decode(message)
                 if order is None:
                     continue
                 self._submit(OrderReceived(link_id, epoch, order))

@@ -123,7 +123,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
             )
             messages = _in_parts(self._idle_streams.with_deadline(request_iterator))
             exchange = self._leader_check.exchange(
-                self._links, link_id, leader, messages, receiver.receive, context
+                self._links, link_id, leader, messages, receiver.receive, context=context
             )
             try:
                 async with aclosing(exchange) as batches:
@@ -139,14 +139,16 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
 
     def _greeting(self, epoch: int) -> pb.MasterMessage:
         """Return an invitation to this epoch, or with 0 a mere greeting. Thousands share one."""
-        made_ms, message = self._greetings.get(epoch, (0, None))
-        if message is None or monotonic_ms() - made_ms > GREETING_CACHED_MS:
+        created_ms, message = self._greetings.get(epoch, (0, None))
+        if message is None or monotonic_ms() - created_ms > GREETING_CACHED_MS:
             agents = max(self._cluster_size(), self._admission.waiting + len(self._links))
             greeting = pb.Greeting(
                 master=self._describe_master(), agents=agents, is_invitation=bool(epoch)
             )
             message = pb.MasterMessage(epoch=epoch, greeting=greeting)
-            self._greetings = {e: each for e, each in self._greetings.items() if not (e and epoch)}
+            if epoch:  # Invitations to earlier epochs are never sent again.
+                for earlier_epoch in self._greetings.keys() - {0}:
+                    del self._greetings[earlier_epoch]
             self._greetings[epoch] = monotonic_ms(), message
         return message
 
@@ -429,17 +431,17 @@ def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agen
     if error is not None:
         raise BadMessage(f"agent id: {error}")
     return agent_link.Hello(
-        link_id,
-        AgentId(hello.agent_id) if hello.agent_id else None,
-        agent_info_from_proto(hello.info, boot_id=hello.boot_id, version=hello.version),
-        hello.inventory_digest,
-        hello.epoch_seen,
-        hello.is_short_of_space,
-        ip_address,
-        hello.can_bridge,
-        _broken_gpus(hello.broken_gpus),
-        tuple(hello.volume_roots),
-        _displayable(hello.stall),
+        link_id=link_id,
+        agent_id=AgentId(hello.agent_id) or None,
+        info=agent_info_from_proto(hello.info, boot_id=hello.boot_id, version=hello.version),
+        digest=hello.inventory_digest,
+        epoch_seen=hello.epoch_seen,
+        is_short_of_space=hello.is_short_of_space,
+        ip_address=ip_address,
+        can_bridge=hello.can_bridge,
+        broken_gpus=_broken_gpus(hello.broken_gpus),
+        volume_roots=tuple(hello.volume_roots),
+        stall=_displayable(hello.stall),
     )
 
 
@@ -452,8 +454,8 @@ def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:
 def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
     """Decode broken GPUs as bounded, printable strings, since they are stored and displayed."""
     found = {
-        printable(each.gpu)[:_GPU_CHARS_MAX]: _displayable(each.why)
-        for each in messages[:_BROKEN_GPUS_MAX]
+        printable(message.gpu)[:_GPU_CHARS_MAX]: _displayable(message.why)
+        for message in messages[:_BROKEN_GPUS_MAX]
     }
     return tuple(BrokenGpu(gpu, reason) for gpu, reason in found.items())
 

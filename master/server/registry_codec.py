@@ -192,14 +192,14 @@ def snapshot_chunks(snapshot: RegistrySnapshot) -> Iterator[bytes]:
 def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
     access = snapshot.access
     header = _Header(
-        snapshot.epoch,
-        snapshot.leader_id,
-        snapshot.command_version,
-        snapshot.rules_version,
-        access.version,
-        access.authorities,
-        access.revoked_masters,
-        access.retired_masters,
+        epoch=snapshot.epoch,
+        leader_id=snapshot.leader_id,
+        command_version=snapshot.command_version,
+        rules_version=snapshot.rules_version,
+        access_version=access.version,
+        authorities=access.authorities,
+        revoked_masters=access.revoked_masters,
+        retired_masters=access.retired_masters,
     )
     return {
         "header": [header],
@@ -234,11 +234,11 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
             for number, instance in instances
         ),
         "past_jobs": map(_StoredJob.from_record, snapshot.past_jobs),
-        "attempts": (replace(each, pages={}) for each in snapshot.attempts),
+        "attempts": (replace(attempts, pages={}) for attempts in snapshot.attempts),
         "attempt_pages": (
-            (each.job, number, page)
-            for each in snapshot.attempts
-            for number, page in each.pages.items()
+            (attempts.job, number, page)
+            for attempts in snapshot.attempts
+            for number, page in attempts.pages.items()
         ),
     }
 
@@ -292,10 +292,12 @@ class SnapshotDecoder:
         access = self.state.access
         match section:
             case "header":
-                state.epoch, state.leader_id = record.epoch, record.leader_id
+                state.epoch = record.epoch
+                state.leader_id = record.leader_id
                 state.command_version = record.command_version
                 state.rules_version = record.rules_version
-                access.version, access.authorities = record.access_version, record.authorities
+                access.version = record.access_version
+                access.authorities = record.authorities
                 access.revoked_masters = record.revoked_masters
                 access.retired_masters = record.retired_masters
             case "backups" | "restore":

@@ -57,10 +57,10 @@ def _summary_to_proto(summary: RunSummary) -> agent_link_pb2.RunSummary:
 
 def _summary_from_proto(message: agent_link_pb2.RunSummary) -> RunSummary:
     return RunSummary(
-        message.run_ms,
-        message.peak_memory_bytes,
-        message.cpu_ms,
-        message.last_error_line[:ERROR_LINE_CHARS_MAX],
-        _UPLOAD_FROM_PROTO.get(message.upload, Upload.FAILED),
-        CallCounts(message.calls_done, message.calls_failed),
+        run_ms=message.run_ms,
+        peak_memory_bytes=message.peak_memory_bytes,
+        cpu_ms=message.cpu_ms,
+        last_error_line=message.last_error_line[:ERROR_LINE_CHARS_MAX],
+        upload=_UPLOAD_FROM_PROTO.get(message.upload, Upload.FAILED),
+        calls=CallCounts(message.calls_done, message.calls_failed),
     )

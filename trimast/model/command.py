@@ -81,7 +81,9 @@ class Uri(Value):
         """Name of the hash function, and the expected hash in lower-case hex digits."""
         fragment = self.value.partition("#")[2]
         name, _, digits = fragment.partition("=")
-        return (name, digits.lower()) if name in _HEX_DIGITS else None
+        if name in _HEX_DIGITS:
+            return (name, digits.lower())
+        return None
 
     @property
     def is_stored(self) -> bool:
@@ -118,7 +120,9 @@ class Uri(Value):
 
 def content_name(sha256: str, uploader: str) -> str:
     """Return the name under which the masters store a user's file."""
-    return f"{sha256}.{quote(uploader, safe='')}" if uploader else sha256
+    if uploader:
+        return f"{sha256}.{quote(uploader, safe='')}"
+    return sha256
 
 
 def is_output_name(name: str) -> bool:
@@ -158,7 +162,8 @@ def validate_uri(uri: Uri) -> str | None:
         )
     try:
         parts = urlsplit(value)
-        host, _ = parts.hostname, parts.port
+        host = parts.hostname
+        _ = parts.port  # Reading the port validates it.
     except ValueError as error:
         return f"uri {redact_uri(value)} cannot be read: {error}"
     if scheme == "trimast":
@@ -177,19 +182,24 @@ def redact_uri(value: str) -> str:
     The password, query and fragment are removed, since they may contain secrets.
     """
     bare = re.split("[?#]", value, maxsplit=1)[0]
-    value = value if bare == value else f"{bare}{value[len(bare)]}***"
+    if bare != value:
+        value = f"{bare}{value[len(bare)]}***"
     scheme, separator, rest = value.partition("://")
     authority, slash, path = rest.partition("/")
     if separator and "@" in authority:
         value = f"{scheme}://***@{authority.rpartition('@')[2]}{slash}{path}"
-    return repr(value if len(value) <= 200 else f"{value[:200]}...")
+    if len(value) > 200:
+        value = f"{value[:200]}..."
+    return repr(value)
 
 
 def _scheme_of(value: str) -> str:
     if value.startswith("/"):
         return "file"
     scheme, separator, _ = value.partition(":")
-    return scheme.lower() if separator else ""
+    if separator:
+        return scheme.lower()
+    return ""
 
 
 def _path_of(value: str) -> str:

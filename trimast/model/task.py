@@ -131,7 +131,9 @@ def network_of(task: TaskInfo) -> Network:
     container = task.container
     if container is None:
         return Network.HOST
-    return container.network if container.image is None else container.image.network
+    if container.image is None:
+        return container.network
+    return container.image.network
 
 
 # The rules below reject invalid combinations of task settings. They apply to new launches only:
@@ -156,10 +158,10 @@ def _validate_ports(task: TaskInfo) -> str | None:
         return None
     if network_of(task) is not Network.BRIDGE:
         return "Task's port mappings need the network 'bridge'"
-    own = plain(task.resources)
-    for each in mappings:
-        if not own.covers(as_resources([each.host_port])):
-            return f"Task maps port {each.host_port}, which is not among the ports it asks for"
-    if len({(each.host_port, each.protocol) for each in mappings}) < len(mappings):
+    resources = plain(task.resources)
+    for mapping in mappings:
+        if not resources.covers(as_resources([mapping.host_port])):
+            return f"Task maps port {mapping.host_port}, which is not among the ports it asks for"
+    if len({(mapping.host_port, mapping.protocol) for mapping in mappings}) < len(mappings):
         return "Task maps a port of the machine twice"
     return None

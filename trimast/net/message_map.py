@@ -180,7 +180,9 @@ def _is_struct(kind: Any) -> bool:
 
 
 def _fields_of(kind: Any) -> tuple[Any, ...]:
-    return structs.fields(kind) if _is_struct(kind) else fields(kind)
+    if _is_struct(kind):
+        return structs.fields(kind)
+    return fields(kind)
 
 
 def _optional(kind: Any) -> Any:

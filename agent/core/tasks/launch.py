@@ -41,12 +41,12 @@ def on_run_tasks(
     effects: list[fx.AgentEffect] = []
     records: list[Record] = []
     consequences: list[Consequence] = []
-    refused: list[tuple[Task, _Rejection]] = []
+    rejected: list[tuple[Task, _Rejection]] = []
     for run in map(state.rules.task_users.with_default, order.tasks):
         key = run.key
-        refusal = _refusal(state, run)
-        if refusal is not None:
-            effects.append(RefuseOrder(refusal, epoch, key, run.fence))
+        reason_to_ignore = _reason_to_ignore(state, run)
+        if reason_to_ignore is not None:
+            effects.append(RefuseOrder(reason_to_ignore, epoch, key, run.fence))
             continue
         finished = state.tasks.get(key)
         if finished is not None:
@@ -67,7 +67,7 @@ def on_run_tasks(
         records.append(TaskAccepted(key, run.fence, metadata=metadata))
         rejection = _validate_start(state, run, shortage)
         if rejection is not None:
-            refused.append((task, rejection))
+            rejected.append((task, rejection))
             continue
         consequences.append(StartAllowed(key, run.fence))
         if metadata.executor_id is None:
@@ -76,17 +76,17 @@ def on_run_tasks(
                 consequences.append(ReportsWritten(key, run.fence, 1))
         else:
             # Its executor reports when it starts.
-            more, conflict = assign_executor(state, run, task, stamps)
-            records += more
+            executor_records, conflict = assign_executor(state, run, task, stamps)
+            records += executor_records
             if conflict is not None:
-                refused.append(
+                rejected.append(
                     (task, (TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED, conflict))
                 )
     if records:
         effects.append(write(state, records, consequences))
     # This comes last because batches must be written in the order in which they were created.
-    for task, end in refused:
-        effects += finish_task(state, stamps, task, *end)
+    for task, rejection in rejected:
+        effects += finish_task(state, stamps, task, *rejection)
     return effects
 
 
@@ -124,7 +124,9 @@ def _validate_start(state: AgentState, run: RunTask, shortage: str) -> _Rejectio
     if shortage:
         return TaskState.DROPPED, StatusReason.CONTAINER_LAUNCH_FAILED, shortage
     rejection = state.rules.task_users.validate_task(run)
-    return (TaskState.ERROR, StatusReason.TASK_UNAUTHORIZED, rejection) if rejection else None
+    if rejection:
+        return (TaskState.ERROR, StatusReason.TASK_UNAUTHORIZED, rejection)
+    return None
 
 
 def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
@@ -180,7 +182,9 @@ def on_process_started(
     is_new = task.pid == 0
     task.phase = Phase.RUNNING
     task.predecessor = None
-    task.pid, task.start_ticks, task.boot_id = event.pid, event.start_ticks, state.info.boot_id
+    task.pid = event.pid
+    task.start_ticks = event.start_ticks
+    task.boot_id = state.info.boot_id
     task.address = event.address
     effects: list[fx.AgentEffect] = []
     if is_recovered:
@@ -208,7 +212,8 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     if task.kill is not None and task.kill.by_order:
         task_state = TaskState.KILLED
         reason = StatusReason.TASK_KILLED_DURING_LAUNCH
-        message = "Killed before it was started" if event.is_revoked else message
+        if event.is_revoked:
+            message = "Killed before it was started"
     elif task.kill is not None:
         task_state = TaskState.DROPPED
         reason = StatusReason.AGENT_RESTARTED
@@ -222,7 +227,7 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     else:
         task_state = TaskState.FAILED
         reason = StatusReason.CONTAINER_LAUNCH_FAILED
-    return finish_task(state, stamps, task, task_state, reason, message)
+    return finish_task(state, stamps, task, task_state, reason, message=message)
 
 
 def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMetadata:
@@ -282,7 +287,7 @@ def _monitoring(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskM
     )
 
 
-def _refusal(state: AgentState, run: RunTask) -> OrderRefusal | None:
+def _reason_to_ignore(state: AgentState, run: RunTask) -> OrderRefusal | None:
     """Return the reason to ignore this order, or None if it is acceptable."""
     if state.stopping is not None:
         return OrderRefusal.STOPPING

@@ -121,13 +121,15 @@ def _rlimits(info: mesos_pb2.RLimitInfo) -> tuple[Rlimit, ...]:
             raise BadMessage(f"Task's rlimit {name} is too large; omit both limits for unlimited")
         if name in {rlimit.name for rlimit in rlimits}:
             raise BadMessage(f"Task's rlimit {name} is there twice")
-        bounds = (message.soft, message.hard) if message.HasField("soft") else (None, None)
-        rlimits.append(Rlimit(name, *bounds))
+        if message.HasField("soft"):
+            rlimits.append(Rlimit(name, message.soft, message.hard))
+        else:
+            rlimits.append(Rlimit(name))
     return tuple(rlimits)
 
 
 def _capabilities(linux: mesos_pb2.LinuxInfo) -> tuple[str, ...] | None:
-    """The union of all capability sets, since a task has the same capabilities in each."""
+    """Return the intersection of the capability sets, since a task has the same in each."""
     named = [
         getattr(linux, field)
         for field in ("bounding_capabilities", "effective_capabilities", "capability_info")
@@ -217,14 +219,14 @@ def _docker_image(message: mesos_pb2.ContainerInfo) -> ImageInfo:
         raise BadMessage("Task's docker must have the volume_driver 'local', or none")
     devices: list[str] = []
     volumes, parameters = _volumes(message)
-    for each in docker.parameters:
-        source = each.value.partition(":")[0]
-        if each.key == _DEVICE_KEY:
-            devices.append(_device(each))
-        elif each.key == _VOLUME_KEY and source.startswith("/"):
-            volumes.append(_volume_from_text(each.value))
-        elif each.key not in _WITHOUT_EFFECT:
-            parameters.append(_parameter(each))
+    for parameter in docker.parameters:
+        source = parameter.value.partition(":")[0]
+        if parameter.key == _DEVICE_KEY:
+            devices.append(_device(parameter))
+        elif parameter.key == _VOLUME_KEY and source.startswith("/"):
+            volumes.append(_volume_from_text(parameter.value))
+        elif parameter.key not in _WITHOUT_EFFECT:
+            parameters.append(_parameter(parameter))
     return ImageInfo(
         _name(docker.image),
         is_docker=True,
@@ -297,11 +299,11 @@ def _parameter(parameter: mesos_pb2.Parameter) -> tuple[str, str]:
 
 def _volumes(message: mesos_pb2.ContainerInfo) -> tuple[list[Volume], list[tuple[str, str]]]:
     """Return the host and sandbox volumes, and the named volumes as parameters."""
-    named = [each for each in message.volumes if each.source.type == _Source.DOCKER_VOLUME]
+    named = [volume for volume in message.volumes if volume.source.type == _Source.DOCKER_VOLUME]
     others = [
         _volume(volume) for volume in message.volumes if volume.source.type != _Source.DOCKER_VOLUME
     ]
-    return others, [(_VOLUME_KEY, _named_volume(each)) for each in named]
+    return others, [(_VOLUME_KEY, _named_volume(volume)) for volume in named]
 
 
 def _distinct(volumes: list[Volume]) -> tuple[Volume, ...]:
@@ -323,7 +325,9 @@ def _named_volume(message: mesos_pb2.Volume) -> str:
     path = message.container_path
     if not _VOLUME_NAME.fullmatch(name) or not path.startswith("/") or ":" in path:
         raise BadMessage(f"Task's docker_volume must have a name and an absolute path: {name!r}")
-    return f"{name}:{path}" + (":ro" if message.mode == mesos_pb2.Volume.RO else "")
+    if message.mode == mesos_pb2.Volume.RO:
+        return f"{name}:{path}:ro"
+    return f"{name}:{path}"
 
 
 def _volume_from_text(text: str) -> Volume:
@@ -410,9 +414,11 @@ def ports_to_proto(ports: tuple[PortMapping, ...], message: mesos_pb2.ContainerI
     if message.type != mesos_pb2.ContainerInfo.DOCKER and not message.network_infos:
         message.network_infos.add()
     owners = message.network_infos or [message.docker]
-    for each in ports:
+    for mapping in ports:
         owners[0].port_mappings.add(
-            host_port=each.host_port, container_port=each.container_port, protocol=each.protocol
+            host_port=mapping.host_port,
+            container_port=mapping.container_port,
+            protocol=mapping.protocol,
         )
 
 
@@ -427,7 +433,9 @@ def _port_mapping(message: mesos_pb2.ContainerInfo.DockerInfo.PortMapping) -> Po
 
 def _asks_for_any_address(field: str, info: mesos_pb2.NetworkInfo) -> bool:
     """Return whether the field requests any IPv4 address, as some frameworks always do."""
-    is_choosy = any(each.ip_address or each.protocol != _IPV4 for each in info.ip_addresses)
+    is_choosy = any(
+        address.ip_address or address.protocol != _IPV4 for address in info.ip_addresses
+    )
     return field == "ip_addresses" and not is_choosy
 
 
@@ -442,7 +450,7 @@ def container_status_to_proto(status: ContainerStatus, message: mesos_pb2.Contai
 
 
 def container_status_from_proto(message: mesos_pb2.ContainerStatus) -> ContainerStatus:
-    addresses = [each for info in message.network_infos for each in info.ip_addresses]
+    addresses = [address for info in message.network_infos for address in info.ip_addresses]
     return ContainerStatus(
         valid_text(message.container_id.value),
         message.executor_pid,

@@ -17,7 +17,8 @@ def labels_to_proto(labels: Iterable[tuple[str, str]]) -> mesos_pb2.Labels:
 
 
 _TO_PROTO: Final = {
-    each: mesos_pb2.DiscoveryInfo.Visibility.Value(each.name) for each in Visibility
+    visibility: mesos_pb2.DiscoveryInfo.Visibility.Value(visibility.name)
+    for visibility in Visibility
 }
 _FROM_PROTO: Final = {number: visibility for visibility, number in _TO_PROTO.items()}
 _TEXTS: Final = ("name", "environment", "location", "version")

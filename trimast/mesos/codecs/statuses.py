@@ -96,7 +96,7 @@ def status_from_proto(
     if message.uuid and len(message.uuid) != UUID_BYTES:
         raise BadMessage(f"a status uuid must have {UUID_BYTES} bytes, not {len(message.uuid)}")
     labels = labels_from_proto(message.labels) if message.HasField("labels") else ()
-    ours = dict(labels)
+    label_values = dict(labels)
     return StatusUpdate(
         framework_id=framework_id,
         task_id=TaskId(valid_text(message.task_id.value)),
@@ -109,8 +109,8 @@ def status_from_proto(
         fence=fence,
         reason=_REASON_FROM_PROTO.get(message.reason) if message.HasField("reason") else None,
         message=valid_text(message.message),
-        exit_code=_number(ours.get(EXIT_CODE_LABEL)),
-        signal=_number(ours.get(SIGNAL_LABEL)),
+        exit_code=_number(label_values.get(EXIT_CODE_LABEL)),
+        signal=_number(label_values.get(SIGNAL_LABEL)),
         executor_id=_executor_id(message),
         healthy=message.healthy if message.HasField("healthy") else None,
         check=(
@@ -124,7 +124,7 @@ def status_from_proto(
             if message.HasField("limitation")
             else None
         ),
-        is_paused=PAUSED_LABEL in ours,
+        is_paused=PAUSED_LABEL in label_values,
         container=(
             container_status_from_proto(message.container_status)
             if message.HasField("container_status")
@@ -137,7 +137,9 @@ def status_from_proto(
 
 def _executor_id(message: mesos_pb2.TaskStatus) -> ExecutorId | None:
     name = valid_text(message.executor_id.value)
-    return ExecutorId(name) if name and name != message.task_id.value else None
+    if name and name != message.task_id.value:
+        return ExecutorId(name)
+    return None
 
 
 def _number(text: str | None) -> int | None:

@@ -59,14 +59,15 @@ def task_info_from_proto(
     has_image = container is not None and container.image is not None
     if has_image and not is_custom:  # A custom executor decides what to do with the container.
         _refuse_beside_image(message)
+    command = NO_COMMAND
+    if has_command:
+        command = command_from_proto(message.command, has_image=has_image)
     return TaskInfo(
         task_id=TaskId(message.task_id.value),
         name=message.name,
         agent_id=AgentId(intern(message.agent_id.value)),
         resources=resources,
-        command=(
-            command_from_proto(message.command, has_image=has_image) if has_command else NO_COMMAND
-        ),
+        command=command,
         kill_grace_ms=_kill_grace_ms(message),
         labels=labels_from_proto(message.labels) if message.HasField("labels") else (),
         data=message.data,
@@ -127,7 +128,9 @@ def kill_grace_ms_from_proto(policy: mesos_pb2.KillPolicy) -> int | None:
 
 
 def _container_from_proto(message: mesos_pb2.TaskInfo) -> ContainerInfo | None:
-    return container_from_proto(message.container) if message.HasField("container") else None
+    if message.HasField("container"):
+        return container_from_proto(message.container)
+    return None
 
 
 def _refuse_beside_image(message: mesos_pb2.TaskInfo) -> None:
@@ -145,9 +148,9 @@ def _max_completion_ms(message: mesos_pb2.TaskInfo) -> int | None:
 
 
 def _kill_grace_ms(message: mesos_pb2.TaskInfo) -> int | None:
-    return (
-        kill_grace_ms_from_proto(message.kill_policy) if message.HasField("kill_policy") else None
-    )
+    if message.HasField("kill_policy"):
+        return kill_grace_ms_from_proto(message.kill_policy)
+    return None
 
 
 _Type = mesos_pb2.ExecutorInfo

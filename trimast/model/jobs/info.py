@@ -45,8 +45,11 @@ class Constraint(Value):
 
     def __str__(self) -> str:
         if self.text is None:
-            return f"!{self.name}" if self.is_negated else self.name
-        return f"{self.name}{'!=' if self.is_negated else '='}{self.text}"
+            if self.is_negated:
+                return f"!{self.name}"
+            return self.name
+        operator = "!=" if self.is_negated else "="
+        return f"{self.name}{operator}{self.text}"
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         found = any(
@@ -187,7 +190,9 @@ class JobInfo(Value):
     @property
     def min_started(self) -> int:
         """The fewest instances that can start at a time: all of a gang, and otherwise one."""
-        return self.count if self.is_gang else 1
+        if self.is_gang:
+            return self.count
+        return 1
 
     @property
     def port_count(self) -> int:
@@ -230,7 +235,9 @@ def task_id_of(job: JobName, number: int, attempt: int) -> TaskId:
 def resources_of(job: JobInfo, ports: tuple[int, ...]) -> Resources:
     """Return the resources that one instance uses on its agent."""
     needed = job.template.resources
-    return needed + as_resources(ports) if ports else needed
+    if ports:
+        return needed + as_resources(ports)
+    return needed
 
 
 def task_of(
@@ -251,7 +258,10 @@ def _assign_ports(container: ContainerInfo | None, ports: tuple[int, ...]) -> Co
     if container is None or not container.port_mappings:
         return container
     free = iter(sorted(ports))
-    mappings = (replace(e, host_port=e.host_port or next(free)) for e in container.port_mappings)
+    mappings = (
+        replace(mapping, host_port=mapping.host_port or next(free))
+        for mapping in container.port_mappings
+    )
     return replace(container, port_mappings=tuple(mappings))
 
 
@@ -265,7 +275,7 @@ def _map_ports(task: TaskInfo) -> dict[int, int]:
     if not task.resources.ranges:
         return {}
     mappings = () if task.container is None else task.container.port_mappings
-    published = {each.host_port: each.container_port for each in mappings}
+    published = {mapping.host_port: mapping.container_port for mapping in mappings}
     spans = dict(task.resources.ranges).get(PORTS, ())
     others = (n for first, last in spans for n in range(first, last + 1) if n not in published)
     return published | {port: port for port in islice(others, PORTS_MAX)}
@@ -274,12 +284,14 @@ def _map_ports(task: TaskInfo) -> dict[int, int]:
 def host_volumes_of(task: TaskInfo) -> list[Volume]:
     """Return the volumes of a task that are outside its sandbox."""
     image = None if task.container is None else task.container.image
-    return [] if image is None else [e for e in image.volumes if e.host_path.startswith("/")]
+    if image is None:
+        return []
+    return [volume for volume in image.volumes if volume.host_path.startswith("/")]
 
 
 def has_writable_volume(task: TaskInfo) -> bool:
     """Return whether a task can keep data on its agent."""
-    return not all(each.read_only for each in host_volumes_of(task))
+    return not all(volume.read_only for volume in host_volumes_of(task))
 
 
 def run_info(
@@ -294,8 +306,8 @@ def run_info(
     ports = tuple(mapped.values())
     command = _command_of(job, number, attempt, task.command, ports)
     if peers:
-        own = (("TRIMAST_COUNT", str(job.count)), ("TRIMAST_PEER_0", peers[0]))
-        variables = (*command.environment, *own, (PEERS, ",".join(peers)))
+        gang_variables = (("TRIMAST_COUNT", str(job.count)), ("TRIMAST_PEER_0", peers[0]))
+        variables = (*command.environment, *gang_variables, (PEERS, ",".join(peers)))
         command = replace(command, environment=variables)
     task = replace(task, command=command, container=_with_ports(task, mapped))
     if job.health_port is None or task.health_check is None or job.health_port >= len(ports):
@@ -337,7 +349,9 @@ def _with_ports(task: TaskInfo, mapped: dict[int, int]) -> ContainerInfo | None:
     pairs = mapped.items() if network_of(task) is Network.BRIDGE else ()
     mappings = (PortMapping(*pair, protocol) for pair in pairs for protocol in ("tcp", "udp"))
     container = replace(task.container, port_mappings=tuple(mappings))
-    return None if container == ContainerInfo() else container
+    if container == ContainerInfo():
+        return None
+    return container
 
 
 def _command_of(
@@ -360,18 +374,22 @@ def _command_of(
 
 
 def _item_of(job: JobInfo, number: int) -> str:
-    return job.items[number] if job.items else str(number)
+    if job.items:
+        return job.items[number]
+    return str(number)
 
 
 def _fill_in(job: JobInfo, number: int, text: str) -> str:
-    return substitute(text, _item_of(job, number)) if job.is_filled_in else text
+    if job.is_filled_in:
+        return substitute(text, _item_of(job, number))
+    return text
 
 
 def outputs_of(job: JobInfo, number: int) -> tuple[str, ...]:
     """Return the patterns of an instance's outputs. Its item stands for itself in them."""
     if not job.is_filled_in:
         return job.outputs
-    return tuple(substitute(each, glob.escape(_item_of(job, number))) for each in job.outputs)
+    return tuple(substitute(pattern, glob.escape(_item_of(job, number))) for pattern in job.outputs)
 
 
 def output_path(job: JobInfo, number: int, path: str) -> str:
