@@ -279,8 +279,7 @@ def _run_instance_from_proto(message: pb.RunInstance) -> RunTask:
     try:
         _refuse_unknown_fields(message)
         order = RUN_INSTANCE.read(message)
-        check_launch(order.task, order.options)
-        _check_resources(order.task.resources)
+        _check_instance(order)
     except Exception as error:  # Catch our own bugs too: the master would resend forever.
         return RunTask(
             framework_id,
@@ -293,6 +292,14 @@ def _run_instance_from_proto(message: pb.RunInstance) -> RunTask:
             decode_error=describe_decode_error(error),
         )
     return order
+
+
+def _check_instance(order: RunTask) -> None:
+    try:
+        check_launch(order.task, order.options)
+    except ValueError as error:
+        raise BadMessage(str(error)) from None
+    _check_resources(order.task.resources)
 
 
 def run_task_from_proto(message: pb.RunTask) -> RunTask:

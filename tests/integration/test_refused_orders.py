@@ -29,14 +29,13 @@ main()
 """
 
 AGENT_OF_AN_EARLIER_VERSION = """
-import trimast.mesos.codecs.tasks as codec
-read = codec.command_from_proto
-def strict(message, *args, **more):
-    for variable in message.environment.variables:
-        if variable.value == "new":
-            raise codec.BadMessage("this version knows nothing new")
-    return read(message, *args, **more)
-codec.command_from_proto = strict
+import trimast.agent.server.link_codec as codec
+check = codec.check_launch
+def strict(task, options):
+    if ("TRIMAST_ITEM", "new") in task.command.environment:
+        raise ValueError("this version knows nothing new")
+    check(task, options)
+codec.check_launch = strict
 from trimast.agent.__main__ import main
 main()
 """

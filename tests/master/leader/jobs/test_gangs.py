@@ -138,6 +138,7 @@ def test_instances_know_the_addresses_of_each_other() -> None:
     variables = [dict(run.task.command.environment) for run in cluster.started]
     peers = variables[0]["TRIMAST_PEERS"].split(",")
     assert variables[0]["TRIMAST_PEER_0"] == peers[0]
+    assert {run.options.peers for run in cluster.started} == {tuple(peers)}
     assert {each["TRIMAST_PEERS"] for each in variables} == {",".join(peers)}
     assert {each["TRIMAST_COUNT"] for each in variables} == {"4"}
     for run, each in zip(cluster.started, variables, strict=True):
