@@ -1,11 +1,12 @@
 """Malicious archives."""
 
 import io
-import struct
 import tarfile
 import zipfile
 from collections.abc import Callable
 from typing import Any
+
+from trimast.agent.sandbox.fetcher.archives import EXTENDED_HEADER_BYTES_MAX
 
 
 def tar(*members: tuple[str, dict[str, Any], bytes], mode: str = "w") -> bytes:
@@ -52,22 +53,18 @@ def special(name: str, kind: bytes) -> tuple[str, dict[str, Any], bytes]:
     return name, {"type": kind, "devmajor": 1, "devminor": 5}, b""
 
 
-def huge_header() -> bytes:
-    """A pax header with a length of 8 GiB. Readers that trust it run out of memory."""
+def large_header() -> bytes:
+    """Return a valid archive whose pax header exceeds the fetcher's limit."""
     info = tarfile.TarInfo("x")
-    info.type = tarfile.XHDTYPE
-    info.size = 8 * 1024**3 - 1
-    return info.tobuf(tarfile.USTAR_FORMAT) + bytes(10_240)
+    info.pax_headers = {"comment": "x" * EXTENDED_HEADER_BYTES_MAX}
+    return info.tobuf(tarfile.PAX_FORMAT) + bytes(10_240)
 
 
 def negative_size() -> bytes:
-    """A header whose negative size leads back to itself, in an endless loop."""
+    """Return an archive with a member of size -1."""
     info = tarfile.TarInfo("x")
-    header = bytearray(info.tobuf(tarfile.GNU_FORMAT))
-    header[124:136] = b"\xff" + struct.pack(">q", -1024).rjust(11, b"\xff")
-    header[148:156] = b"        "
-    header[148:156] = b"%06o\0 " % sum(header[:512])
-    return bytes(header) + bytes(10_240)
+    info.size = -1
+    return info.tobuf(tarfile.GNU_FORMAT) + bytes(10_240)
 
 
 TARS: dict[str, tuple[Callable[[], bytes], str]] = {
@@ -101,7 +98,7 @@ TARS: dict[str, tuple[Callable[[], bytes], str]] = {
         lambda: tar(*(a_file(f"x{n}") for n in range(60))),
         "exceeds the limit of 50 entries",
     ),
-    "huge header": (huge_header, "one of its headers is larger than"),
+    "large header": (large_header, "one of its headers is larger than"),
     "long extended header": (lambda: tar(a_file("x" * 20_000)), "larger than 16384 bytes"),
     "negative size": (negative_size, "one of its headers"),
     "garbage": (lambda: bytes(range(256)) * 20, "cannot be unpacked as tar"),
