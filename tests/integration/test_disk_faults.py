@@ -21,7 +21,7 @@ from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive, start_one
 from trimast.local.processes import is_alive
 from trimast.local.startup import log_of
-from trimast.replication.storage.data_directory import LOCK_FILE
+from trimast.replication.storage.identity import LOCK_FILE
 
 pytestmark = [
     pytest.mark.long,

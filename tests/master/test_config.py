@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from trimast.master.config import MasterConfig
-from trimast.master.leader.jobs.queue import QueuePolicy
+from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.master.leader.settings import LeaderSettings
 from trimast.process.settings import derive_settings
 
