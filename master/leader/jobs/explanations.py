@@ -20,6 +20,7 @@ from trimast.model.ports import PORTS, number_of_ports
 from trimast.model.resource_kind import kinds_in
 from trimast.model.resources import Resources, milli_text
 from trimast.model.status import BRAKE_REMEDY
+from trimast.model.strings import pluralize
 from trimast.model.units import duration_text
 
 NAMED_MAX = 3
@@ -302,13 +303,6 @@ _TEXTS = {
     UnschedulableReason.RESERVED: (_ARE, "reserved for another job"),
     UnschedulableReason.BUSY: (("lacks", "lack"), "free resources"),
 }
-
-
-def pluralize(number: int, noun: str) -> str:
-    """Return the number with its noun, such as "1 agent" or "2 agents"."""
-    if number == 1:
-        return f"{number} {noun}"
-    return f"{number} {noun}s"
 
 
 def _agents(number: int, verb: tuple[str, str]) -> str:
