@@ -64,7 +64,7 @@ def on_instance_reports_decided(
         state.ledger.release(agent_id, holder, freed)
     state.offer_soon({agent_id for agent_id, _, _ in event.outcome.freed_on}, now_ms)
     ids = {update.task_id: InstanceId.parse(update.task_id) for update in command.updates}
-    names = {instance_id.job for instance_id in ids.values()}
+    names = sorted({instance_id.job for instance_id in ids.values()})
     for update in event.outcome.reports:
         _record_result(state, ids[update.task_id], update, now_ms)
     _record_pace(state.jobs, ids, event.outcome, now_ms)
@@ -78,7 +78,7 @@ def on_instance_reports_decided(
 
 
 def _on_services_exited(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
-    for job in filter(None, map(state.registry.jobs.records.get, sorted(names))):
+    for job in filter(None, map(state.registry.jobs.records.get, names)):
         if job.info.is_service:
             on_services_changed(state, now_ms)
             if state.jobs.is_down_in_update(job.info.name):
