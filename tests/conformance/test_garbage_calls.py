@@ -221,6 +221,7 @@ async def say(framework: Framework, call: scheduler_pb2.Call) -> tuple[int, byte
     return response.status, response.body
 
 
+@pytest.mark.long
 def test_28_too_many_items_are_refused(lone: Served) -> None:
     async def story(client: Client, responses: int) -> None:
         framework = await subscribe(client, lone.leader, **AWARE)

@@ -112,6 +112,7 @@ def test_05_idle_connections_do_not_lock_out_others(lone: Served) -> None:
             connection.close()
 
 
+@pytest.mark.long
 def test_06_ten_thousand_pipelined_requests_are_answered(lone: Served) -> None:
     request = b"GET /version HTTP/1.1\r\n%b\r\n" % HOST
     with unharmed(lone), connect(lone.leader) as connection:

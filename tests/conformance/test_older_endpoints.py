@@ -282,6 +282,7 @@ def test_masters_have_no_files(served: Served) -> None:
     served.run(story)
 
 
+@pytest.mark.long
 def test_without_a_leader_the_response_is_503(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=0)
 

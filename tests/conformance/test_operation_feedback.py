@@ -4,6 +4,8 @@ import asyncio
 import base64
 import getpass
 
+import pytest
+
 from tests.conformance.scenarios import Served
 from tests.conformance.scheduler_stories import PATH, first_response, told
 from tests.conformance.strict_client import JSON, Client, Response, as_json
@@ -115,6 +117,7 @@ def test_an_operation_with_an_id_is_reported_until_it_is_acknowledged(
     asyncio.run(story())
 
 
+@pytest.mark.long
 def test_57_an_unacknowledged_status_outlives_the_agent_and_the_leader(
     start_cluster: StartCluster,
 ) -> None:

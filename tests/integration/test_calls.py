@@ -53,6 +53,7 @@ def _progress(cluster: ClusterFile) -> list[jobs.Progress]:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can limit memory")
+@pytest.mark.long
 def test_calls_fail_alone_and_the_job_counts_them(shared_cluster: ClusterFile) -> None:
     def act(number: int) -> int:
         if number == 35:

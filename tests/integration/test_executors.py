@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import psutil
+import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
 from trimast.examples.run_by_executor import ECHO
@@ -113,6 +114,7 @@ def test_an_executor_and_what_it_reports_outlive_the_agent(
     }
 
 
+@pytest.mark.long
 def test_a_group_of_an_executor_runs_and_one_may_exit_without_the_other(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:

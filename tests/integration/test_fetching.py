@@ -74,6 +74,7 @@ def test_a_task_has_all_its_files_or_fails(cluster: ClusterFile) -> None:
     asyncio.run(story())
 
 
+@pytest.mark.long
 def test_a_task_whose_agent_was_killed_while_fetching_never_starts(cluster: ClusterFile) -> None:
     ran = cluster.directory / "ran"
 

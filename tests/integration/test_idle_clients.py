@@ -97,6 +97,7 @@ def test_streams_without_a_hello_lock_out_neither_agents_nor_operators(tmp_path:
         asyncio.run(story(master.told("grpc")))
 
 
+@pytest.mark.long
 def test_bodies_that_never_end_hold_no_more_than_the_budget(tmp_path: Path) -> None:
     with running_master(tmp_path) as master:
         assert_keeps_to_the_budget(master, "/api/v1")

@@ -166,6 +166,7 @@ def test_files_that_a_job_brings_along_survive_the_leader(
     assert job.outputs() == {0: b"0", 1: b"1"}
 
 
+@pytest.mark.long
 def test_results_are_found_after_a_job_has_finished(
     shared_cluster: ClusterFile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -32,6 +32,7 @@ def test_job_commands_follow_a_rotation(cluster: JoinedCluster) -> None:
     assert len(json.loads(cluster.run("jobs", "--json", user="ann"))) == 1
 
 
+@pytest.mark.long
 def test_a_job_command_renews_an_expired_certificate(cluster: JoinedCluster) -> None:
     [certificate] = (cluster.directory / "users" / "ann").glob("*/cert.pem")
     cluster.let_expire(certificate.parent)

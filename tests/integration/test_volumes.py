@@ -5,6 +5,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from tests.harness import conditions
@@ -126,6 +127,7 @@ def test_a_task_finds_the_files_of_an_earlier_one_in_a_volume(start_cluster: Sta
     asyncio.run(story())
 
 
+@pytest.mark.long
 def test_a_task_whose_volume_was_deleted_fails(
     start_cluster: StartCluster,
 ) -> None:

@@ -53,6 +53,7 @@ def figure(page: Page, name: str) -> Locator:
     return page.locator(".figures > div", has=term).locator("strong")
 
 
+@pytest.mark.long
 def test_failures_are_explained_listed_and_retried_by_cause(
     shared_cluster: ClusterFile, tmp_path: Path
 ) -> None:

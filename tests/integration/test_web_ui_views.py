@@ -102,6 +102,7 @@ def test_the_files_of_a_finished_job_are_found_on_its_page(shared_cluster: Clust
         page.get_by_role("link", name="orbit.npy", exact=True).wait_for()
 
 
+@pytest.mark.long
 def test_each_run_of_a_task_has_its_own_page(shared_cluster: ClusterFile) -> None:
     masters = tuple(shared_cluster.master_addresses)
     for word in ("first", "second"):

@@ -107,6 +107,7 @@ def test_a_container_can_have_a_terminal(tell: Tell) -> None:
     tell(story)
 
 
+@pytest.mark.long
 def test_a_container_behind_a_bridge_has_an_address_also_for_the_next_agent(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         [port] = free_ports(1, Random())
@@ -222,6 +223,7 @@ def test_an_exit_is_repeated_after_a_restart_until_it_is_forgotten(tell: Tell) -
     tell(story)
 
 
+@pytest.mark.long
 def test_agents_of_two_clusters_can_have_tasks_with_the_same_name(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         other = ContainerNode(node.root / "other", node.podman, node.isolation, node.image)
