@@ -50,12 +50,15 @@ class Target:
         master: gRPC addresses separated by commas, from --master.
         directory: The directory of a local cluster or of a master, from --dir.
         timeout_s: How long to wait for the masters, from --timeout.
+        is_timeout_explicit: The user gave --timeout. Only then does it limit the whole command,
+            so that a command with many requests finishes on a healthy cluster by default.
     """
 
     cluster: str | None = None
     master: str | None = None
     directory: Path | None = None
     timeout_s: float = TIMEOUT_DEFAULT_S
+    is_timeout_explicit: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +150,14 @@ def masters_options(command: Callable[..., Any]) -> Callable[..., Any]:
         timeout_s: float,
         **other_options: Any,
     ) -> Any:
-        target = Target(cluster=cluster, master=master, directory=directory, timeout_s=timeout_s)
+        source = click.get_current_context().get_parameter_source("timeout_s")
+        target = Target(
+            cluster=cluster,
+            master=master,
+            directory=directory,
+            timeout_s=timeout_s,
+            is_timeout_explicit=source is click.core.ParameterSource.COMMANDLINE,
+        )
         return command(target=target, **other_options)
 
     decorated: Callable[..., Any] = with_target
@@ -159,8 +169,8 @@ def masters_options(command: Callable[..., Any]) -> Callable[..., Any]:
             default=TIMEOUT_DEFAULT_S,
             show_default=True,
             metavar="SECONDS",
-            help="How long to wait for the masters: in total, or for each request if the "
-            "command waits or streams.",
+            help="How long to wait for the masters in total. It applies to each request by "
+            "default, and if the command waits or streams.",
         ),
         click.option(
             "--dir",
@@ -215,6 +225,7 @@ def resolve_masters(target: Target, *, waits: bool = False) -> Masters:
             err=True,
         )
         timeout_s = min(timeout_s, UNCONFIGURED_TIMEOUT_S)
+    limits_command = target.is_timeout_explicit and not waits
     return Masters(
         addresses=found.masters,
         timeout_s=timeout_s,
@@ -224,7 +235,7 @@ def resolve_masters(target: Target, *, waits: bool = False) -> Masters:
         name=found.name,
         directory=found.directory,
         local_http=found.local_http,
-        budget=TimeBudget() if waits else TimeBudget(timeout_s),
+        budget=TimeBudget(timeout_s) if limits_command else TimeBudget(),
     )
 
 

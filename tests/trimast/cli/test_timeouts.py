@@ -12,6 +12,7 @@ import pytest
 from tests.harness.clients.command import CommandResult, trimast
 from tests.harness.clients.fake_master import FakeMaster, a_row
 from trimast.cli.__main__ import cli
+from trimast.cli.connection import Target, resolve_masters
 from trimast.master.views.rows import AgentRow, TaskRow
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
@@ -108,6 +109,12 @@ async def check_hung_writes(name: str, arguments: str) -> None:
     elif any(not route.startswith("GET") for route in routes):
         assert result.code != 0
         assert UNKNOWN_EFFECT in result.err, result.err
+
+
+def test_the_default_timeout_does_not_stop_a_command_with_many_requests() -> None:
+    budget = resolve_masters(Target(master="a:1")).budget
+    with budget.spend(3_600) as timeout_s:
+        assert timeout_s == 3_600
 
 
 def test_the_requests_of_a_command_share_its_timeout() -> None:

@@ -52,7 +52,7 @@ def audit(
     """
     if attempts and launches:
         raise InvalidUsage("choose either --attempts or --launches")
-    masters = resolve_masters(target, waits=verify)
+    masters = resolve_masters(target, waits=verify or attempts)
     if verify:
         with cli_errors():
             verdict = check_audit(masters)

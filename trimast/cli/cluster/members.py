@@ -32,7 +32,8 @@ retry_timeout_option = click.option(
 @json_option
 def list_members(target: Target, as_json: bool) -> None:
     """List the masters, including those that are still catching up."""
-    chosen = resolve_masters(target)
+    # Polling a frozen master may take the whole timeout, and another request follows.
+    chosen = resolve_masters(target, waits=True)
     with cli_errors():
         rows = _rows(chosen)
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
