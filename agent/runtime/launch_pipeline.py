@@ -26,6 +26,7 @@ from trimast.auth.principal import current_user, working_for
 from trimast.model.command import Uri
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.info import JOBS
+from trimast.model.resource_kind import volumes_in
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX, NO_SUMMARY, RunSummary
 from trimast.process.disk_threads import DiskThreads
 from trimast.process.fatal import start_critical_task
@@ -33,6 +34,8 @@ from trimast.process.fatal import start_critical_task
 BATCH_SIZE_MAX: Final = 32
 """The number of tasks that a thread prepares before the first of them is launched."""
 _THREADS_PER_USER: Final = 2
+_SELF_TEST: Final = "agent/self-test"
+"""The name under which the self-test has its own share of the threads."""
 _AGENT_ERRNOS: Final = {errno.EMFILE, errno.ENFILE, errno.EROFS}
 """Errors that every launch would meet. They must not use up retries until the stall is detected."""
 
@@ -59,6 +62,7 @@ class LaunchPreparerPool:
         self._batch_counts = Counter[str]()
         self._threads = DiskThreads("prepare", _THREADS_PER_USER, current_user=current_user)
         self._in_progress: set[asyncio.Task[None]] = set()
+        self._with_volumes: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
     def add(self, order: StartProcess) -> None:
@@ -69,10 +73,15 @@ class LaunchPreparerPool:
             asyncio.get_running_loop().call_soon(self._start_next_batch, order.owner)
 
     async def run_in_turn(self, function: Callable[[], None]) -> None:
-        """Call a function in a worker thread, after all batches that are in progress."""
-        if self._in_progress:
-            await asyncio.wait(self._in_progress)
-        await self._threads.run(function)
+        """Call a function in a worker thread, after the current batches that have no volumes.
+
+        Handing a volume over takes time for each of its files. If the self-test waited for that,
+        one user could make the agent count as stalled, and so move the work of all others.
+        """
+        if short_batches := self._in_progress - self._with_volumes:
+            await asyncio.wait(short_batches)
+        with working_for(_SELF_TEST):
+            await self._threads.run(function)
 
     async def close(self) -> None:
         """Finish the current batches, without calling `on_prepared`."""
@@ -94,6 +103,9 @@ class LaunchPreparerPool:
         task = start_critical_task(self._prepare(user, batch))
         self._in_progress.add(task)
         task.add_done_callback(self._in_progress.discard)
+        if any(volumes_in(order.task.resources) for order in batch):
+            self._with_volumes.add(task)
+            task.add_done_callback(self._with_volumes.discard)
 
     async def _prepare(self, user: str, batch: list[StartProcess]) -> None:
         with working_for(user):

@@ -41,7 +41,7 @@ class DiskThreads:
         """Call `operation` in a thread. Once it has a thread, cancellation does not stop it."""
         user = self._current_user()
         await self._threads.acquire(user)
-        # Without the context of its caller, a permission check would see an unrestricted user.
+        # Without the context of its caller, a permission check would see an anonymous user.
         call = partial(copy_context().run, operation, *arguments, **keywords)
         result = asyncio.get_running_loop().run_in_executor(self._executor, call)
         result.add_done_callback(partial(self._on_done, user))

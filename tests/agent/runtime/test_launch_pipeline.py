@@ -23,6 +23,7 @@ from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
 from trimast.agent.runtime.uids import UidAllocator
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.framework.operations import create_volume
 from trimast.model.command import CommandInfo, Uri
 
 
@@ -208,6 +209,31 @@ def test_slow_preparations_of_one_user_do_not_delay_another() -> None:
             pool.add(StartProcess(AGENT, KEY, 7, task_info(), "", owner=owner))
         try:
             assert await asyncio.wait_for(owners.get(), 20) == "ann"
+        finally:
+            released.set()
+            await pool.close()
+
+    asyncio.run(main())
+
+
+def test_the_self_test_does_not_wait_for_the_hand_over_of_large_volumes() -> None:
+    released = threading.Event()
+    started = threading.Semaphore(0)
+
+    class SlowPreparer:
+        def prepare(self, _order: StartProcess) -> None:
+            started.release()
+            released.wait()
+
+    async def main() -> None:
+        preparer: Any = SlowPreparer()
+        pool = LaunchPreparerPool(preparer, lambda *_: None)
+        volume = create_volume("db", "data", "data", disk_mib=1).resources
+        try:
+            for _ in range(2):
+                pool.add(StartProcess(AGENT, KEY, 7, replace(task_info(), resources=volume), ""))
+                assert await asyncio.to_thread(started.acquire, timeout=20)
+            await asyncio.wait_for(pool.run_in_turn(lambda: None), 20)
         finally:
             released.set()
             await pool.close()
