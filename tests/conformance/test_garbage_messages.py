@@ -85,13 +85,14 @@ def test_13_a_body_of_64_mib_is_refused(lone: Served) -> None:
 def test_13_too_many_keys_and_values_are_refused(lone: Served) -> None:
     keys = b",".join(b'"%d":0' % number for number in range(300_000))
     objects = b",".join([b'{"a":{"b":[]}}'] * 250_000)
+    few = b",".join(b'"%d":0' % number for number in range(50_000))
+    # The allocator keeps the memory of this valid request, so it comes before the measurement.
+    assert ask(lone.leader, post(OPERATOR, b'{"type":"GET_HEALTH",%b}' % few))[0] == 200
     with unharmed(lone):
         for body in (b"{%b}" % keys, b'{"type":[%b]}' % objects):
             status, response = ask(lone.leader, post(OPERATOR, body))
             assert status == 400
             assert b"more than 100000 values" in response
-        few = b",".join(b'"%d":0' % number for number in range(50_000))
-        assert ask(lone.leader, post(OPERATOR, b'{"type":"GET_HEALTH",%b}' % few))[0] == 200
 
 
 @pytest.mark.parametrize(
