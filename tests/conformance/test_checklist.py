@@ -309,6 +309,7 @@ def test_14_pids_have_the_format_of_mesos(served: Served) -> None:
 
 
 @pytest.mark.parametrize("how", ["killed", "frozen"])
+@pytest.mark.long
 def test_15_streams_end_with_the_leadership(start_cluster: StartCluster, how: str) -> None:
     cluster = start_cluster(masters=3, agents=0)
 

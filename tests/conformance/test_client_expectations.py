@@ -137,6 +137,7 @@ def test_a_follower_forwards_calls_of_an_open_stream(served: Served) -> None:
     served.run(story)
 
 
+@pytest.mark.long
 def test_a_client_with_one_address_survives_a_failover(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=1)
 
@@ -189,6 +190,7 @@ def test_no_master_accepts_a_call_of_a_lost_stream(start_cluster: StartCluster) 
     asyncio.run(story())
 
 
+@pytest.mark.long
 def test_a_master_that_was_frozen_ignores_subscriptions_of_clients_that_have_gone(
     start_cluster: StartCluster,
 ) -> None:

@@ -4,6 +4,8 @@ import asyncio
 import json
 from typing import Any
 
+import pytest
+
 from tests.conformance.outages import LEADER_WITHIN_S
 from tests.conformance.strict_client import Client, Response
 from tests.harness.cluster.local_cluster import StartCluster
@@ -14,6 +16,7 @@ MACHINE = {"hostname": "127.0.0.1"}
 WINDOW = {"machine_ids": [MACHINE], "unavailability": {"start": {"nanoseconds": 5}}}
 
 
+@pytest.mark.long
 def test_agents_on_a_machine_that_is_down_take_no_tasks(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=1)
 

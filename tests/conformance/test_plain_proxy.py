@@ -5,6 +5,8 @@ import json
 from contextlib import closing
 from http.client import HTTPConnection
 
+import pytest
+
 from tests.conformance.outages import LEADER_WITHIN_S, proxy_to
 from tests.conformance.scenarios import Framework, Served, a_task, subscribe
 from tests.conformance.strict_client import Client
@@ -38,6 +40,7 @@ def test_the_proxy_serves_a_cluster_without_certificates(served: Served) -> None
             assert json.load(connection.getresponse())["slaves"]
 
 
+@pytest.mark.long
 def test_a_framework_keeps_its_stream_over_a_failover(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=1)
 

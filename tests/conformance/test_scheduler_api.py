@@ -194,6 +194,7 @@ def test_protobuf_is_supported(served: Served) -> None:
     served.run(story)
 
 
+@pytest.mark.long
 def test_a_framework_keeps_its_id_after_a_failover(start_cluster: StartCluster) -> None:
     async def story(client: Client, cluster: ClusterFile, leader: str, follower: str) -> None:
         stream, _, framework_id = await subscribed(client, leader)

@@ -81,6 +81,7 @@ def test_a_data_directory_of_another_cluster_is_refused(start_cluster: StartClus
     assert "another" in done.stderr
 
 
+@pytest.mark.long
 def test_garbage_on_any_port_crashes_no_process(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=1)
     addresses = [address for m in cluster.masters for address in (m.http, m.grpc, m.raft)]

@@ -5,6 +5,7 @@ import json
 from typing import Any
 
 import aiohttp
+import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
 from trimast.cli.cluster.events import RETRY_S
@@ -47,6 +48,7 @@ async def failover_seen_at(address: str) -> dict[str, Any]:
         await asyncio.sleep(RETRY_S)
 
 
+@pytest.mark.long
 def test_every_master_has_the_same_events_under_the_same_index(
     start_cluster: StartCluster,
 ) -> None:

@@ -32,6 +32,7 @@ def cluster(start_cluster: StartCluster) -> ClusterFile:
     return start_cluster(masters=1, agents=1)
 
 
+@pytest.mark.long
 def test_a_command_runs_in_a_task(cluster: ClusterFile) -> None:
     async def story() -> None:
         launches = Launches()

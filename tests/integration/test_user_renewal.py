@@ -44,6 +44,7 @@ def test_a_job_command_renews_an_expired_certificate(cluster: JoinedCluster) -> 
     assert certificate.read_bytes() == renewed
 
 
+@pytest.mark.long
 def test_the_list_of_masters_renews_a_certificate_or_reports_the_error(
     cluster: JoinedCluster,
 ) -> None:

@@ -3,6 +3,8 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.status_recorder import Recorder
 from trimast.framework import (
@@ -26,6 +28,7 @@ def probe(line: str) -> Check:
     return Check(command, delay_ms=0, interval_ms=100, timeout_ms=5_000)
 
 
+@pytest.mark.long
 def test_tasks_are_checked_again_after_their_agent_was_killed(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:

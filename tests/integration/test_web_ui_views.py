@@ -88,6 +88,7 @@ def test_a_task_shows_its_files_and_usage_and_can_be_paused(start_cluster: Start
     assert urlopen(f"http:{link}").read() == b"one\n"
 
 
+@pytest.mark.long
 def test_the_files_of_a_finished_job_are_found_on_its_page(shared_cluster: ClusterFile) -> None:
     job = submit(
         "echo orbit; echo 1 > orbit.npy", clean=True, masters=shared_cluster.master_addresses

@@ -44,6 +44,7 @@ def test_killed_agents_find_their_tasks_again(start_cluster: StartCluster) -> No
     asyncio.run(story())
 
 
+@pytest.mark.long
 def test_down_also_stops_the_tasks_of_killed_agents(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=2)
 

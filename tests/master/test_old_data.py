@@ -33,6 +33,7 @@ def read_tree(directory: Path) -> dict[Path, tuple[bytes | None, int]]:
         "recover apply --data-dir old/m1 --plan plan --yes",
     ],
 )
+@pytest.mark.long
 def test_old_data_is_refused_and_unchanged(tmp_path: Path, command: str) -> None:
     old = tmp_path / "old"
     old.mkdir()

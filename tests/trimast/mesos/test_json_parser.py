@@ -116,6 +116,7 @@ _JSON: st.SearchStrategy[Any] = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.dictionaries(_KEYS, _JSON))
 def test_any_input_is_parsed_or_refused(value: dict[str, Any]) -> None:
     data = json.dumps(value).encode()

@@ -3,6 +3,8 @@
 import hashlib
 from pathlib import Path
 
+import pytest
+
 from tests.harness.clients.command import trimast
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.protos.trimast.v1 import cluster_pb2
@@ -101,6 +103,7 @@ def test_wrong_usage_and_missing_masters_have_their_own_exit_codes(tmp_path: Pat
     run(story())
 
 
+@pytest.mark.long
 def test_commands_for_data_directories_are_passed_on(tmp_path: Path) -> None:
     async def story() -> None:
         for command in ("inspect", "restore", "recover"):
