@@ -16,7 +16,7 @@ REQUEST_FUZZ_SECONDS ?= 3600
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
-	@echo "make quick     test the cores, in under 30 s"
+	@echo "make quick     test only the cores, without clusters"
 	@echo "make check     format, lint, types and unit tests"
 	@echo "make test      everything that CI runs, including real clusters"
 	@echo "make sim       simulate clusters under random faults (SEEDS=n; SEED=k replays one run)"
