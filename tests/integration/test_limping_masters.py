@@ -141,7 +141,9 @@ def test_all_views_name_a_frozen_disk(cluster: JoinedCluster, disks: list[LoopDi
             assert until(lambda: not read_status(cluster)["can_commit"])
             assert read_status(cluster)["problems"][0]["problem"] == CANNOT_COMMIT
             assert CANNOT_COMMIT in cluster.run("health", third, code=1)
-    assert until(lambda: read_status(cluster)["healthy"])
+    # The cluster as a whole is not healthy, since a token for masters is still valid.
+    assert until(lambda: read_status(cluster)["failure_tolerance"] == 1)
+    assert read_status(cluster)["can_commit"]
 
 
 @pytest.mark.parametrize("number", [0, 1], ids=["leader", "follower"])
