@@ -147,7 +147,7 @@ def test_an_agent_with_a_bug_gives_up_one_task_and_starts_again(tmp_path: Path) 
 def test_a_job_shows_why_an_agent_has_refused_an_instance(tmp_path: Path) -> None:
     """The master accepts the job, and an agent of another version cannot read a part of it."""
     items = tmp_path / "items"
-    items.write_text("old\nnew\nold\n")
+    items.write_text("old\nold\nnew\n")
     with running_master(tmp_path) as master:
         address = master.told("grpc")
 
@@ -164,7 +164,8 @@ def test_a_job_shows_why_an_agent_has_refused_an_instance(tmp_path: Path) -> Non
 
         agent = AgentProcess(tmp_path, address, program=("-c", AGENT_OF_AN_EARLIER_VERSION))
         try:
-            command = ("--", "sh", "-c", "echo $TRIMAST_ITEM")
+            # A refusal cancels the job, so the other instances must finish before it.
+            command = ("--max-parallel", "1", "--", "sh", "-c", "echo $TRIMAST_ITEM")
             trimast("submit", "--name", "odd", "--each-line", str(items), *command)
             trimast("job", "wait", "odd")
             assert "refused: this version knows nothing new" in trimast("job", "show", "odd")
