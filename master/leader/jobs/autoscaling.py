@@ -8,7 +8,7 @@ import math
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
-from trimast.master.leader.jobs.memory.scaling import ScalingHistory
+from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
 from trimast.master.leader.jobs.samples import samples_of
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState

@@ -18,9 +18,9 @@ from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.memory.reservations import Reservations
 from trimast.master.leader.jobs.memory.rollouts import Rollouts, SurgeClocks
 from trimast.master.leader.jobs.memory.rounds import Rounds
-from trimast.master.leader.jobs.memory.scaling import ScalingHistory
+from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
-from trimast.master.leader.jobs.memory.waiting import RequeueBacklog, WaitingJobs
+from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import StartInstances
