@@ -12,7 +12,7 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 REQUEST_FUZZ_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick test types tests compiled-tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup docs dist lock pictures protos clean
+.PHONY: help help-all setup demo quick mutants test types tests compiled-tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup docs dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
@@ -37,6 +37,7 @@ help-all: help
 	@echo "make test-torch         a distributed PyTorch program that loses a machine"
 	@echo "make test-upgrade       a rolling upgrade from an earlier build (FROM=COMMIT)"
 	@echo "make soak               hours of simulations, killed processes, full disks and malformed requests"
+	@echo "make mutants            put faults into the cores, and list those that no test notices (COUNT=100, SOURCE=path)"
 	@echo "make fuzz               fuzz each parser of untrusted input (FUZZ_SECONDS=60)"
 	@echo "make fuzz-api           check the HTTP API against its OpenAPI document, with schemathesis"
 	@echo "make bench              benchmarks, each beside a peer in the same run"
@@ -108,8 +109,13 @@ demo: .venv/installed
 CORES := agent/core master/leader master/registry master/views trimast/model
 # These measure CPU time, start processes, or simulate hours. `make check` runs them.
 NOT_QUICK := test_loop_latency or test_listen_policy or a_clock_that_was_hours_ahead
+CORE_TESTS := -m "not long" -k "not ($(NOT_QUICK))" $(addprefix tests/,$(CORES))
 quick: setup
-	$(BIN)/pytest -q -n 2 -m "not long" -k "not ($(NOT_QUICK))" $(addprefix tests/,$(CORES))
+	$(BIN)/pytest -q -n 2 $(CORE_TESTS)
+
+mutants: setup
+	$(BIN)/python -m tests.mutants --source $(or $(SOURCE),$(CORES)) $(if $(COUNT),--count $(COUNT)) \
+		$(if $(SEED),--seed $(SEED)) -- $(CORE_TESTS)
 
 check: setup
 	$(BIN)/ruff format --check .
