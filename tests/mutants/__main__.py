@@ -31,7 +31,7 @@ def main() -> int:
     )
     with TemporaryDirectory() as directory:
         runner = MutantRunner(sample, Path(directory))
-        options = ["-qq", "--tb=no", f"--basetemp={directory}/tests"]
+        options = ["-qq", "--tb=no", "--assert=plain", f"--basetemp={directory}/tests"]
         exit_code = pytest.main([*options, *arguments.pytest_arguments], plugins=[runner])
     if exit_code == pytest.ExitCode.OK:
         print(f"The tests kill {len(sample) - len(runner.survivors)} of {len(sample)} mutants.")
