@@ -98,7 +98,7 @@ def on_command_requested(
     if isinstance(command, SubmitJob):
         access = state.registry.access
         grant = access.grant_of(by) if is_enrolled else FULL_ACCESS
-        budget = budget_for(state, grant)
+        budget = budget_for(state.settings, grant)
         error = command.validate_capacity(state.registry, by, budget)
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)
@@ -188,7 +188,7 @@ def on_command_decided(
         case FinishUpdate() as command:
             update_jobs(state, (command.job,), now_ms)
             keep_room_for_replacements(state, command.job, now_ms)
-            return kill_tasks(state, _tasks_of(outcome))
+            return kill_tasks(state.agents, _tasks_of(outcome))
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)
         case ReleaseHold() as command:

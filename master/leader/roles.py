@@ -52,7 +52,7 @@ def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> li
     order.apply_settings(change.name for change in command.changes)
     if order.has_guarantees and not had_guarantees:
         for agent_id in state.ledger.accounts.keys() - state.allocator.agents.keys():
-            update_usage_outside(state, agent_id)
+            update_usage_outside(state.allocator, state.ledger, agent_id)
     effects: list[LeaderEffect] = []
     for change in command.changes:
         for offer in _offers_in(state, change.name):
@@ -63,8 +63,8 @@ def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> li
     state.jobs.backlog.is_cluster_changed = True
     state.offer_soon(state.allocator.agents, now_ms)
     # They were prefetched under the previous quotas.
-    prefetched = (prefetched_tasks(state, name) for name in state.registry.jobs.prefetched)
-    return effects + revoke_prefetched(state, chain.from_iterable(prefetched))
+    prefetched = (prefetched_tasks(state.registry, name) for name in state.registry.jobs.prefetched)
+    return effects + revoke_prefetched(state.agents, chain.from_iterable(prefetched))
 
 
 def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:

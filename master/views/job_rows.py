@@ -306,7 +306,9 @@ def count_calls(state: LeaderState | None, job: JobRecord) -> Calls | None:
         return None
     counts = [job.calls]
     if state is not None:
-        counts.extend(sample.calls for sample in samples_of(state, job.info.name))
+        counts.extend(
+            sample.calls for sample in samples_of(state.registry, state.agents, job.info.name)
+        )
     done = sum(calls.done for calls in counts)
     failed = sum(calls.failed for calls in counts)
     return Calls(job.info.calls, done, failed)
@@ -552,7 +554,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         unreachable=state.registry.number_unreachable(job.info.name),
         replaced_at_ms=_replaced_at_ms(state, job),
         limits=tuple(_explain_quotas(state, job.info)),
-        to_restart=number_to_restart(state, job),
+        to_restart=number_to_restart(state.registry, state.jobs.rollouts, job),
         prefetched=len(jobs.prefetched.get(job.info.name, ())),
         avoided=avoided_agents,
         avoided_until_ms=avoided_until_ms,

@@ -41,7 +41,7 @@ def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[Lea
         return []
     state.allocator.remove_agent(agent_id)
     state.schedule_by(PeriodicTask.DRAIN_AGENTS, now_ms, now_ms)
-    revocations = revoke_prefetched(state, state.registry.tasks_of_agent(agent_id))
+    revocations = revoke_prefetched(state.agents, state.registry.tasks_of_agent(agent_id))
     return [*withdraw_offers_of_agent(state, agent_id), *revocations]
 
 
@@ -115,7 +115,7 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
             if stops:
                 moved += 1
             effects += stops
-    return effects + stop_attempts(state, overdue, StopReason.DRAINED, now_ms)
+    return effects + stop_attempts(state, state.registry.jobs, overdue, StopReason.DRAINED, now_ms)
 
 
 def _move(
@@ -128,7 +128,7 @@ def _move(
     for number, old_attempt in list(moved.items()):
         instance = instances.get(number)
         if instance is None or (
-            instance.attempt != old_attempt and is_instance_up(state, name, number)
+            instance.attempt != old_attempt and is_instance_up(state.registry, name, number)
         ):
             del moved[number]
     # An instance that is both here and in `moved` has not been stopped yet, or has come back.
@@ -154,7 +154,7 @@ def _down_for_update(state: LeaderState, job: JobRecord) -> set[int]:
     return {
         number
         for number, instance in state.registry.jobs.instances[name].items()
-        if not is_instance_up(state, name, number)
+        if not is_instance_up(state.registry, name, number)
         or (
             job.is_updating
             and instance.version == job.version

@@ -5,6 +5,7 @@ Autoscaler of Kubernetes. All measurements are in the leader's memory; see docs/
 """
 
 import math
+from collections.abc import Iterable
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
@@ -14,6 +15,7 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import ScaleJob
+from trimast.model.agent_link import TaskSample
 from trimast.model.jobs.info import Scale
 
 INTERVAL_MS: Final = 10_000
@@ -44,14 +46,19 @@ def scale_services(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if job is None or job.info.scale is None or job.held or job.cancelled:
         history.summary = ""
         return []
-    count = _choose_count(state, job, job.info.scale, history, now_ms)
+    samples = samples_of(state.registry, state.agents, name)
+    count = _choose_count(samples, job, job.info.scale, history, now_ms)
     if count == job.info.count or state.registry.restore.is_held:
         return []
     return [propose(state, ScaleJob(name, count, history.summary), now_ms)]
 
 
 def _choose_count(
-    state: LeaderState, job: JobRecord, scale: Scale, history: ScalingHistory, now_ms: int
+    samples: Iterable[TaskSample],
+    job: JobRecord,
+    scale: Scale,
+    history: ScalingHistory,
+    now_ms: int,
 ) -> int:
     count = job.info.count
     request = job.info.template.resources.scalar_milli("cpus")
@@ -63,11 +70,7 @@ def _choose_count(
         history.desired.append((now_ms, count))  # This also holds the count after a failover.
     while history.desired and history.desired[0][0] <= now_ms - STABLE_MS:
         history.desired.popleft()
-    used = [
-        sample.cpu_milli
-        for sample in samples_of(state, job.info.name)
-        if sample.cpu_milli is not None
-    ]
+    used = [sample.cpu_milli for sample in samples if sample.cpu_milli is not None]
     if not used:
         history.desired.append((now_ms, count))
         history.summary = "no instance has reported its CPU use yet"

@@ -6,6 +6,7 @@ from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.stops import stop_if_cancelled
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.cron import RunCronJob, is_past
 from trimast.master.registry.jobs.limits import JobBudget
@@ -31,7 +32,7 @@ def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if job is not None:
             run, next_ms = _check(job, calendar_ms)
             if run is not None:
-                budget = budget_for(state, state.registry.access.grant_of(job.owner))
+                budget = budget_for(state.settings, state.registry.access.grant_of(job.owner))
                 effects.append(propose(state, run, now_ms, budget=budget))
         wait_ms = CHECKED_EVERY_MS
         if next_ms is not None:
@@ -60,6 +61,7 @@ def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | N
         return None, None
     try:
         next_ms = next_due_ms(cron, calendar_ms)
+        # Only the latest missed time counts, so an outage is not followed by a burst of runs.
         due_ms = last_due_ms(cron, calendar_ms, after_ms=calendar_ms - cron.max_delay_ms)
     except ValueError:
         return None, None  # This master does not know the time zone; `explain` says so.
@@ -68,9 +70,8 @@ def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | N
     return RunCronJob(job.info.name, due_ms), next_ms
 
 
-def budget_for(state: LeaderState, grant: Grant | None) -> JobBudget:
+def budget_for(settings: LeaderSettings, grant: Grant | None) -> JobBudget:
     """Return the limits on jobs for a user with these permissions."""
-    settings = state.settings
     jobs = settings.jobs_max
     size = settings.job_bytes_max
     if grant is not None and grant.is_operator:

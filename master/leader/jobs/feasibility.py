@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 from trimast.master.leader.agents.usable_resources import usable_free, usable_total
 from trimast.master.leader.allocator.shares import times_within
+from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgents
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.ready_agents import update_agent_index
-from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, AgentState, Participant, TaskRecord
 from trimast.model.attributes import Attribute
@@ -141,42 +141,42 @@ class Snapshot:
         may_grow: Whether machines are assumed to be added, so that guarantees set nothing aside.
     """
 
-    def __init__(self, state: LeaderState, job: JobInfo, agent_ids: Iterable[AgentId] = ()) -> None:
-        self.state: Final = state
+    def __init__(self, cluster: Cluster, job: JobInfo, agent_ids: Iterable[AgentId] = ()) -> None:
+        self.cluster: Final = cluster
         self.job: Final = job
         self.rooms: dict[AgentId, Room] = {}
         self.released: dict[Participant, Resources] = {}
         self.stopped = 0
         self.planned: dict[str, Resources] = {}
         self.may_grow = False
-        self._running = state.registry.jobs.running_on(job.name)
-        self._starting = state.jobs.starts.on_agents.get(job.name) or Counter()
-        self._failing = state.jobs.failing.of(job.name)
+        self._running = cluster.registry.jobs.running_on(job.name)
+        self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
+        self._failing = cluster.jobs.failing.of(job.name)
         for agent_id in agent_ids:
-            if agent_id in state.registry.agents:
+            if agent_id in cluster.registry.agents:
                 self.add(agent_id)
 
     def add(self, agent_id: AgentId) -> Room:
         """Take a registered agent into consideration."""
-        state = self.state
-        link = state.agents.active_link(agent_id)
-        free = usable_free(state, agent_id)
+        cluster = self.cluster
+        link = cluster.agents.active_link(agent_id)
+        free = usable_free(cluster, agent_id)
         room = Room(
-            state.registry.agents[agent_id],
-            usable_total(state, agent_id),
+            cluster.registry.agents[agent_id],
+            usable_total(cluster, agent_id),
             free,
             running=self.running_on(agent_id),
             is_failing=agent_id in self._failing,
             is_connected=link is not None,
-            is_stalled=agent_id in state.agents.stalled,
+            is_stalled=agent_id in cluster.agents.stalled,
             is_short_of_space=link is not None and link.is_short_of_space,
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
         )
         self.rooms[agent_id] = room
-        if agent_id in state.jobs.reservations.by_agent:
+        if agent_id in cluster.jobs.reservations.by_agent:
             room.free = NOTHING
-            room.owed = state.jobs.reservations.on(agent_id, self.job)
+            room.owed = cluster.jobs.reservations.on(agent_id, self.job)
             room.add_free(free)
         return room
 
@@ -198,7 +198,7 @@ class Snapshot:
         if is_own:
             self.stopped += 1
         # The tasks of a lost agent no longer count against quotas.
-        if self.state.ledger.accounts[task.agent_id].lost is None:
+        if self.cluster.ledger.accounts[task.agent_id].lost is None:
             self.release_quota(task.participant, task.info.resources)
         if (room := self.rooms.get(task.agent_id)) is not None:
             room.add_free(task.info.resources)
@@ -238,27 +238,28 @@ def assess(snapshot: Snapshot, wanted: int) -> Verdict:
 
 def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     """Return the part of `assess` that needs no agents: `max_parallel` and quotas."""
-    state = snapshot.state
+    cluster = snapshot.cluster
     job = snapshot.job
     needed = job.template.resources
     least = wanted if job.is_gang else 1
-    active = number_active(state.registry, job) + state.jobs.starts.count(job.name)
+    # Proposed starts count, or two turns before a commit could both use the last slot.
+    active = number_active(cluster.registry, job) + cluster.jobs.starts.count(job.name)
     count = min(wanted, job.max_parallel - active + snapshot.stopped)
     if count < least:
         return Verdict(0, Obstacle.MAX_PARALLEL)
-    order = state.allocator.order
+    order = cluster.allocator.order
     if not order.has_quotas:
         return Verdict(count)
-    state.update_shares()
+    cluster.update_shares()
     with order.assuming(released=snapshot.released):
-        reserved = [*state.jobs.reservations.quota_against(job), *snapshot.planned.items()]
+        reserved = [*cluster.jobs.reservations.quota_against(job), *snapshot.planned.items()]
         count = times_within(needed, order.headroom(job.role, reserved), count)
         if count < least:
             return Verdict(0, Obstacle.QUOTA)
         if snapshot.may_grow:
             return Verdict(count)
         unguaranteed = times_within(needed, order.unguaranteed(jobs_of(job.role)), count)
-    reservation = state.jobs.reservations.by_job.get(job.name)
+    reservation = cluster.jobs.reservations.by_job.get(job.name)
     replacements = 0
     if reservation is not None and reservation.purpose is Purpose.REPLACEMENT:
         # These were stopped on the promise of a restart, which no guarantee of others may break.
@@ -271,44 +272,44 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
 
 def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     """Return the part of `assess` that would hold even if all other jobs were gone."""
-    state = snapshot.state
+    cluster = snapshot.cluster
     job = snapshot.job
     least = job.min_started
     most = job.max_per_agent or _UNLIMITED
-    limits = state.allocator.order.limits_of(job.role)
+    limits = cluster.allocator.order.limits_of(job.role)
     if times_within(job.template.resources, limits, least) < least:
         return Obstacle.QUOTA_TOO_SMALL
-    eligible = _eligible_agents(state, job)
+    eligible = _eligible_agents(cluster, job)
     if sum(min(per_agent, most) * len(agent_ids) for per_agent, agent_ids in eligible) < least:
         return Obstacle.NO_AGENT
     # Running instances are no obstacle if they stop first, as those of a gang always do.
     if job.max_per_agent is None or job.is_gang or snapshot.stopped:
         return None
-    is_below = (snapshot.running_on(agent_id) < most for agent_id in eligible_agents(state, job))
+    is_below = (snapshot.running_on(agent_id) < most for agent_id in eligible_agents(cluster, job))
     if any(is_below):
         return None
     return Obstacle.MAX_PER_AGENT
 
 
-def count_possible(state: LeaderState, job: JobInfo, without: Container[AgentId]) -> int:
+def count_possible(cluster: Cluster, job: JobInfo, without: Container[AgentId]) -> int:
     """Return how many instances the ready agents, except for some, could run if they were idle."""
     possible = 0
-    for per_agent, agent_ids in _eligible_agents(state, job):
+    for per_agent, agent_ids in _eligible_agents(cluster, job):
         remaining = sum(1 for agent_id in agent_ids if agent_id not in without)
         possible += min(per_agent, job.max_per_agent or per_agent) * remaining
     return possible
 
 
-def eligible_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
+def eligible_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
     """Yield the ready agents that could run an instance if they were idle."""
-    return (agent_id for _, agent_ids in _eligible_agents(state, job) for agent_id in agent_ids)
+    return (agent_id for _, agent_ids in _eligible_agents(cluster, job) for agent_id in agent_ids)
 
 
-def candidate_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
+def candidate_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
     """Yield the ready agents that may have room now. `unschedulable_reason` has the last word."""
-    index = state.jobs.agents
-    accounts = state.ledger.accounts
-    agents = state.registry.agents
+    index = cluster.jobs.agents
+    accounts = cluster.ledger.accounts
+    agents = cluster.registry.agents
 
     def fits(agent_id: AgentId) -> bool:
         free = accounts[agent_id].free
@@ -321,10 +322,10 @@ def candidate_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
     return index.search((job.template.resources, job.ports, job.constraints), fits)
 
 
-def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
+def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
     """Return groups of agents, each with the number of instances that one of them could run."""
-    update_agent_index(state)
-    index = state.jobs.agents
+    update_agent_index(cluster)
+    index = cluster.jobs.agents
     volumes = tuple(host_volumes_of(job.template))
     # The key must have everything that the loop below reads from the job.
     key = job.template.resources, job.ports, job.constraints, needs_bridge(job), volumes

@@ -6,6 +6,7 @@ from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import rescind_unanswered
 from trimast.master.leader.frameworks.unanswered_offers import unanswered_offers
 from trimast.master.leader.jobs.feasibility import Snapshot, assess, candidate_agents
+from trimast.master.leader.jobs.interfaces import Planning
 from trimast.master.leader.jobs.placement import Placer
 from trimast.master.leader.jobs.queue_updates import RECLAIM_OFFERS_AFTER_MS, wake_for_changes
 from trimast.master.leader.jobs.starts import CHECKS_MAX, CHECKS_PER_JOB, STARTED_MAX, try_to_start
@@ -38,9 +39,18 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     while checks < CHECKS_MAX and scheduler.uncompared and not effects:
         job = state.registry.jobs.records.get(scheduler.uncompared.pop())
         checks += CHECKS_PER_JOB
-        if job is not None and job.info.name in scheduler.queue:
-            checks += len(offers)
-            effects = _start_on_offers(state, job, offers, now_ms)
+        if job is None or job.info.name not in scheduler.queue:
+            continue
+        checks += len(offers)
+        taken, count = _choose_offers(state, job, offers, now_ms)
+        if not taken:
+            continue
+        effects = rescind_unanswered(state, taken, now_ms)
+        # Index the freed resources and take them at once, before an allocation offers them again.
+        wake_for_changes(state, now_ms)
+        start = try_to_start(state, Snapshot(state, job.info), job, count, now_ms)
+        if isinstance(start, StartInstances):
+            effects.append(propose(state, start, now_ms))
     wait_ms = state.settings.tick_ms
     if scheduler.uncompared or effects:
         wait_ms = RECLAIM_OFFERS_AFTER_MS
@@ -48,9 +58,10 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-def _start_on_offers(
-    state: LeaderState, job: JobRecord, offers: list[Offer], now_ms: int
-) -> list[LeaderEffect]:
+def _choose_offers(
+    state: Planning, job: JobRecord, offers: list[Offer], now_ms: int
+) -> tuple[list[Offer], int]:
+    """Return the offers to rescind for a job, and how many instances it should then start."""
     info = job.info
     agent_ids = [offer.agent_id for offer in offers]
     if info.is_gang:
@@ -60,19 +71,13 @@ def _start_on_offers(
         snapshot.rescind(offer)
     wanted = len(state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms)))
     if not wanted:
-        return []
+        return [], 0
     count = assess(snapshot, wanted).instances
     if not count:
-        return []
+        return [], 0
     # A trial placement shows which offers are needed. It must not advance the real port picker.
     agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count)
+    # This is an approximation: the count assumes the quota of all offers, but only these are
+    # rescinded. The start checks the quota again.
     taken = [offer for offer in offers if offer.agent_id in agents]
-    if not taken:
-        return []
-    effects = rescind_unanswered(state, taken, now_ms)
-    # Index the freed resources and take them at once, before an allocation offers them again.
-    wake_for_changes(state, now_ms)
-    start = try_to_start(Snapshot(state, info), job, count, now_ms)
-    if isinstance(start, StartInstances):
-        effects.append(propose(state, start, now_ms))
-    return effects
+    return taken, count

@@ -22,7 +22,9 @@ from trimast.master.leader.jobs.feasibility import (
     eligible_agents,
     jobs_of,
 )
+from trimast.master.leader.jobs.interfaces import Planning
 from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.master.leader.jobs.memory.preemption import PreemptionSearch
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation, Reservations
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
@@ -55,14 +57,15 @@ def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     for name in take_batch(scheduler.preemption.claimants, 1):
         job = state.registry.jobs.records.get(name)
         if job is not None and name in scheduler.queue:
-            effects = _preempt_for(state, job, now_ms)
+            stops = _preempt_for(state, scheduler.preemption, job, now_ms)
+            effects = [propose(state, stop, now_ms) for stop in stops]
     state.reschedule(
         PeriodicTask.PREEMPT_INSTANCES, now_ms, is_more=bool(scheduler.preemption.claimants)
     )
     return effects
 
 
-def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
+def _find_claimants(state: Planning, now_ms: int) -> Iterator[JobName]:
     """Yield the jobs that may have victims, so that no others are compared with all tasks."""
     scheduler = state.jobs
     jobs = state.registry.jobs
@@ -75,6 +78,7 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
     since_ms = state.wall_ms(now_ms) - OWED_AFTER_MS
     for role in scheduler.queue.roles:
         is_short = order.is_below_guarantee(role)
+        # This bounds the work. A job further back cannot preempt until it has moved up.
         names = islice(scheduler.queue.of(role), JOBS_PER_ROLE_MAX)
         for job in filter(None, map(jobs.records.get, names)):
             priority = job.info.priority
@@ -84,7 +88,10 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
                 yield job.info.name
 
 
-def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEffect]:
+def _preempt_for(
+    state: Planning, search: PreemptionSearch, job: JobRecord, now_ms: int
+) -> list[StopInstances]:
+    """Reserve room for a job, and return the stops that free it."""
     info = job.info
     scheduler = state.jobs
     wall_ms = state.wall_ms(now_ms)
@@ -95,14 +102,16 @@ def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[Leader
     state.update_shares()
     order = state.allocator.order
     owed = order.times_owed(info.role, info.template.resources, waiting)
+    # Otherwise several jobs of the role would each preempt for the same unmet guarantee.
     owed -= _number_promised(order, scheduler.reservations, info, waiting)
     has_waited = wall_ms - scheduler.waiting.since_ms[info.name] >= PREEMPT_AFTER_MS
+    # Until the longer delay has passed, only the guarantee justifies a victim.
     wanted = waiting if has_waited else owed
     least = waiting if info.is_gang else 1
     if not waiting or wanted < least:
         return []
     plan = _Plan(Snapshot(state, info), owed, has_waited=has_waited)
-    plan.make_room(wanted)
+    plan.make_room(wanted, search)
     # Nothing is stopped unless the job can then start. Room for part of a gang is useless.
     if not plan.victims or not assess(plan.snapshot, wanted).instances:
         return []
@@ -118,12 +127,12 @@ def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[Leader
     )
     scheduler.reservations.put(info.name, reservation)
     if count == PREEMPTED_FOR_MAX:
-        scheduler.preemption.unfinished.add(info.name)
+        search.unfinished.add(info.name)
     numbers: dict[JobName, list[int]] = {}
     for task in plan.victims:
         numbers.setdefault(task.instance_id.job, []).append(task.instance_id.number)
     return [
-        propose(state, StopInstances(victim, tuple(found), StopReason.PREEMPTED), now_ms)
+        StopInstances(victim, tuple(found), StopReason.PREEMPTED)
         for victim, found in numbers.items()
     ]
 
@@ -146,6 +155,9 @@ def _number_promised(order: RoleTree, reservations: Reservations, job: JobInfo, 
 class _Plan:
     """Chooses victims for one instance after the other, the newest of the lowest priority first.
 
+    The choice is greedy, so it may stop more work than the best plan would. A member of a gang
+    counts as one victim, although the rest of its gang stops with it.
+
     Args:
         owed: The number of instances that the role's guarantee covers. Only these may displace
             other roles.
@@ -166,8 +178,8 @@ class _Plan:
         self._own_role: list[TaskRecord] = []
         self._victim_ids: set[int] = set()
 
-    def make_room(self, wanted: int) -> None:
-        self._collect_candidates()
+    def make_room(self, wanted: int, search: PreemptionSearch) -> None:
+        self._collect_candidates(search)
         priorities = {
             self._priority_of(task) for tasks in self._candidates.values() for task in tasks
         }
@@ -180,18 +192,17 @@ class _Plan:
                 while self.agents.total() < wanted and self._add_instance(agent_id, priority):
                     pass
 
-    def _collect_candidates(self) -> None:
-        state = self.snapshot.state
+    def _collect_candidates(self, search: PreemptionSearch) -> None:
+        cluster = self.snapshot.cluster
         job = self.snapshot.job
         examined = 0
-        search = state.jobs.preemption
-        for agent_id in search.rotate(list(eligible_agents(state, job))):
+        for agent_id in search.rotate(list(eligible_agents(cluster, job))):
             if examined >= TASKS_MAX:
                 search.cut_short(len(self._candidates))
                 break
             self.snapshot.add(agent_id)
             tasks = [
-                task for task in state.registry.tasks_of_agent(agent_id) if task.holds_resources
+                task for task in cluster.registry.tasks_of_agent(agent_id) if task.holds_resources
             ]
             examined += 1 + len(tasks)
             for task in tasks:
@@ -203,7 +214,7 @@ class _Plan:
         self._own_role = sorted((task for task in found if task.role == job.role), key=self._rank)
 
     def _may_stop(self, task: TaskRecord) -> bool:
-        registry = self.snapshot.state.registry
+        registry = self.snapshot.cluster.registry
         job = self.snapshot.job
         if task.framework_id != JOBS or task.kill is not None or registry.restore.protects(task):
             return False
@@ -217,11 +228,11 @@ class _Plan:
         return self._has_waited and other.info.priority <= job.priority - PRIORITY_DISTANCE
 
     def _priority_of(self, task: TaskRecord) -> int:
-        return self.snapshot.state.registry.jobs.records[task.instance_id.job].info.priority
+        return self.snapshot.cluster.registry.jobs.records[task.instance_id.job].info.priority
 
     def _rank(self, task: TaskRecord) -> tuple[int, bool, int, str]:
         """Order victims. An `at_most_once` instance cannot run again, and a new one loses least."""
-        other = self.snapshot.state.registry.jobs.records[task.instance_id.job].info
+        other = self.snapshot.cluster.registry.jobs.records[task.instance_id.job].info
         return other.priority, other.is_at_most_once, -task.fence, task.info.task_id
 
     def _agents_by_victim(self) -> list[AgentId]:
@@ -276,7 +287,7 @@ class _Plan:
         self, tasks: list[TaskRecord], priority: int | None, taken: dict[str, Resources]
     ) -> Iterator[TaskRecord]:
         """Yield the tasks that may still be stopped. Every other role keeps its guarantee."""
-        order = self.snapshot.state.allocator.order
+        order = self.snapshot.cluster.allocator.order
         role = self.snapshot.job.role
         for task in tasks:
             if priority is None or self._priority_of(task) > priority:

@@ -7,15 +7,20 @@ anyway, and only for the next fraction of a second: see `memory/pace.py`.
 
 from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile
-from typing import Final
+from typing import Final, Protocol
 
 from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.allocator.ledger import holder_of
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.interfaces import Proposer
 from trimast.master.leader.jobs.feasibility import Snapshot, assess, jobs_of
+from trimast.master.leader.jobs.interfaces import Cluster, Planning, PlanningMemory
+from trimast.master.leader.jobs.memory.pace import Pace
+from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.starts import (
@@ -25,6 +30,7 @@ from trimast.master.registry.jobs.starts import (
     limits_on,
 )
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
@@ -38,8 +44,22 @@ REVOKED_MAX: Final = 500
 """The most tasks to revoke in one event loop iteration. The others start shortly."""
 
 
+class PrefetchingMemory(PlanningMemory, Protocol):
+    """Adds the durations of instances and the prefetches in flight."""
+
+    paces: dict[JobName, Pace]
+    prefetches: PendingPrefetches
+
+
+class Prefetching(Planning, Proposer, Protocol):
+    """The parts that plan and propose prefetches."""
+
+    @property
+    def jobs(self) -> PrefetchingMemory: ...
+
+
 def prefetch_behind(
-    state: LeaderState, tasks: Iterable[TaskRecord], now_ms: int
+    state: Prefetching, tasks: Iterable[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
     """Prefetch further instances of the same jobs behind these running tasks."""
     if not state.settings.place_jobs:
@@ -62,14 +82,14 @@ def on_instances_prefetched(
     return [run_task(state, link.link_id, task) for task, link in links if link is not None]
 
 
-def revoke_prefetched(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
+def revoke_prefetched(agents: AgentPresence, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
     """Ask agents to give back those tasks that have not started.
 
     The agents confirm with a report, which returns the instances to the queue.
     """
     effects: list[LeaderEffect] = []
     for task in islice((task for task in tasks if task.behind is not None), REVOKED_MAX):
-        link = state.agents.active_link(task.agent_id)
+        link = agents.active_link(task.agent_id)
         if link is not None:
             order = KillTask(JOBS, task.info.task_id, grace_ms=None, unless_started=True)
             effects.append(SendOrder(link.link_id, order))
@@ -83,20 +103,20 @@ def revoke_overdue_prefetches(state: LeaderState, now_ms: int) -> list[LeaderEff
     since_ms = state.wall_ms(now_ms) - WAIT_MAX_MS
     prefetched = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
     return revoke_prefetched(
-        state, takewhile(lambda task: task.launched_at_ms <= since_ms, prefetched)
+        state.agents, takewhile(lambda task: task.launched_at_ms <= since_ms, prefetched)
     )
 
 
-def prefetched_tasks(state: LeaderState, name: JobName) -> Iterator[TaskRecord]:
+def prefetched_tasks(registry: RegistryState, name: JobName) -> Iterator[TaskRecord]:
     """Yield the tasks of a job that are prefetched on agents."""
-    jobs = state.registry.jobs
+    jobs = registry.jobs
     for number in jobs.prefetched.get(name, ()):
         task_id = task_id_of(name, number, jobs.instances[name][number].attempt)
-        yield state.registry.tasks[TaskKey(JOBS, task_id)]
+        yield registry.tasks[TaskKey(JOBS, task_id)]
 
 
 def _plan_prefetch(
-    state: LeaderState, name: JobName, running: list[TaskRecord], now_ms: int
+    state: Prefetching, name: JobName, running: list[TaskRecord], now_ms: int
 ) -> PrefetchInstances | None:
     jobs = state.registry.jobs
     job = state.registry.jobs.records.get(name)
@@ -125,7 +145,7 @@ def _plan_prefetch(
 
 
 def _missing(
-    state: LeaderState, job: JobRecord, running: list[TaskRecord], length: int, now_ms: int
+    state: Prefetching, job: JobRecord, running: list[TaskRecord], length: int, now_ms: int
 ) -> dict[TaskId, int]:
     """Return how many more instances to prefetch, keyed by the last task of each queue."""
     missing: dict[TaskId, int] = {}
@@ -140,6 +160,7 @@ def _missing(
         if queued > length // 2 or queued == length or last in state.jobs.prefetches.extended:
             continue
         agent_id = task.agent_id
+        # The first of the job's tasks on an agent decides for all of them.
         if agent_id not in is_next:
             is_next[agent_id] = _is_next(state, job, task, now_ms)
         if is_next[agent_id]:
@@ -147,7 +168,7 @@ def _missing(
     return missing
 
 
-def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) -> bool:
+def _is_next(state: Planning, job: JobRecord, task: TaskRecord, now_ms: int) -> bool:
     """Return whether the job would get the resources of its running task back if that exited."""
     info = job.info
     agent_id = task.agent_id
@@ -156,6 +177,8 @@ def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) 
         return False
     if not _could_follow(state, info, task):
         return False
+    # A prefetch bypasses the allocation, so it must win both of its contests: this one within the
+    # role, and the one among roles and frameworks below.
     if not state.jobs.queue.is_next(info, job.owner, job.index):
         return False
 
@@ -180,7 +203,7 @@ def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) 
     )
 
 
-def _could_follow(state: LeaderState, job: JobInfo, task: TaskRecord) -> bool:
-    snapshot = Snapshot(state, job, (task.agent_id,))
+def _could_follow(cluster: Cluster, job: JobInfo, task: TaskRecord) -> bool:
+    snapshot = Snapshot(cluster, job, (task.agent_id,))
     snapshot.release(task)
     return assess(snapshot, 1).instances > 0

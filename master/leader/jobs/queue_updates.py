@@ -9,16 +9,19 @@ from itertools import islice
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.interfaces import Timers
 from trimast.master.leader.jobs.feasibility import Snapshot, find_lasting_obstacle, jobs_of
+from trimast.master.leader.jobs.interfaces import Cluster, Planning, PlanningMemory, Queueing
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.memory.rounds import QuotaLeft
+from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog
 from trimast.master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
-from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.dependencies import is_blocked, validate_dependencies
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.ids import JobName
 
@@ -30,7 +33,7 @@ RECLAIM_OFFERS_AFTER_MS: Final = 100
 """How long a new job waits for free resources before it is compared with open offers."""
 
 
-def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
+def update_jobs(state: Queueing, names: Iterable[JobName], now_ms: int) -> None:
     """Requeue these changed jobs, and the jobs that depend on those that have finished."""
     if not state.settings.place_jobs:
         return
@@ -47,25 +50,27 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
                 due_ms = now_ms + RECLAIM_OFFERS_AFTER_MS
                 state.schedule_by(PeriodicTask.RECLAIM_OFFERS, due_ms, now_ms)
         if (job is None or job.ended_at_ms is not None) and name in jobs.dependents:
-            requeue_soon(state, jobs.dependents[name], now_ms)
+            requeue_soon(state, state.jobs.backlog, jobs.dependents[name], now_ms)
     if scheduler.reservations.has_released:
         state.offer_soon((), now_ms)
 
 
-def requeue_soon(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
+def requeue_soon(
+    timers: Timers, backlog: RequeueBacklog, names: Iterable[JobName], now_ms: int
+) -> None:
     """Requeue any number of jobs, in batches."""
-    state.jobs.backlog.add(names)
-    if state.jobs.backlog.outdated:
-        state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
+    backlog.add(names)
+    if backlog.outdated:
+        timers.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
 
 
-def on_services_changed(state: LeaderState, now_ms: int) -> None:
+def on_services_changed(state: Queueing, now_ms: int) -> None:
     """Requeue the jobs that services had left no room for."""
-    requeue_soon(state, state.jobs.waiting.blocked_by_services, now_ms)
+    requeue_soon(state, state.jobs.backlog, state.jobs.waiting.blocked_by_services, now_ms)
     state.jobs.waiting.blocked_by_services.clear()
 
 
-def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
+def requeue(state: Queueing, name: JobName, now_ms: int) -> None:
     """Put a job where it belongs: into the queue, among the unschedulable jobs, or into neither."""
     scheduler = state.jobs
     job = state.registry.jobs.records.get(name)
@@ -86,11 +91,12 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         scheduler.waiting.end_wait(name)
         if role is not None and not scheduler.queue.has_role(role):
             withdraw(state, role, now_ms)
-    if name in scheduler.reservations.by_job and not _needs_reservation(scheduler, job):
+    has_reservation = name in scheduler.reservations.by_job
+    if has_reservation and not _needs_reservation(state.registry.jobs, scheduler, job):
         scheduler.reservations.drop(name)
 
 
-def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
+def _is_schedulable(state: Queueing, job: JobRecord, now_ms: int) -> bool:
     scheduler = state.jobs
     jobs = state.registry.jobs
     name = job.info.name
@@ -110,7 +116,7 @@ def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
     return True
 
 
-def _needs_reservation(scheduler: JobScheduler, job: JobRecord | None) -> bool:
+def _needs_reservation(jobs: JobsState, scheduler: PlanningMemory, job: JobRecord | None) -> bool:
     if job is None or job.held or job.cancelled:
         return False
     name = job.info.name
@@ -125,20 +131,20 @@ def _needs_reservation(scheduler: JobScheduler, job: JobRecord | None) -> bool:
         return True
     # A replacement is not queued while the attempt that it replaces still holds its place.
     for number, attempt in reservation.replaces.items():
-        instance = scheduler.jobs.instance(name, number)
+        instance = jobs.instance(name, number)
         if instance is not None and instance.is_running and instance.attempt == attempt:
             return True
     return False
 
 
-def wake(state: LeaderState, role: str, now_ms: int) -> None:
+def wake(state: Queueing, role: str, now_ms: int) -> None:
     """Give a role a turn in the next allocation."""
     state.jobs.rounds.wake(role)
     state.allocator.wake(jobs_of(role))
     state.offer_soon((), now_ms)
 
 
-def withdraw(state: LeaderState, role: str, now_ms: int) -> None:
+def withdraw(state: Queueing, role: str, now_ms: int) -> None:
     """Take the jobs of a role out of fair sharing, so that others may borrow its guarantee."""
     state.jobs.rounds.forget(role)
     if jobs_of(role) in state.allocator.order:
@@ -148,7 +154,7 @@ def withdraw(state: LeaderState, role: str, now_ms: int) -> None:
             state.offer_soon((), now_ms)
 
 
-def wake_for_changes(state: LeaderState, now_ms: int) -> None:
+def wake_for_changes(state: Queueing, now_ms: int) -> None:
     """Wake the roles that freed resources or quotas may help. Call this before each allocation."""
     scheduler = state.jobs
     state.update_shares()
@@ -159,7 +165,7 @@ def wake_for_changes(state: LeaderState, now_ms: int) -> None:
     for agent_id in freed:
         scheduler.agents.mark_freed(agent_id)
         if agent_id not in state.allocator.agents:
-            update_usage_outside(state, agent_id)
+            update_usage_outside(state.allocator, state.ledger, agent_id)
     has_released = scheduler.reservations.has_released
     state.allocator.reconsider(scheduler.reservations.released)
     scheduler.reservations.clear_released()
@@ -171,6 +177,7 @@ def wake_for_changes(state: LeaderState, now_ms: int) -> None:
     for role in scheduler.queue.roles:
         quota_before = rounds.over_quota.get(role)
         if quota_before is None:
+            # The freed resources may suit none of its jobs. The turn finds that out.
             is_helped = has_freed
         else:
             quota_now = quota_left(state, role)
@@ -182,19 +189,20 @@ def wake_for_changes(state: LeaderState, now_ms: int) -> None:
             state.allocator.wake(jobs_of(role))
 
 
-def quota_left(state: LeaderState, role: str) -> QuotaLeft:
+def quota_left(cluster: Cluster, role: str) -> QuotaLeft:
     """Return what limits and guarantees allow a role. Its jobs wait for an amount to grow."""
-    order = state.allocator.order
-    state.update_shares()
+    order = cluster.allocator.order
+    cluster.update_shares()
     parts = {"limit": order.headroom(role, ()), "guarantee": order.unguaranteed(jobs_of(role))}
     return {(kind, name): milli for kind, part in parts.items() for name, milli in part.items()}
 
 
 def _has_grown(before: QuotaLeft, after: QuotaLeft) -> bool:
+    # An amount that is absent has become unlimited.
     return any(key not in after or after[key] > milli for key, milli in before.items())
 
 
-def _reassess_if_due(state: LeaderState, now_ms: int) -> None:
+def _reassess_if_due(state: Planning, now_ms: int) -> None:
     """Reassess all waiting jobs after agents or quotas have changed; many jobs only once a tick."""
     backlog = state.jobs.backlog
     waiting = state.jobs.waiting
@@ -206,7 +214,7 @@ def _reassess_if_due(state: LeaderState, now_ms: int) -> None:
     backlog.begin_reassessment(waiting, next_ms=now_ms + state.settings.tick_ms)
 
 
-def _requeue_outdated(state: LeaderState, now_ms: int) -> None:
+def _requeue_outdated(state: Queueing, now_ms: int) -> None:
     scheduler = state.jobs
     scanned_max = scheduler.agents.scanned + SCANNED_MAX
     for name in list(islice(scheduler.backlog.outdated, REQUEUED_MAX)):
@@ -226,16 +234,22 @@ def requeue_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     _requeue_outdated(state, now_ms)
     if len(scheduler.queue) > queued:  # A dependent job does not wait for the offer interval.
         state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
-    effects: list[LeaderEffect] = []
-    for name in take_batch(scheduler.backlog.doomed, REQUEUED_MAX):
+    cancellations = _take_doomed(jobs, scheduler.backlog)
+    if scheduler.backlog.doomed:
+        state.reschedule(PeriodicTask.REQUEUE_JOBS, now_ms, is_more=True)
+    return [propose(state, cancel, now_ms) for cancel in cancellations]
+
+
+def _take_doomed(jobs: JobsState, backlog: RequeueBacklog) -> list[ControlJob]:
+    """Return the commands that cancel a batch of jobs whose dependencies have failed."""
+    cancellations: list[ControlJob] = []
+    for name in take_batch(backlog.doomed, REQUEUED_MAX):
         job = jobs.records.get(name)
         # The dependency may have been retried since the job was found doomed.
         if job is not None and (reason := validate_dependencies(jobs, job)) is not None:
             cancel = ControlJob(name, JobAction.CANCEL, reason, is_for_dependency=True)
-            effects.append(propose(state, cancel, now_ms))
-    if scheduler.backlog.doomed:
-        state.reschedule(PeriodicTask.REQUEUE_JOBS, now_ms, is_more=True)
-    return effects
+            cancellations.append(cancel)
+    return cancellations
 
 
 def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
@@ -244,7 +258,7 @@ def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     scheduler = state.jobs
     due = scheduler.waiting.take_due(state.wall_ms(now_ms), REQUEUED_MAX)
     update_jobs(state, due[:REQUEUED_MAX], now_ms)
-    requeue_soon(state, due[REQUEUED_MAX:], now_ms)
+    requeue_soon(state, state.jobs.backlog, due[REQUEUED_MAX:], now_ms)
     # Losing an agent or a framework changes quotas without freeing anything.
     update_agent_index(state)
     if scheduler.rounds.over_quota or (

@@ -6,10 +6,11 @@ Rolling updates, rolling restarts, drains and moves all use this.
 from collections import Counter
 from collections.abc import Sequence
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import rescind
+from trimast.master.leader.interfaces import Proposer, Rescinding
 from trimast.master.leader.jobs.feasibility import (
     Snapshot,
     UnschedulableReason,
@@ -20,18 +21,22 @@ from trimast.master.leader.jobs.feasibility import (
     unschedulable_reason,
 )
 from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.interfaces import Cluster, Planning
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import Placer, find_home
-from trimast.master.leader.jobs.scheduler import JobScheduler
-from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.ports import PortPicker
 
 TRIED_MAX: Final = 50
 """The most instances without room for a replacement to examine in one call."""
+
+
+class Replacing(Planning, Rescinding, Proposer, Protocol):
+    """The parts that find room for replacements, take it from offers, and propose the stops."""
 
 
 class _Option(NamedTuple):
@@ -42,7 +47,7 @@ class _Option(NamedTuple):
 
 
 def replace_instances(
-    state: LeaderState,
+    state: Replacing,
     job: JobRecord,
     numbers: Sequence[int],
     limit: int,
@@ -58,7 +63,7 @@ def replace_instances(
     offer_choices = [False]
     if state.ledger.open_offers:
         offer_choices.append(True)
-    for candidates, surges in _list_options(state, job, numbers):
+    for candidates, surges in _list_options(state.registry, job, numbers):
         if not candidates:
             continue
         for takes_offers in offer_choices:
@@ -67,6 +72,7 @@ def replace_instances(
             )
             if not chosen:
                 continue
+            # The room is reserved before anything is freed, so that no other job takes it.
             reserve_replacements(state, job, chosen, agents, now_ms)
             effects: list[LeaderEffect] = []
             if takes_offers:
@@ -84,7 +90,7 @@ def replace_instances(
     return [], []
 
 
-def _list_options(state: LeaderState, job: JobRecord, numbers: Sequence[int]) -> list[_Option]:
+def _list_options(registry: RegistryState, job: JobRecord, numbers: Sequence[int]) -> list[_Option]:
     """Return the ways to replace instances, those that cost the least availability first."""
     if not job.info.update.surges:
         return [_Option(numbers, surges=False)]
@@ -92,12 +98,12 @@ def _list_options(state: LeaderState, job: JobRecord, numbers: Sequence[int]) ->
     healthy: list[int] = []
     dispensable: list[int] = []
     for number in numbers:
-        outgoing = outgoing_task(state.registry, name, number)
+        outgoing = outgoing_task(registry, name, number)
         if outgoing is not None:
             # The outgoing attempt serves until it is killed. After that, the surge must end first.
             if outgoing.kill is None:
                 dispensable.append(number)
-        elif is_instance_up(state, name, number):
+        elif is_instance_up(registry, name, number):
             healthy.append(number)
         else:
             dispensable.append(number)
@@ -109,7 +115,7 @@ def _list_options(state: LeaderState, job: JobRecord, numbers: Sequence[int]) ->
 
 
 def find_replaceable(
-    state: LeaderState,
+    cluster: Cluster,
     job: JobRecord,
     numbers: Sequence[int],
     limit: int,
@@ -123,27 +129,29 @@ def find_replaceable(
         surges: The instances keep running, so their replacements need room beside them.
     """
     info = job.info
-    registry = state.registry
+    registry = cluster.registry
     instances = registry.jobs.instances.get(info.name, {})
     # Instances that are down already have the first claim on any room.
-    pending = {number: None for number in _numbers_down(state.jobs, job) if number not in numbers}
+    pending = {number: None for number in _numbers_down(cluster, job) if number not in numbers}
     if info.is_gang:
         # Stopping one instance stops the whole gang, so all others count as down.
         pending = dict.fromkeys(number for number in instances if number not in numbers[:1])
         numbers = numbers[:1]
         limit = 1
-    snapshot = Snapshot(state, info, eligible_agents(state, info))
+    snapshot = Snapshot(cluster, info, eligible_agents(cluster, info))
     for agent_id, room in snapshot.rooms.items():
         if info.is_gang:
             room.is_failing = False  # A gang uses failing agents as a last resort.
         if takes_offers:
-            for offer in state.ledger.offers_of(agent_id):
+            for offer in cluster.ledger.offers_of(agent_id):
+                # This is cautious: the offer still counts against quotas.
                 room.add_free(offer.resources)
     for number in pending:
         if instances[number].is_running:
             snapshot.release(registry.task_of_instance(info.name, number))
     chosen: list[int] = []
     fitting = sum(count_placeable(info, room, info.count) for room in snapshot.rooms.values())
+    # The choice is greedy. It misses instances that make room only if they stop together.
     for position, number in enumerate(numbers):
         rejected = position - len(chosen)
         if len(chosen) == limit or rejected == TRIED_MAX:
@@ -162,24 +170,25 @@ def find_replaceable(
     wanted = info.count if info.is_gang else len(pending) + len(chosen)
     count = assess(snapshot, wanted).instances
     placer = Placer(info, snapshot.rooms.values(), PortPicker())
+    # A start prefers the agent with the data, so the reservation must prefer it too.
     homes = filter(
-        None, (find_home(state.registry, info, number) for number in (*pending, *chosen))
+        None, (find_home(cluster.registry, info, number) for number in (*pending, *chosen))
     )
     agents = Counter(islice(filter(placer.place_on, homes), count))
     return chosen, agents + Counter(placer.place(count - agents.total()))
 
 
-def can_move(state: LeaderState, job: JobRecord, number: int) -> bool:
+def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
     """Return whether another agent can take a running instance: at once for a service."""
     info = job.info
-    task = state.registry.task_of_instance(job.info.name, number)
-    others = [agent_id for agent_id in eligible_agents(state, info) if agent_id != task.agent_id]
-    snapshot = Snapshot(state, info, others)
+    task = cluster.registry.task_of_instance(job.info.name, number)
+    others = [agent_id for agent_id in eligible_agents(cluster, info) if agent_id != task.agent_id]
+    snapshot = Snapshot(cluster, info, others)
     if info.is_gang:
         has_room = bool(others)
     elif info.is_service:
         for agent_id in others:
-            for offer in state.ledger.offers_of(agent_id):
+            for offer in cluster.ledger.offers_of(agent_id):
                 snapshot.rescind(offer)
         snapshot.release(task)
         has_room = assess(snapshot, 1).instances > 0
@@ -192,21 +201,21 @@ def can_move(state: LeaderState, job: JobRecord, number: int) -> bool:
     if not info.is_service:
         return True
     # Instances of the service that are down already may need the same room.
-    chosen, _ = find_replaceable(state, job, [number], 1, takes_offers=True)
+    chosen, _ = find_replaceable(cluster, job, [number], 1, takes_offers=True)
     return bool(chosen)
 
 
 def reserve_replacements(
-    state: LeaderState, job: JobRecord, numbers: list[int], agents: Counter[AgentId], now_ms: int
+    cluster: Cluster, job: JobRecord, numbers: list[int], agents: Counter[AgentId], now_ms: int
 ) -> None:
     """Reserve what `find_replaceable` has found, so that no other job takes it in between."""
     info = job.info
-    instances = state.registry.jobs.instances[job.info.name]
+    instances = cluster.registry.jobs.instances[job.info.name]
     # This replaces the job's earlier reservation, so it must cover those instances too.
     if info.is_gang:
         stopped = list(instances)
     else:
-        stopped = [*_numbers_down(state.jobs, job), *numbers]
+        stopped = [*_numbers_down(cluster, job), *numbers]
     reservation = Reservation(
         purpose=Purpose.REPLACEMENT,
         role=info.role,
@@ -216,10 +225,10 @@ def reserve_replacements(
         made_ms=now_ms,
         replaces={number: instances[number].attempt for number in stopped},
     )
-    state.jobs.reservations.put(info.name, reservation)
+    cluster.jobs.reservations.put(info.name, reservation)
 
 
-def keep_room_for_replacements(state: LeaderState, name: JobName, now_ms: int) -> None:
+def keep_room_for_replacements(state: Planning, name: JobName, now_ms: int) -> None:
     """Reserve room for the instances of a service that are stopping, or down during an update.
 
     They lack a reservation after a move, a failover, a failed new version or a change of the job.
@@ -228,7 +237,7 @@ def keep_room_for_replacements(state: LeaderState, name: JobName, now_ms: int) -
     jobs = state.registry.jobs
     if job is None or not job.info.is_service or job.held or job.cancelled:
         return
-    down = _numbers_down(state.jobs, job)
+    down = _numbers_down(state, job)
     reasons = {jobs.instances[name][number].stopping for number in down}
     reservation = state.jobs.reservations.by_job.get(name)
     # The room of a preempted instance belongs to the job that preempted it.
@@ -239,14 +248,14 @@ def keep_room_for_replacements(state: LeaderState, name: JobName, now_ms: int) -
             reserve_replacements(state, job, [], agents, now_ms)
 
 
-def _numbers_down(scheduler: JobScheduler, job: JobRecord) -> list[int]:
+def _numbers_down(cluster: Cluster, job: JobRecord) -> list[int]:
     """Return the instances that need room for a new attempt, or will shortly."""
     name = job.info.name
-    reservation = scheduler.reservations.by_job.get(name)
+    reservation = cluster.jobs.reservations.by_job.get(name)
     replaces = reservation.replaces if reservation else {}
-    starting = scheduler.starts.numbers.get(name, ())
+    starting = cluster.jobs.starts.numbers.get(name, ())
     down: list[int] = []
-    for number, instance in scheduler.jobs.instances.get(name, {}).items():
+    for number, instance in cluster.registry.jobs.instances.get(name, {}).items():
         if number >= job.info.count or number in starting:
             continue
         # Until the stop is committed, only the reservation knows of it.

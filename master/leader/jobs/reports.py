@@ -8,15 +8,20 @@ from msgspec.structs import replace
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.feasibility import eligible_agents
+from trimast.master.leader.jobs.interfaces import Cluster, Queueing
+from trimast.master.leader.jobs.memory.pace import Pace
+from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.prefetch import prefetch_behind
 from trimast.master.leader.jobs.queue_updates import on_services_changed, update_jobs
 from trimast.master.leader.jobs.replacements import keep_room_for_replacements
-from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
+from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import Applied
+from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import LinkId, ReportsTaken
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -29,11 +34,25 @@ def on_instances_reported(
     state: LeaderState, link_id: LinkId, updates: list[StatusUpdate], now_ms: int
 ) -> list[LeaderEffect]:
     """Propose the newest state of each task. Reports about unknown tasks are only confirmed."""
+    newest, committed, outdated = _sort_reports(state.registry, updates)
+    effects: list[LeaderEffect] = []
+    if outdated:
+        effects.append(SendOrder(link_id, ReportsTaken(outdated)))
+    if newest:
+        correlation_id = state.jobs.reports.begin(committed)
+        effects.append(propose(state, UpdateInstanceStatuses(newest), now_ms, correlation_id))
+    return effects
+
+
+def _sort_reports(
+    registry: RegistryState, updates: list[StatusUpdate]
+) -> tuple[tuple[StatusUpdate, ...], tuple[bytes, ...], tuple[bytes, ...]]:
+    """Return the updates to propose, the ids to confirm after that, and those to confirm now."""
     newest: dict[tuple[TaskId, int], StatusUpdate] = {}
     committed: list[bytes] = []
     outdated: list[bytes] = []
     for update in updates:
-        task = state.registry.tasks.get(TaskKey(JOBS, update.task_id))
+        task = registry.tasks.get(TaskKey(JOBS, update.task_id))
         is_known = task is not None and task.fence == update.fence
         if is_known:
             if len(update.message) > MESSAGE_CHARS_MAX:
@@ -42,16 +61,9 @@ def on_instances_reported(
             committed.append(update.uuid)
         else:
             outdated.append(update.uuid)
-    effects: list[LeaderEffect] = []
-    if outdated:
-        effects.append(SendOrder(link_id, ReportsTaken(tuple(outdated))))
-    if newest:
-        # Exits go first, because a prefetched task inherits the resources of its predecessor.
-        exits_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
-        report = UpdateInstanceStatuses(tuple(exits_first))
-        correlation_id = state.jobs.reports.begin(tuple(committed))
-        effects.append(propose(state, report, now_ms, correlation_id))
-    return effects
+    # Exits go first, because a prefetched task inherits the resources of its predecessor.
+    exits_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
+    return tuple(exits_first), tuple(committed), tuple(outdated)
 
 
 def on_instance_reports_decided(
@@ -66,18 +78,18 @@ def on_instance_reports_decided(
     ids = {update.task_id: InstanceId.parse(update.task_id) for update in command.updates}
     names = sorted({instance_id.job for instance_id in ids.values()})
     for update in event.outcome.reports:
-        _record_result(state, ids[update.task_id], update, now_ms)
-    _record_pace(state.jobs, ids, event.outcome, now_ms)
+        _record_result(state, state.jobs.rollouts, ids[update.task_id], update, now_ms)
+    _record_pace(state.registry.jobs, state.jobs.paces, ids, event.outcome, now_ms)
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
     if event.outcome.freed_on:
         _on_services_exited(state, names, now_ms)
-    effects = kill_tasks(state, event.outcome.tasks)
+    effects = kill_tasks(state.agents, event.outcome.tasks)
     effects += prefetch_behind(state, event.outcome.began, now_ms)
-    return effects + _confirm(state, command.updates, reports)
+    return effects + _confirm(state.agents, command.updates, reports)
 
 
-def _on_services_exited(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
+def _on_services_exited(state: Queueing, names: Iterable[JobName], now_ms: int) -> None:
     for job in filter(None, map(state.registry.jobs.records.get, names)):
         if job.info.is_service:
             on_services_changed(state, now_ms)
@@ -86,48 +98,54 @@ def _on_services_exited(state: LeaderState, names: Iterable[JobName], now_ms: in
 
 
 def _record_pace(
-    scheduler: JobScheduler, ids: Mapping[TaskId, InstanceId], outcome: Applied, now_ms: int
+    jobs: JobsState,
+    paces: Mapping[JobName, Pace],
+    ids: Mapping[TaskId, InstanceId],
+    outcome: Applied,
+    now_ms: int,
 ) -> None:
     done = (update.task_id for update in outcome.reports if update.state is TaskState.FINISHED)
     followed = Counter(task.instance_id.job for task in outcome.began)
     for name, number in Counter(ids[task_id].job for task_id in done).items():
-        pace = scheduler.paces.get(name)
+        pace = paces.get(name)
         if pace is not None:
             # Count what ran before the command: the finished instances, not their successors.
-            running = scheduler.jobs.number_running(name) + number - followed[name]
+            running = jobs.number_running(name) + number - followed[name]
             pace.record_finished(number, running, now_ms)
 
 
 def _record_result(
-    state: LeaderState, instance_id: InstanceId, update: StatusUpdate, now_ms: int
+    cluster: Cluster, rollouts: Rollouts, instance_id: InstanceId, update: StatusUpdate, now_ms: int
 ) -> None:
     """Note agents on which all instances of a job fail."""
     name = instance_id.job
     if update.state is TaskState.FINISHED:
-        state.jobs.failing.record_success(name, update.agent_id)
-        _record_work_done(state, instance_id, update)
-    job = state.registry.jobs.records.get(name)
+        cluster.jobs.failing.record_success(name, update.agent_id)
+        _record_work_done(cluster.registry.jobs, rollouts, instance_id, update)
+    job = cluster.registry.jobs.records.get(name)
     if update.state is not TaskState.FAILED or job is None:
         return
-    rollout = state.jobs.rollouts.by_job.get(name)
+    rollout = rollouts.by_job.get(name)
     if rollout is not None and update.message:
         rollout.last_error = update.message
-    if state.jobs.failing.record_failure(name, update.agent_id, now_ms):
-        failing = state.jobs.failing.of(name)
+    if cluster.jobs.failing.record_failure(name, update.agent_id, now_ms):
+        failing = cluster.jobs.failing.of(name)
         # If every agent fails the job, the job is to blame, and avoiding agents cannot help.
-        if all(agent_id in failing for agent_id in eligible_agents(state, job.info)):
-            state.jobs.failing.faulty_jobs.add(name)
+        if all(agent_id in failing for agent_id in eligible_agents(cluster, job.info)):
+            cluster.jobs.failing.faulty_jobs.add(name)
 
 
-def _record_work_done(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
+def _record_work_done(
+    jobs: JobsState, rollouts: Rollouts, instance_id: InstanceId, update: StatusUpdate
+) -> None:
     """Count a new instance that exits successfully as proven, provided that it was healthy."""
     name = instance_id.job
     number = instance_id.number
-    instance = state.registry.jobs.instance(name, number)
-    rollout = state.jobs.rollouts.by_job.get(name)
+    instance = jobs.instance(name, number)
+    rollout = rollouts.by_job.get(name)
     if instance is None or rollout is None:
         return
-    job = state.registry.jobs.records[name]
+    job = jobs.records[name]
     if update.fence < job.restart_before:
         return  # It was stopped for a restart.
     if update.task_id in rollout.healthy_since_ms or job.info.template.health_check is None:
@@ -135,11 +153,11 @@ def _record_work_done(state: LeaderState, instance_id: InstanceId, update: Statu
 
 
 def _confirm(
-    state: LeaderState, updates: Iterable[StatusUpdate], reports: tuple[bytes, ...]
+    agents: AgentPresence, updates: Iterable[StatusUpdate], reports: tuple[bytes, ...]
 ) -> list[LeaderEffect]:
     """Acknowledge the reports of a command, which all come from one agent."""
     agent_id: AgentId = next(iter(updates)).agent_id
-    link = state.agents.link_of.get(agent_id)
+    link = agents.link_of.get(agent_id)
     if link is None or not reports:
         return []
     return [SendOrder(link.link_id, ReportsTaken(reports))]

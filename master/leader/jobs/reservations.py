@@ -21,6 +21,7 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
     eligible_agents,
 )
+from trimast.master.leader.jobs.interfaces import Cluster, Planning, Queueing
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import missing_share
 from trimast.master.leader.jobs.queue_updates import update_jobs
@@ -60,7 +61,7 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     return []
 
 
-def _drop_useless(state: LeaderState, services: Callable[[], _ServiceUsage], now_ms: int) -> None:
+def _drop_useless(state: Planning, services: Callable[[], _ServiceUsage], now_ms: int) -> None:
     reservations = state.jobs.reservations
     for name, reservation in list(reservations.by_job.items()):
         job = state.registry.jobs.records.get(name)
@@ -69,7 +70,7 @@ def _drop_useless(state: LeaderState, services: Callable[[], _ServiceUsage], now
 
 
 def _reserve_for_starving(
-    state: LeaderState, services: Callable[[], _ServiceUsage], now_ms: int
+    state: Queueing, services: Callable[[], _ServiceUsage], now_ms: int
 ) -> None:
     """Reserve room for jobs that have waited too long, the longest waiting first."""
     reservations = state.jobs.reservations
@@ -116,7 +117,7 @@ def _reserve_for_starving(
 
 
 def _set_aside_hopeless(
-    state: LeaderState, services: Callable[[], _ServiceUsage], now_ms: int
+    state: Queueing, services: Callable[[], _ServiceUsage], now_ms: int
 ) -> None:
     """Dequeue jobs that services leave no room for, so that their role's guarantee can be lent."""
     names = _find_idle_claims(state, now_ms)
@@ -134,7 +135,7 @@ def _set_aside_hopeless(
         update_jobs(state, (info.name,), now_ms)
 
 
-def _find_idle_claims(state: LeaderState, now_ms: int) -> list[JobName]:
+def _find_idle_claims(state: Planning, now_ms: int) -> list[JobName]:
     """Return the first job of each role that is below its guarantee, if it has waited in vain."""
     order = state.allocator.order
     if not order.has_guarantees:
@@ -150,7 +151,7 @@ def _find_idle_claims(state: LeaderState, now_ms: int) -> list[JobName]:
 
 
 def _plan(
-    state: LeaderState, job: JobRecord, services: _ServiceUsage, now_ms: int, *, is_quota_only: bool
+    state: Planning, job: JobRecord, services: _ServiceUsage, now_ms: int, *, is_quota_only: bool
 ) -> Reservation | None:
     """Return a reservation, or None if the job has its share or waiting would not make room."""
     info = job.info
@@ -200,7 +201,7 @@ def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:
 
 
 def _can_help(
-    state: LeaderState, job: JobInfo, reservation: Reservation, services: _ServiceUsage, now_ms: int
+    state: Planning, job: JobInfo, reservation: Reservation, services: _ServiceUsage, now_ms: int
 ) -> bool:
     """Return whether the job will be able to start on what is reserved for it."""
     if any(agent_id not in state.allocator.agents for agent_id in reservation.agents):
@@ -223,21 +224,21 @@ def _can_help(
 
 
 def _once_batch_work_ends(
-    state: LeaderState, job: JobInfo, agent_ids: Iterable[AgentId], services: _ServiceUsage
+    cluster: Cluster, job: JobInfo, agent_ids: Iterable[AgentId], services: _ServiceUsage
 ) -> Snapshot:
     """Return a snapshot in which only services are left, which is the most that waiting achieves.
 
     This is an approximation: it assumes that the tasks of frameworks finish too.
     """
-    snapshot = Snapshot(state, job, agent_ids)
+    snapshot = Snapshot(cluster, job, agent_ids)
     for agent_id, room in snapshot.rooms.items():
         staying = services.get(agent_id, ())
         used = total_of(task.info.resources.amounts for task in staying)
         room.free = room.total - room.total.common(used)
         room.is_failing = False  # A backoff also passes with time.
         room.running = sum(1 for task in staying if task.instance_id.job == job.name)
-    snapshot.stopped = state.jobs.number_running(job.name)
-    if state.allocator.order.has_quotas:
+    snapshot.stopped = cluster.jobs.number_running(job.name)
+    if cluster.allocator.order.has_quotas:
         _release_batch_quota(snapshot, services)
     return snapshot
 
@@ -249,7 +250,7 @@ def _release_batch_quota(snapshot: Snapshot, services: _ServiceUsage) -> None:
         for task in tasks:
             holder = task.participant
             lasting[holder] = lasting.get(holder, NOTHING) + task.info.resources.amounts
-    for framework_id, by_role in snapshot.state.ledger.held.items():
+    for framework_id, by_role in snapshot.cluster.ledger.held.items():
         for role, held in by_role.items():
             holder = Participant(framework_id, role)
             kept = held.common(lasting.get(holder, NOTHING))

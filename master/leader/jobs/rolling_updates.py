@@ -7,10 +7,14 @@ fails, the service is rolled back. If no new instance fits, nothing is stopped.
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.health import is_instance_up
-from trimast.master.leader.jobs.memory.rollouts import Rollout
+from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.jobs.queue_updates import update_jobs
-from trimast.master.leader.jobs.replacements import keep_room_for_replacements, replace_instances
+from trimast.master.leader.jobs.replacements import (
+    Replacing,
+    keep_room_for_replacements,
+    replace_instances,
+)
 from trimast.master.leader.jobs.stops import needs_restart, stop_later
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
@@ -39,7 +43,8 @@ def on_job_changed(
         state.jobs.failing.forget(name)  # Agents that failed the previous version may run this one.
     if job is not None and job.has_surplus:
         stop_later(state, name, now_ms)
-    return revoke_prefetched(state, prefetched_tasks(state, name))  # Its limits may have changed.
+    # The limits under which these tasks were prefetched may have changed.
+    return revoke_prefetched(state.agents, prefetched_tasks(state.registry, name))
 
 
 def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
@@ -53,30 +58,32 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     if job is None or job.held or job.cancelled or not state.settings.place_jobs:
         return []
     keep_room_for_replacements(state, job.info.name, now_ms)
-    return _next_step(state, job, rollouts.by_job[name], now_ms)
+    return _next_step(state, rollouts, job, now_ms)
 
 
 def _next_step(
-    state: LeaderState, job: JobRecord, rollout: Rollout, now_ms: int
+    state: Replacing, rollouts: Rollouts, job: JobRecord, now_ms: int
 ) -> list[LeaderEffect]:
     name = job.info.name
+    registry = state.registry
+    rollout = rollouts.by_job[name]
     healthy_since_ms: dict[TaskId, int] = {}
     old: list[int] = []
     down = 0
-    for number, instance in state.registry.jobs.instances.get(name, {}).items():
+    for number, instance in registry.jobs.instances.get(name, {}).items():
         if job.is_updating and instance.version == job.version and instance.failures:
             error = rollout.last_error or "it has failed"
             failed = FinishUpdate(name, job.version, f"instance {number}: {error}")
             return [propose(state, failed, now_ms)]
         if number >= job.info.count:
             continue
-        is_old = instance.version != job.version or needs_restart(state, job, number, instance)
+        is_old = instance.version != job.version or needs_restart(registry, job, number, instance)
         if is_old and instance.is_running and not instance.stopping:
             old.append(number)
             continue
         task_id = task_id_of(name, number, instance.attempt)
         is_up = instance.has_done_its_work
-        if is_instance_up(state, name, number):
+        if is_instance_up(registry, name, number):
             is_up = True
             since_ms = rollout.healthy_since_ms.get(task_id, now_ms)
             healthy_since_ms[task_id] = since_ms
@@ -94,19 +101,19 @@ def _next_step(
     if not old and not down:
         if job.is_updating:
             return [propose(state, FinishUpdate(name, job.version), now_ms)]
-        state.jobs.rollouts.end(name)  # The end of a restart needs no command.
+        rollouts.end(name)  # The end of a restart needs no command.
         return []
     limit = job.info.update.max_parallel - down
     if limit <= 0:
         return []
     # Replace unhealthy instances first, since that costs no availability.
-    old.sort(key=lambda number: (is_instance_up(state, name, number), number))
+    old.sort(key=lambda number: (is_instance_up(registry, name, number), number))
     reason = StopReason.UPDATED if job.is_updating else StopReason.RESTARTED
     replaced, effects = replace_instances(
         state, job, old, limit=limit, reason=reason, now_ms=now_ms
     )
     if old and not replaced:
-        state.jobs.rollouts.without_room.add(name)
+        rollouts.without_room.add(name)
     else:
-        state.jobs.rollouts.without_room.discard(name)
+        rollouts.without_room.discard(name)
     return effects

@@ -2,16 +2,19 @@
 
 from collections.abc import Iterator
 
-from trimast.master.leader.state import LeaderState
+from trimast.master.leader.presence import AgentPresence
+from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import TaskSample
 from trimast.model.ids import JobName
 
 
-def samples_of(state: LeaderState, name: JobName) -> Iterator[TaskSample]:
+def samples_of(
+    registry: RegistryState, agents: AgentPresence, name: JobName
+) -> Iterator[TaskSample]:
     """Yield the latest sample of each running instance that has one. A new leader has none."""
-    for number, instance in state.registry.jobs.instances.get(name, {}).items():
+    for number, instance in registry.jobs.instances.get(name, {}).items():
         if instance.is_running:
-            task = state.registry.task_of_instance(name, number)
-            link = state.agents.link_of.get(task.agent_id)
+            task = registry.task_of_instance(name, number)
+            link = agents.link_of.get(task.agent_id)
             if link is not None and (sample := link.samples.get(task.info.task_id)):
                 yield sample

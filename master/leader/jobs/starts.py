@@ -5,7 +5,7 @@ then chooses among all agents.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import Final
+from typing import Final, Protocol
 
 from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.allocator.ledger import OfferLedger
@@ -24,7 +24,9 @@ from trimast.master.leader.jobs.feasibility import (
     jobs_of,
     unschedulable_reason,
 )
+from trimast.master.leader.jobs.interfaces import Cluster, Queueing, QueueingMemory
 from trimast.master.leader.jobs.memory.pace import Pace
+from trimast.master.leader.jobs.memory.stops import LostAgents
 from trimast.master.leader.jobs.placement import Placer, find_home
 from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
 from trimast.master.leader.state import LeaderState
@@ -35,7 +37,7 @@ from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.validation import count_copied_parts
-from trimast.model.ports import as_resources, ports_in
+from trimast.model.ports import PortPicker, as_resources, ports_in
 from trimast.model.refusal import Refused
 from trimast.model.resources import Resources
 
@@ -55,6 +57,21 @@ TURNS_PER_CLUSTER: Final = 64
 AVOID_MS: Final = 60_000
 """How long an instance waits for another agent before it returns to one that it avoids."""
 _QUOTAS: Final = {Obstacle.QUOTA, Obstacle.GUARANTEES}
+
+
+class StartingMemory(QueueingMemory, Protocol):
+    """Adds the choice of ports and the record of a proposed start."""
+
+    ports: PortPicker
+
+    def begin_start(self, job: JobInfo, start: StartInstances) -> None: ...
+
+
+class Starting(Queueing, Protocol):
+    """The parts that place instances and promise them resources."""
+
+    @property
+    def jobs(self) -> StartingMemory: ...
 
 
 def take_turn(
@@ -80,7 +97,8 @@ def take_turn(
             state.allocator.wake(jobs_of(role))
             return [], checks
         snapshot = Snapshot(state, job.info)
-        result = try_to_start(snapshot, job, _quantum(state.allocator.order, job.info), now_ms)
+        limit = _quantum(state.allocator.order, job.info)
+        result = try_to_start(state, snapshot, job, limit, now_ms)
         checks += CHECKS_PER_JOB + len(snapshot.rooms)
         if isinstance(result, StartInstances):
             # While later jobs keep starting, the round does not end. Restart it after a tick, so
@@ -107,21 +125,22 @@ def take_turn(
 def _quantum(order: RoleTree, job: JobInfo) -> int:
     """Return how many instances a job may start before the order of roles is decided again."""
     if len(order) == 1:
+        # No other participant competes, so a shorter turn would be no fairer.
         return STARTED_MAX
     share = max(1, dominant_share(job.template.resources.scalars, order.cluster))
     return min(STARTED_MAX, max(1, WHOLE_CLUSTER // TURNS_PER_CLUSTER // share))
 
 
 def try_to_start(
-    snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
+    state: Starting, snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
 ) -> StartInstances | Obstacle:
     """Place up to `limit` instances, or a whole gang, and promise them their resources."""
-    state = snapshot.state
     info = job.info
     numbers = state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms))
     if not numbers:
         return Obstacle.MAX_PARALLEL
     wanted = len(numbers) if info.is_gang else min(limit, len(numbers))
+    # Limits need no agents, so a job that they block costs no search.
     allowed, obstacle = assess_limits(snapshot, wanted)
     if obstacle is not None:
         return obstacle
@@ -136,22 +155,24 @@ def try_to_start(
     if not snapshot.rooms:
         return Obstacle.BUSY
     if info.is_gang:
-        placed = _place_gang(snapshot, numbers)
+        placed = _place_gang(snapshot, numbers, state.jobs.ports)
     else:
         if len(numbers) < STARTED_MAX and info.name in state.registry.jobs.waiting:
             # A retry that waits for another agent must not take the slot of a new instance.
             numbers = state.jobs.next_numbers(job, STARTED_MAX, state.wall_ms(now_ms))
-        placed = _place(snapshot, numbers, allowed, now_ms)
+        placed = _place(state, snapshot, numbers, allowed, now_ms)
     if not placed:
         return Obstacle.BUSY
-    return _promise(snapshot, job, placed, now_ms)
+    return _promise(state, snapshot, job, placed, now_ms)
 
 
 def _search(snapshot: Snapshot, count: int) -> None:
     """Add the agents with free resources to the snapshot, or a sample if there are many."""
     job = snapshot.job
+    # This is an approximation: the strategy picks the best agent of the sample, which need not be
+    # the best of the cluster.
     missing = max(SAMPLE, count)
-    for agent_id in candidate_agents(snapshot.state, job):
+    for agent_id in candidate_agents(snapshot.cluster, job):
         room = snapshot.add(agent_id)
         # A job that spreads keeps searching for agents that run none of its instances.
         is_crowded = job.strategy is Strategy.SPREAD and room.running > 0
@@ -162,9 +183,8 @@ def _search(snapshot: Snapshot, count: int) -> None:
 
 
 def _place(
-    snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
+    state: Starting, snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
 ) -> dict[AgentId, list[int]]:
-    state = snapshot.state
     job = snapshot.job
     placed: dict[AgentId, list[int]] = {}
     new: list[int] = []
@@ -172,6 +192,7 @@ def _place(
     for number in numbers:
         instance = state.registry.jobs.instance(job.name, number)
         home = find_home(state.registry, job, number)
+        # The agent with the data goes first, even if the instance would otherwise avoid it.
         if home is not None and limit > 0 and placer.place_on(home):
             placed.setdefault(home, []).append(number)
             limit -= 1
@@ -188,7 +209,7 @@ def _place(
     del new[limit:]
     # Only a success clears a failing agent, so it must get an instance now and then.
     is_probing = bool(new) or not placed
-    if is_probing and (agent_id := _probe_failing_agent(snapshot, now_ms)) is not None:
+    if is_probing and (agent_id := _probe_failing_agent(state.jobs, snapshot, now_ms)) is not None:
         probe = new.pop(0) if new else numbers[0]
         placed.setdefault(agent_id, []).append(probe)
     for agent_id, count in placer.place(len(new)).items():
@@ -197,18 +218,19 @@ def _place(
     return placed
 
 
-def avoids_until_ms(state: LeaderState, job: JobInfo, instance: Instance) -> int:
+def avoids_until_ms(cluster: Cluster, job: JobInfo, instance: Instance) -> int:
     """Return the wall-clock time from which an instance may run on an agent that it avoids."""
-    has_others = any(agent_id not in instance.avoid for agent_id in eligible_agents(state, job))
+    has_others = any(agent_id not in instance.avoid for agent_id in eligible_agents(cluster, job))
     # Waiting is pointless without another agent, and would cost a service its availability.
     if not instance.avoid or not has_others or job.is_service:
         return 0
     return instance.not_before_ms + AVOID_MS
 
 
-def _probe_failing_agent(snapshot: Snapshot, now_ms: int) -> AgentId | None:
+def _probe_failing_agent(
+    scheduler: StartingMemory, snapshot: Snapshot, now_ms: int
+) -> AgentId | None:
     """Place one instance on a failing agent whose backoff has elapsed, and return that agent."""
-    scheduler = snapshot.state.jobs
     job = snapshot.job
     for agent_id, streak in scheduler.failing.of(job.name).items():
         scheduler.waiting.back_off(job.name)
@@ -224,18 +246,20 @@ def _probe_failing_agent(snapshot: Snapshot, now_ms: int) -> AgentId | None:
     return None
 
 
-def _place_gang(snapshot: Snapshot, numbers: list[int]) -> dict[AgentId, list[int]]:
+def _place_gang(
+    snapshot: Snapshot, numbers: list[int], ports: PortPicker
+) -> dict[AgentId, list[int]]:
     """Place all instances. Agents on which some have failed are a last resort."""
-    state = snapshot.state
     job = snapshot.job
-    instances = state.registry.jobs.instances.get(job.name, {})
+    instances = snapshot.cluster.registry.jobs.instances.get(job.name, {})
     avoided = {agent_id for instance in instances.values() for agent_id in instance.avoid}
     rooms: list[Room] = list(snapshot.rooms.values())
     for is_last_resort in (False, True):
         for room in rooms:
             room.is_failing = not is_last_resort and (room.is_failing or room.agent_id in avoided)
+        # The placer changes the rooms, so it runs only once the whole gang is known to fit.
         if assess(snapshot, len(numbers)).instances:
-            counts = Placer(job, rooms, state.jobs.ports).place(len(numbers))
+            counts = Placer(job, rooms, ports).place(len(numbers))
             left = iter(numbers)
             return {
                 agent_id: [next(left) for _ in range(count)] for agent_id, count in counts.items()
@@ -244,10 +268,13 @@ def _place_gang(snapshot: Snapshot, numbers: list[int]) -> dict[AgentId, list[in
 
 
 def _promise(
-    snapshot: Snapshot, job: JobRecord, placed: Mapping[AgentId, Sequence[int]], now_ms: int
+    state: Starting,
+    snapshot: Snapshot,
+    job: JobRecord,
+    placed: Mapping[AgentId, Sequence[int]],
+    now_ms: int,
 ) -> StartInstances:
     """Build the start command, and hold its resources until the log decides it."""
-    state = snapshot.state
     info = job.info
     starts: list[AgentAssignment] = []
     for agent_id, started in placed.items():
@@ -262,6 +289,7 @@ def _promise(
     limits = limits_on(state.registry, info.role)
     start = StartInstances(info.name, tuple(starts), job.version, info.role, limits)
     state.jobs.begin_start(info, start)
+    # The next turn must see this start in the shares, although it is not committed yet.
     state.update_shares()
     requeue(state, info.name, now_ms)
     if state.jobs.reservations.has_released:
@@ -275,16 +303,7 @@ def on_instances_started(
     needed = state.jobs.starts.end(command)
     outcome = event.outcome
     tasks = () if isinstance(outcome, Refused) else outcome.tasks
-    started: dict[AgentId, list[TaskRecord]] = {}
-    for task in tasks:
-        started.setdefault(task.agent_id, []).append(task)
-    # The log may have started only some instances. Every promise is either committed or cancelled,
-    # or its resources would stay held forever.
-    for assignment in command.starts:
-        kept = started.get(assignment.agent_id, [])
-        if kept:
-            state.jobs.lost.reexamine(assignment.agent_id)
-        _settle_promise(state.ledger, command.role, assignment, needed, kept)
+    _settle_promises(state.ledger, state.jobs.lost, command, needed, tasks)
     if len(tasks) < len(command.numbers):
         state.offer_soon([assignment.agent_id for assignment in command.starts], now_ms)
     state.jobs.paces.setdefault(command.job, Pace(now_ms))
@@ -295,6 +314,25 @@ def on_instances_started(
         if link is not None:  # Otherwise it is sent when the agent reconnects.
             effects.append(run_task(state, link.link_id, task))
     return effects
+
+
+def _settle_promises(
+    ledger: OfferLedger,
+    lost: LostAgents,
+    command: StartInstances,
+    needed: Resources,
+    tasks: Sequence[TaskRecord],
+) -> None:
+    started: dict[AgentId, list[TaskRecord]] = {}
+    for task in tasks:
+        started.setdefault(task.agent_id, []).append(task)
+    # The log may have started only some instances. Every promise is either committed or cancelled,
+    # or its resources would stay held forever.
+    for assignment in command.starts:
+        kept = started.get(assignment.agent_id, [])
+        if kept:
+            lost.reexamine(assignment.agent_id)
+        _settle_promise(ledger, command.role, assignment, needed, kept)
 
 
 def _settle_promise(

@@ -1,23 +1,29 @@
 """Stops instances of jobs: of cancelled and restarted jobs, and on lost or draining agents."""
 
 from collections.abc import Iterable, Iterator
-from typing import Final
+from typing import Final, Protocol
 
 from trimast.master.leader.agents import brake
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.interfaces import Proposer, Timers
+from trimast.master.leader.jobs.memory.rollouts import Rollouts
+from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.jobs.queue_updates import requeue_soon, update_jobs
 from trimast.master.leader.jobs.replacements import keep_room_for_replacements
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.dependencies import dependents_of
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances, is_awaited
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -30,6 +36,22 @@ EXAMINED_MAX: Final = 500
 _NEVER_MS: Final = 1 << 40
 
 
+class StoppingMemory(Protocol):
+    """The instances to stop in batches, and the services to restart gradually."""
+
+    stops: StopBacklog
+    rollouts: Rollouts
+
+
+class Stopping(Timers, Protocol):
+    """The parts that schedule stops for later event loop iterations."""
+
+    registry: RegistryState
+
+    @property
+    def jobs(self) -> StoppingMemory: ...
+
+
 def on_job_action_decided(
     state: LeaderState, command: ControlJob, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
@@ -38,18 +60,20 @@ def on_job_action_decided(
             state.jobs.waiting.back_off(command.job)
         return []
     if command.action is JobAction.RETRY:
-        requeue_soon(state, dependents_of(state.registry.jobs, command.job), now_ms)
+        requeue_soon(
+            state, state.jobs.backlog, dependents_of(state.registry.jobs, command.job), now_ms
+        )
     if command.action is JobAction.RESTART:
         restart_instances(state, command.job, now_ms)
     if command.action is JobAction.CANCEL:
         stop_later(state, command.job, now_ms)
     update_jobs(state, (command.job,), now_ms)
     if command.action is JobAction.HOLD:
-        return revoke_prefetched(state, prefetched_tasks(state, command.job))
+        return revoke_prefetched(state.agents, prefetched_tasks(state.registry, command.job))
     return []
 
 
-def restart_instances(state: LeaderState, name: JobName, now_ms: int) -> None:
+def restart_instances(state: Stopping, name: JobName, now_ms: int) -> None:
     """Restart the instances of a job. A service gets a rolling restart, to stay available."""
     job = state.registry.jobs.records.get(name)
     if job is not None and _uses_rolling_restart(job):
@@ -58,13 +82,13 @@ def restart_instances(state: LeaderState, name: JobName, now_ms: int) -> None:
         stop_later(state, name, now_ms)
 
 
-def stop_later(state: LeaderState, name: JobName, now_ms: int) -> None:
+def stop_later(state: Stopping, name: JobName, now_ms: int) -> None:
     """Schedule all instances of a cancelled or restarted job to be stopped in batches."""
     state.jobs.stops.add(name, state.registry.jobs.instances.get(name, ()))
     state.schedule_by(PeriodicTask.STOP_INSTANCES, now_ms, now_ms)
 
 
-def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
+def stop_if_cancelled(state: Stopping, names: Iterable[JobName], now_ms: int) -> None:
     """Stop the jobs that are cancelled.
 
     Call this after status reports, since failures can cancel a job.
@@ -77,26 +101,34 @@ def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int)
 
 
 def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    name = next(iter(state.jobs.stops.numbers), None)
-    if name is None:
-        state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=False)
+    command = _take_stops(state.registry, state.jobs.stops)
+    state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stops.numbers))
+    if command is None:
         return []
-    left = state.jobs.stops.numbers[name]
+    return [propose(state, command, now_ms)]
+
+
+def _take_stops(registry: RegistryState, stops: StopBacklog) -> StopInstances | None:
+    """Take a batch of the first job from the backlog, and return the command that stops it."""
+    name = next(iter(stops.numbers), None)
+    if name is None:
+        return None
+    left = stops.numbers[name]
     numbers: list[int] = []
-    job = state.registry.jobs.records.get(name)
+    job = registry.jobs.records.get(name)
     while left and len(numbers) < STOPPED_MAX:
         number = left.popleft()
-        if job is not None and _should_stop(state, job, number):
+        # The job or the instance may have changed since the number was listed.
+        if job is not None and _should_stop(registry, job, number):
             numbers.append(number)
     if not left:
-        del state.jobs.stops.numbers[name]
-    state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stops.numbers))
+        del stops.numbers[name]
     if not numbers:
-        return []
+        return None
     reason = StopReason.RESTARTED
     if job is not None and job.cancelled:
         reason = StopReason.CANCELLED
-    return [propose(state, StopInstances(name, tuple(numbers), reason), now_ms)]
+    return StopInstances(name, tuple(numbers), reason)
 
 
 def on_instances_stopped(
@@ -107,14 +139,14 @@ def on_instances_stopped(
     update_jobs(state, (command.job,), now_ms)
     stop_if_cancelled(state, (command.job,), now_ms)
     keep_room_for_replacements(state, command.job, now_ms)
-    return kill_tasks(state, event.outcome.tasks)
+    return kill_tasks(state.agents, event.outcome.tasks)
 
 
-def kill_tasks(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
+def kill_tasks(agents: AgentPresence, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
     """Kill the tasks on connected agents. The others are killed when their agent reconnects."""
     effects: list[LeaderEffect] = []
     for task in tasks:
-        link = state.agents.active_link(task.agent_id)
+        link = agents.active_link(task.agent_id)
         if link is not None:
             kill = SendOrder(link.link_id, KillTask(JOBS, task.info.task_id, grace_ms=None))
             effects.append(kill)
@@ -128,8 +160,16 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     two concurrent attempts for a while.
     """
     state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
+    lost = _give_up_instances(state, now_ms)
+    if len(lost) >= STOPPED_MAX:
+        state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=True)
+    return stop_attempts(state, state.registry.jobs, lost, StopReason.LOST, now_ms)
+
+
+def _give_up_instances(state: brake.Braking, now_ms: int) -> list[InstanceId]:
+    """Return a batch of overdue instances, as far as the brake lets their agents be given up."""
     # This comes first, because agents that are given up no longer engage the brake.
-    _record_given_up(state)
+    _record_given_up(state.registry, state.agents, state.jobs.lost)
     if brake.is_engaged(state):
         return []
     lost: list[InstanceId] = []
@@ -139,23 +179,30 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
             continue
         if brake.holds_stalled(state, agent_id, now_ms):
             continue
-        overdue = list(_overdue(state, agent_id, listening_ms - since_ms, listening_ms))
+        overdue = list(
+            _overdue(
+                state.registry, state.jobs.lost, agent_id, listening_ms - since_ms, listening_ms
+            )
+        )
         if overdue and not brake.try_to_give_up(state, agent_id, now_ms):
             break
         lost += overdue
         if len(lost) >= STOPPED_MAX:
-            state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=True)
             break
-    return stop_attempts(state, lost, StopReason.LOST, now_ms)
+    return lost
 
 
 def stop_attempts(
-    state: LeaderState, attempts: Iterable[InstanceId], reason: StopReason, now_ms: int
+    proposer: Proposer,
+    jobs: JobsState,
+    attempts: Iterable[InstanceId],
+    reason: StopReason,
+    now_ms: int,
 ) -> list[LeaderEffect]:
     """Stop running attempts. For an outgoing one, its replacement is not affected."""
     numbers: dict[tuple[JobName, bool], list[int]] = {}
     for attempt in attempts:
-        is_outgoing = state.registry.jobs.is_outgoing(attempt)
+        is_outgoing = jobs.is_outgoing(attempt)
         numbers.setdefault((attempt.job, is_outgoing), []).append(attempt.number)
     commands: list[Command] = []
     for (name, is_outgoing), stopped in numbers.items():
@@ -163,20 +210,18 @@ def stop_attempts(
             commands.append(SurgeInstances(name, tuple(stopped), SurgeStep.RETIRE))
         else:
             commands.append(StopInstances(name, tuple(stopped), reason))
-    return [propose(state, command, now_ms) for command in commands]
+    return [propose(proposer, command, now_ms) for command in commands]
 
 
-def _record_given_up(state: LeaderState) -> None:
+def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostAgents) -> None:
     """Record unresponsive agents that have no wanted tasks left.
 
     They may never return, so they are no evidence of a partition.
     """
-    lost = state.jobs.lost
-    registry = state.registry
     for agent_id in lost.take_unexamined(EXAMINED_MAX):
-        if agent_id not in registry.agents and agent_id not in state.agents.link_of:
+        if agent_id not in registry.agents and agent_id not in agents.link_of:
             lost.forget(agent_id)
-            state.agents.forget_absence(agent_id)
+            agents.forget_absence(agent_id)
         elif agent_id in lost.since_ms and agent_id not in lost.given_up:
             tasks = registry.tasks_of_agent(agent_id)
             if not any(is_awaited(registry, task) for task in tasks):
@@ -184,32 +229,32 @@ def _record_given_up(state: LeaderState) -> None:
 
 
 def _overdue(
-    state: LeaderState, agent_id: AgentId, lost_for_ms: int, now_ms: int
+    registry: RegistryState, lost: LostAgents, agent_id: AgentId, lost_for_ms: int, now_ms: int
 ) -> Iterator[InstanceId]:
     """Yield the instances to replace now, and record when to check the others."""
     next_ms = now_ms + _NEVER_MS
-    for task in state.registry.tasks_of_agent(agent_id):
-        if task.framework_id != JOBS or not is_awaited(state.registry, task):
+    for task in registry.tasks_of_agent(agent_id):
+        if task.framework_id != JOBS or not is_awaited(registry, task):
             continue
-        patience_ms = state.registry.jobs.records[task.instance_id.job].info.lost_after_ms
-        if patience_ms is None or state.registry.restore.protects(task):
+        patience_ms = registry.jobs.records[task.instance_id.job].info.lost_after_ms
+        if patience_ms is None or registry.restore.protects(task):
             continue
         if lost_for_ms >= patience_ms:
             next_ms = now_ms  # Keep checking, since the stop may be held back or refused.
             yield task.instance_id
         else:
             next_ms = min(next_ms, now_ms + patience_ms - lost_for_ms)
-    state.jobs.lost.check_at_ms[agent_id] = next_ms
+    lost.check_at_ms[agent_id] = next_ms
 
 
-def _should_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
-    instance = state.registry.jobs.instance(job.info.name, number)
+def _should_stop(registry: RegistryState, job: JobRecord, number: int) -> bool:
+    instance = registry.jobs.instance(job.info.name, number)
     # An instance that is stopping may still have an outgoing attempt that must stop too.
     if instance is None or (instance.stopping is not None and instance.outgoing is None):
         return False
     if job.cancelled or number >= job.info.count:
         return True
-    return not _uses_rolling_restart(job) and needs_restart(state, job, number, instance)
+    return not _uses_rolling_restart(job) and needs_restart(registry, job, number, instance)
 
 
 def _uses_rolling_restart(job: JobRecord) -> bool:
@@ -217,18 +262,20 @@ def _uses_rolling_restart(job: JobRecord) -> bool:
     return job.info.is_service and not job.info.is_gang
 
 
-def needs_restart(state: LeaderState, job: JobRecord, number: int, instance: Instance) -> bool:
+def needs_restart(registry: RegistryState, job: JobRecord, number: int, instance: Instance) -> bool:
     """Return whether the instance started before the job's latest restart."""
     if not instance.is_running or not job.restart_before:
         return False
-    return state.registry.task_of_instance(job.info.name, number).fence < job.restart_before
+    return registry.task_of_instance(job.info.name, number).fence < job.restart_before
 
 
-def number_to_restart(state: LeaderState, job: JobRecord) -> int:
+def number_to_restart(registry: RegistryState, rollouts: Rollouts, job: JobRecord) -> int:
     """Return how many instances of a service still have to be restarted."""
-    if not state.jobs.rollouts.is_restarting(job.info.name):
+    if not rollouts.is_restarting(job.info.name):
         return 0
-    instances = state.registry.jobs.instances.get(job.info.name, {})
+    instances = registry.jobs.instances.get(job.info.name, {})
     return sum(
-        1 for number, instance in instances.items() if needs_restart(state, job, number, instance)
+        1
+        for number, instance in instances.items()
+        if needs_restart(registry, job, number, instance)
     )

@@ -5,11 +5,13 @@ from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs.health import is_instance_up
-from trimast.master.leader.jobs.memory.rollouts import SurgePhase
+from trimast.master.leader.jobs.memory.rollouts import SurgeClocks, SurgePhase
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
+from trimast.master.registry.state import RegistryState
 
 NO_ROOM_MS: Final = 30_000
 """A surge is reverted if its new attempt cannot start for this long, as after a lost agent."""
@@ -24,34 +26,45 @@ def advance_surges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if name is None or name not in surging or not state.settings.place_jobs:
         return []
     job = state.registry.jobs.records[name]
-    phases: list[SurgePhase] = []
-    for number in surging[name]:
-        instance = state.registry.jobs.instances[name][number]
-        is_up = is_instance_up(state, name, number)
-        phases.append(SurgePhase(number, instance.attempt, instance.is_running, is_up))
-    steps: defaultdict[SurgeStep, list[int]] = defaultdict(list)
-    for phase, since_ms in clocks.observe(name, phases, now_ms).items():
-        if step := _choose_step(state, job, phase.number, now_ms - since_ms):
-            steps[step].append(phase.number)
+    steps = _choose_steps(state.registry, state.agents, clocks, job, now_ms)
     return [
         propose(state, SurgeInstances(name, tuple(numbers), step), now_ms)
         for step, numbers in steps.items()
     ]
 
 
-def _choose_step(state: LeaderState, job: JobRecord, number: int, for_ms: int) -> SurgeStep | None:
+def _choose_steps(
+    registry: RegistryState, agents: AgentPresence, clocks: SurgeClocks, job: JobRecord, now_ms: int
+) -> dict[SurgeStep, list[int]]:
+    """Observe the surges of a service, and return the instances that are due for each step."""
+    name = job.info.name
+    phases: list[SurgePhase] = []
+    for number in registry.jobs.surging[name]:
+        instance = registry.jobs.instances[name][number]
+        is_up = is_instance_up(registry, name, number)
+        phases.append(SurgePhase(number, instance.attempt, instance.is_running, is_up))
+    steps: defaultdict[SurgeStep, list[int]] = defaultdict(list)
+    for phase, since_ms in clocks.observe(name, phases, now_ms).items():
+        if step := _choose_step(registry, agents, job, phase.number, now_ms - since_ms):
+            steps[step].append(phase.number)
+    return steps
+
+
+def _choose_step(
+    registry: RegistryState, agents: AgentPresence, job: JobRecord, number: int, for_ms: int
+) -> SurgeStep | None:
     """Return the step for an instance whose new attempt has been in its phase for some time."""
     name = job.info.name
-    instance = state.registry.jobs.instances[name][number]
-    task = outgoing_task(state.registry, name, number)
+    instance = registry.jobs.instances[name][number]
+    task = outgoing_task(registry, name, number)
     if task is None or task.kill is not None:
-        if task is not None and state.agents.is_working(task.agent_id):
+        if task is not None and agents.is_working(task.agent_id):
             return None  # The outgoing attempt is exiting, and its agent will report that.
         return SurgeStep.RETIRE
-    if state.registry.restore.protects(task):
+    if registry.restore.protects(task):
         return None
-    if is_instance_up(state, name, number):
-        if not state.agents.is_working(state.registry.task_of_instance(name, number).agent_id):
+    if is_instance_up(registry, name, number):
+        if not agents.is_working(registry.task_of_instance(name, number).agent_id):
             return None  # Its health is unknown.
         # Meanwhile, load balancers learn the new address, and the old one finishes its requests.
         if for_ms < job.info.update.healthy_ms:
@@ -59,6 +72,6 @@ def _choose_step(state: LeaderState, job: JobRecord, number: int, for_ms: int) -
         return SurgeStep.RETIRE
     is_stuck = not (instance.is_running or instance.failures) and for_ms >= NO_ROOM_MS
     # Returning to the outgoing attempt helps only if that is known to run.
-    if is_stuck and state.agents.is_working(task.agent_id):
+    if is_stuck and agents.is_working(task.agent_id):
         return SurgeStep.REVERT
     return None

@@ -197,9 +197,9 @@ def test_a_part_is_left_to_operators() -> None:
     state = a_cluster().leader.state
     per_client = state.settings.user_job_bytes_max
     for grant in (None, Grant(Level.DEVELOPER)):
-        assert budget_for(state, grant) == JobBudget(2, per_client, 18, 1_800)
+        assert budget_for(state.settings, grant) == JobBudget(2, per_client, 18, 1_800)
     for grant in (FULL_ACCESS, Grant(Level.OPERATOR)):
-        assert budget_for(state, grant) == JobBudget(20, 2_000, 20, 2_000)
+        assert budget_for(state.settings, grant) == JobBudget(20, 2_000, 20, 2_000)
 
 
 def test_a_refused_job_is_not_written_to_the_log() -> None:

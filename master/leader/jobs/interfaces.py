@@ -1,0 +1,85 @@
+"""The parts of the leader's state that several files of the scheduler need together.
+
+`Cluster`, `Planning` and `Queueing` each extend the one before. None can propose a command or reach
+a framework's stream. A part that only one file needs is a parameter, or in an interface of that
+file. `JobScheduler` satisfies the interfaces to the memory, and documents their members.
+"""
+
+from typing import Protocol
+
+from trimast.master.leader.allocator.allocator import Allocator
+from trimast.master.leader.interfaces import AgentResources, Timers, WallClock
+from trimast.master.leader.jobs.memory.agent_index import AgentIndex
+from trimast.master.leader.jobs.memory.failing_agents import FailingAgents
+from trimast.master.leader.jobs.memory.proposals import PendingStarts
+from trimast.master.leader.jobs.memory.queue import JobQueue
+from trimast.master.leader.jobs.memory.reservations import Reservations
+from trimast.master.leader.jobs.memory.rounds import Rounds
+from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.model.ids import JobName
+
+
+class ClusterMemory(Protocol):
+    """The memory that decides where an instance fits."""
+
+    agents: AgentIndex
+    failing: FailingAgents
+    starts: PendingStarts
+    reservations: Reservations
+    backlog: RequeueBacklog
+    """An update of `agents` notes here that the waiting jobs must be reassessed."""
+
+    def number_running(self, name: JobName) -> int: ...
+
+
+class Cluster(AgentResources, Protocol):
+    """Agents, quotas and the claims on them. It has neither the queue nor the clock."""
+
+    allocator: Allocator
+
+    @property
+    def jobs(self) -> ClusterMemory: ...
+
+    def update_shares(self) -> None: ...
+
+
+class PlanningMemory(ClusterMemory, Protocol):
+    """Adds the jobs and instances that wait."""
+
+    queue: JobQueue
+    waiting: WaitingJobs
+
+    def startable(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]: ...
+
+    def next_numbers(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]: ...
+
+    def is_down_in_update(self, name: JobName) -> bool: ...
+
+
+class Planning(Cluster, WallClock, Protocol):
+    """The cluster and the work that waits for it. It cannot set a timer or call `update_jobs`."""
+
+    settings: LeaderSettings
+
+    @property
+    def jobs(self) -> PlanningMemory: ...
+
+
+class QueueingMemory(PlanningMemory, Protocol):
+    """Adds the bookkeeping for a job that enters or leaves the queue."""
+
+    rounds: Rounds
+    uncompared: list[JobName]
+
+    def track(self, name: JobName) -> None: ...
+
+    def wake_for_retry(self, job: JobRecord) -> None: ...
+
+
+class Queueing(Planning, Timers, Protocol):
+    """The parts that move jobs into and out of the queue, and give their roles a turn."""
+
+    @property
+    def jobs(self) -> QueueingMemory: ...
