@@ -45,7 +45,7 @@ class AgentResources(Protocol):
     agents: AgentPresence
 
 
-class Rescinding(Timers, Protocol):
+class OfferContext(Timers, Protocol):
     """The parts that take offers back from frameworks."""
 
     ledger: OfferLedger

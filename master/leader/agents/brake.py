@@ -27,13 +27,13 @@ STALL_RECOVERY_MS: Final = 10_000
 time after the first ones have released the brake."""
 
 
-class BrakingMemory(Protocol):
+class BrakeMemory(Protocol):
     """The part of the scheduler's memory that the brake reads."""
 
     lost: LostAgents
 
 
-class Braking(Protocol):
+class BrakeContext(Protocol):
     """The parts of the leader that decide whether it may give up on an agent."""
 
     registry: RegistryState
@@ -42,10 +42,10 @@ class Braking(Protocol):
     def listening_ms(self, now_ms: int) -> int: ...
 
     @property
-    def jobs(self) -> BrakingMemory: ...
+    def jobs(self) -> BrakeMemory: ...
 
 
-def count_unresponsive(state: Braking) -> int:
+def count_unresponsive(state: BrakeContext) -> int:
     """Return the number of agents that are missing or stalled, and whose work is awaited."""
     lost = state.jobs.lost.since_ms
     given_up = state.jobs.lost.given_up
@@ -59,23 +59,23 @@ def count_unresponsive(state: Braking) -> int:
     return unresponsive
 
 
-def is_engaged(state: Braking) -> bool:
+def is_engaged(state: BrakeContext) -> bool:
     """Return whether the unresponsive agents outnumber the working ones."""
     return count_unresponsive(state) > state.agents.working_count
 
 
-def holds_marking(state: Braking) -> bool:
+def holds_marking(state: BrakeContext) -> bool:
     """Return whether no further agent with tasks may be marked unreachable."""
     return len(state.agents.lost_at_ms) >= MASS_LOSS_MIN and is_engaged(state)
 
 
-def holds_agent(state: Braking, agent_id: AgentId) -> bool:
+def holds_agent(state: BrakeContext, agent_id: AgentId) -> bool:
     """Return whether this agent stays merely disconnected for as long as the brake is engaged."""
     is_busy = agent_id in state.agents.lost_at_ms and state.registry.number_holding_on(agent_id) > 0
     return is_busy and holds_marking(state)
 
 
-def holds_stalled(state: Braking, agent_id: AgentId, now_ms: int) -> bool:
+def holds_stalled(state: BrakeContext, agent_id: AgentId, now_ms: int) -> bool:
     """Return whether the agent is stalled, and keeps its work because the others are no better.
 
     This also applies to small clusters, since a stalled agent is known to have its tasks. It
@@ -87,13 +87,13 @@ def holds_stalled(state: Braking, agent_id: AgentId, now_ms: int) -> bool:
     return state.listening_ms(now_ms) < agents.stalls_held_until_ms
 
 
-def extend_stall_hold(state: Braking, now_ms: int) -> None:
+def extend_stall_hold(state: BrakeContext, now_ms: int) -> None:
     """Keep `holds_stalled` true while most agents do not work. Call this on every tick."""
     if state.agents.stalled and (is_engaged(state) or not state.agents.working_count):
         state.agents.stalls_held_until_ms = state.listening_ms(now_ms) + STALL_RECOVERY_MS
 
 
-def report_change(state: Braking, now_ms: int) -> list[LeaderEffect]:
+def report_change(state: BrakeContext, now_ms: int) -> list[LeaderEffect]:
     """Update what operators see of the brake, and log a change."""
     agents = state.agents
     listening_ms = state.listening_ms(now_ms)
@@ -109,7 +109,7 @@ def report_change(state: Braking, now_ms: int) -> list[LeaderEffect]:
     return [LogBrake(is_reported, count_unresponsive(state), agents.working_count)]
 
 
-def try_to_give_up(state: Braking, agent_id: AgentId, now_ms: int) -> bool:
+def try_to_give_up(state: BrakeContext, agent_id: AgentId, now_ms: int) -> bool:
     """Return whether the rate limit lets the leader give up on an agent. Each agent counts once."""
     agents = state.agents
     size = len(state.registry.agents)
@@ -126,7 +126,7 @@ def try_to_give_up(state: Braking, agent_id: AgentId, now_ms: int) -> bool:
     return True
 
 
-def release(state: Braking, now_ms: int) -> list[LeaderEffect]:
+def release(state: BrakeContext, now_ms: int) -> list[LeaderEffect]:
     """Give up on all agents that are missing now, because an operator has confirmed their loss."""
     agents = state.agents
     agents.confirmed_lost |= agents.lost_at_ms.keys() | state.jobs.lost.since_ms.keys()

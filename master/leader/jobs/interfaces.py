@@ -1,8 +1,8 @@
 """The parts of the leader's state that several files of the scheduler need together.
 
-`Cluster`, `Planning` and `Queueing` each extend the one before. None can propose a command or reach
-a framework's stream. A part that only one file needs is a parameter, or in an interface of that
-file. `JobScheduler` satisfies the interfaces to the memory, and documents their members.
+`Cluster`, `PlanContext` and `QueueContext` each extend the one before. None can propose a command
+or reach a framework's stream. A part that only one file needs is a parameter, or in an interface of
+that file. `JobScheduler` satisfies the interfaces to the memory, and documents their members.
 """
 
 from typing import Protocol
@@ -45,7 +45,7 @@ class Cluster(AgentResources, Protocol):
     def update_shares(self) -> None: ...
 
 
-class PlanningMemory(ClusterMemory, Protocol):
+class PlanMemory(ClusterMemory, Protocol):
     """Adds the jobs and instances that wait."""
 
     queue: JobQueue
@@ -58,16 +58,16 @@ class PlanningMemory(ClusterMemory, Protocol):
     def is_down_in_update(self, name: JobName) -> bool: ...
 
 
-class Planning(Cluster, WallClock, Protocol):
+class PlanContext(Cluster, WallClock, Protocol):
     """The cluster and the work that waits for it. It cannot set a timer or call `update_jobs`."""
 
     settings: LeaderSettings
 
     @property
-    def jobs(self) -> PlanningMemory: ...
+    def jobs(self) -> PlanMemory: ...
 
 
-class QueueingMemory(PlanningMemory, Protocol):
+class QueueMemory(PlanMemory, Protocol):
     """Adds the bookkeeping for a job that enters or leaves the queue."""
 
     rounds: Rounds
@@ -78,8 +78,8 @@ class QueueingMemory(PlanningMemory, Protocol):
     def wake_for_retry(self, job: JobRecord) -> None: ...
 
 
-class Queueing(Planning, Timers, Protocol):
+class QueueContext(PlanContext, Timers, Protocol):
     """The parts that move jobs into and out of the queue, and give their roles a turn."""
 
     @property
-    def jobs(self) -> QueueingMemory: ...
+    def jobs(self) -> QueueMemory: ...

@@ -6,7 +6,7 @@ from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import rescind_unanswered
 from trimast.master.leader.frameworks.unanswered_offers import unanswered_offers
 from trimast.master.leader.jobs.feasibility import Snapshot, assess, candidate_agents
-from trimast.master.leader.jobs.interfaces import Planning
+from trimast.master.leader.jobs.interfaces import PlanContext
 from trimast.master.leader.jobs.placement import Placer
 from trimast.master.leader.jobs.queue_updates import RECLAIM_OFFERS_AFTER_MS, wake_for_changes
 from trimast.master.leader.jobs.starts import CHECKS_MAX, CHECKS_PER_JOB, STARTED_MAX, try_to_start
@@ -59,7 +59,7 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 
 def _choose_offers(
-    state: Planning, job: JobRecord, offers: list[Offer], now_ms: int
+    state: PlanContext, job: JobRecord, offers: list[Offer], now_ms: int
 ) -> tuple[list[Offer], int]:
     """Return the offers to rescind for a job, and how many instances it should then start."""
     info = job.info

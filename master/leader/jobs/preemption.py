@@ -22,7 +22,7 @@ from trimast.master.leader.jobs.feasibility import (
     eligible_agents,
     jobs_of,
 )
-from trimast.master.leader.jobs.interfaces import Planning
+from trimast.master.leader.jobs.interfaces import PlanContext
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.preemption import PreemptionSearch
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation, Reservations
@@ -65,7 +65,7 @@ def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-def _find_claimants(state: Planning, now_ms: int) -> Iterator[JobName]:
+def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
     """Yield the jobs that may have victims, so that no others are compared with all tasks."""
     scheduler = state.jobs
     jobs = state.registry.jobs
@@ -89,7 +89,7 @@ def _find_claimants(state: Planning, now_ms: int) -> Iterator[JobName]:
 
 
 def _preempt_for(
-    state: Planning, search: PreemptionSearch, job: JobRecord, now_ms: int
+    state: PlanContext, search: PreemptionSearch, job: JobRecord, now_ms: int
 ) -> list[StopInstances]:
     """Reserve room for a job, and return the stops that free it."""
     info = job.info

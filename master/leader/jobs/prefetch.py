@@ -15,7 +15,7 @@ from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.interfaces import Proposer
 from trimast.master.leader.jobs.feasibility import Snapshot, assess, jobs_of
-from trimast.master.leader.jobs.interfaces import Cluster, Planning, PlanningMemory
+from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemory
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
 from trimast.master.leader.jobs.queue_updates import update_jobs
@@ -44,22 +44,22 @@ REVOKED_MAX: Final = 500
 """The most tasks to revoke in one event loop iteration. The others start shortly."""
 
 
-class PrefetchingMemory(PlanningMemory, Protocol):
+class PrefetchMemory(PlanMemory, Protocol):
     """Adds the durations of instances and the prefetches in flight."""
 
     paces: dict[JobName, Pace]
     prefetches: PendingPrefetches
 
 
-class Prefetching(Planning, Proposer, Protocol):
+class PrefetchContext(PlanContext, Proposer, Protocol):
     """The parts that plan and propose prefetches."""
 
     @property
-    def jobs(self) -> PrefetchingMemory: ...
+    def jobs(self) -> PrefetchMemory: ...
 
 
 def prefetch_behind(
-    state: Prefetching, tasks: Iterable[TaskRecord], now_ms: int
+    state: PrefetchContext, tasks: Iterable[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
     """Prefetch further instances of the same jobs behind these running tasks."""
     if not state.settings.place_jobs:
@@ -116,7 +116,7 @@ def prefetched_tasks(registry: RegistryState, name: JobName) -> Iterator[TaskRec
 
 
 def _plan_prefetch(
-    state: Prefetching, name: JobName, running: list[TaskRecord], now_ms: int
+    state: PrefetchContext, name: JobName, running: list[TaskRecord], now_ms: int
 ) -> PrefetchInstances | None:
     jobs = state.registry.jobs
     job = state.registry.jobs.records.get(name)
@@ -145,7 +145,7 @@ def _plan_prefetch(
 
 
 def _missing(
-    state: Prefetching, job: JobRecord, running: list[TaskRecord], length: int, now_ms: int
+    state: PrefetchContext, job: JobRecord, running: list[TaskRecord], length: int, now_ms: int
 ) -> dict[TaskId, int]:
     """Return how many more instances to prefetch, keyed by the last task of each queue."""
     missing: dict[TaskId, int] = {}
@@ -168,7 +168,7 @@ def _missing(
     return missing
 
 
-def _is_next(state: Planning, job: JobRecord, task: TaskRecord, now_ms: int) -> bool:
+def _is_next(state: PlanContext, job: JobRecord, task: TaskRecord, now_ms: int) -> bool:
     """Return whether the job would get the resources of its running task back if that exited."""
     info = job.info
     agent_id = task.agent_id

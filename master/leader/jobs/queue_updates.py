@@ -11,7 +11,7 @@ from typing import Final
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.interfaces import Timers
 from trimast.master.leader.jobs.feasibility import Snapshot, find_lasting_obstacle, jobs_of
-from trimast.master.leader.jobs.interfaces import Cluster, Planning, PlanningMemory, Queueing
+from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemory, QueueContext
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.memory.rounds import QuotaLeft
@@ -33,7 +33,7 @@ RECLAIM_OFFERS_AFTER_MS: Final = 100
 """How long a new job waits for free resources before it is compared with open offers."""
 
 
-def update_jobs(state: Queueing, names: Iterable[JobName], now_ms: int) -> None:
+def update_jobs(state: QueueContext, names: Iterable[JobName], now_ms: int) -> None:
     """Requeue these changed jobs, and the jobs that depend on those that have finished."""
     if not state.settings.place_jobs:
         return
@@ -64,13 +64,13 @@ def requeue_soon(
         timers.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
 
 
-def on_services_changed(state: Queueing, now_ms: int) -> None:
+def on_services_changed(state: QueueContext, now_ms: int) -> None:
     """Requeue the jobs that services had left no room for."""
     requeue_soon(state, state.jobs.backlog, state.jobs.waiting.blocked_by_services, now_ms)
     state.jobs.waiting.blocked_by_services.clear()
 
 
-def requeue(state: Queueing, name: JobName, now_ms: int) -> None:
+def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
     """Put a job where it belongs: into the queue, among the unschedulable jobs, or into neither."""
     scheduler = state.jobs
     job = state.registry.jobs.records.get(name)
@@ -96,7 +96,7 @@ def requeue(state: Queueing, name: JobName, now_ms: int) -> None:
         scheduler.reservations.drop(name)
 
 
-def _is_schedulable(state: Queueing, job: JobRecord, now_ms: int) -> bool:
+def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
     scheduler = state.jobs
     jobs = state.registry.jobs
     name = job.info.name
@@ -116,7 +116,7 @@ def _is_schedulable(state: Queueing, job: JobRecord, now_ms: int) -> bool:
     return True
 
 
-def _needs_reservation(jobs: JobsState, scheduler: PlanningMemory, job: JobRecord | None) -> bool:
+def _needs_reservation(jobs: JobsState, scheduler: PlanMemory, job: JobRecord | None) -> bool:
     if job is None or job.held or job.cancelled:
         return False
     name = job.info.name
@@ -137,14 +137,14 @@ def _needs_reservation(jobs: JobsState, scheduler: PlanningMemory, job: JobRecor
     return False
 
 
-def wake(state: Queueing, role: str, now_ms: int) -> None:
+def wake(state: QueueContext, role: str, now_ms: int) -> None:
     """Give a role a turn in the next allocation."""
     state.jobs.rounds.wake(role)
     state.allocator.wake(jobs_of(role))
     state.offer_soon((), now_ms)
 
 
-def withdraw(state: Queueing, role: str, now_ms: int) -> None:
+def withdraw(state: QueueContext, role: str, now_ms: int) -> None:
     """Take the jobs of a role out of fair sharing, so that others may borrow its guarantee."""
     state.jobs.rounds.forget(role)
     if jobs_of(role) in state.allocator.order:
@@ -154,7 +154,7 @@ def withdraw(state: Queueing, role: str, now_ms: int) -> None:
             state.offer_soon((), now_ms)
 
 
-def wake_for_changes(state: Queueing, now_ms: int) -> None:
+def wake_for_changes(state: QueueContext, now_ms: int) -> None:
     """Wake the roles that freed resources or quotas may help. Call this before each allocation."""
     scheduler = state.jobs
     state.update_shares()
@@ -202,7 +202,7 @@ def _has_grown(before: QuotaLeft, after: QuotaLeft) -> bool:
     return any(key not in after or after[key] > milli for key, milli in before.items())
 
 
-def _reassess_if_due(state: Planning, now_ms: int) -> None:
+def _reassess_if_due(state: PlanContext, now_ms: int) -> None:
     """Reassess all waiting jobs after agents or quotas have changed; many jobs only once a tick."""
     backlog = state.jobs.backlog
     waiting = state.jobs.waiting
@@ -214,7 +214,7 @@ def _reassess_if_due(state: Planning, now_ms: int) -> None:
     backlog.begin_reassessment(waiting, next_ms=now_ms + state.settings.tick_ms)
 
 
-def _requeue_outdated(state: Queueing, now_ms: int) -> None:
+def _requeue_outdated(state: QueueContext, now_ms: int) -> None:
     scheduler = state.jobs
     scanned_max = scheduler.agents.scanned + SCANNED_MAX
     for name in list(islice(scheduler.backlog.outdated, REQUEUED_MAX)):

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, Protocol
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import rescind
-from trimast.master.leader.interfaces import Proposer, Rescinding
+from trimast.master.leader.interfaces import OfferContext, Proposer
 from trimast.master.leader.jobs.feasibility import (
     Snapshot,
     UnschedulableReason,
@@ -21,7 +21,7 @@ from trimast.master.leader.jobs.feasibility import (
     unschedulable_reason,
 )
 from trimast.master.leader.jobs.health import is_instance_up
-from trimast.master.leader.jobs.interfaces import Cluster, Planning
+from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import Placer, find_home
 from trimast.master.registry.jobs.records import JobRecord, StopReason
@@ -35,7 +35,7 @@ TRIED_MAX: Final = 50
 """The most instances without room for a replacement to examine in one call."""
 
 
-class Replacing(Planning, Rescinding, Proposer, Protocol):
+class ReplacementContext(PlanContext, OfferContext, Proposer, Protocol):
     """The parts that find room for replacements, take it from offers, and propose the stops."""
 
 
@@ -47,7 +47,7 @@ class _Option(NamedTuple):
 
 
 def replace_instances(
-    state: Replacing,
+    state: ReplacementContext,
     job: JobRecord,
     numbers: Sequence[int],
     limit: int,
@@ -228,7 +228,7 @@ def reserve_replacements(
     cluster.jobs.reservations.put(info.name, reservation)
 
 
-def keep_room_for_replacements(state: Planning, name: JobName, now_ms: int) -> None:
+def keep_room_for_replacements(state: PlanContext, name: JobName, now_ms: int) -> None:
     """Reserve room for the instances of a service that are stopping, or down during an update.
 
     They lack a reservation after a move, a failover, a failed new version or a change of the job.

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.feasibility import eligible_agents
-from trimast.master.leader.jobs.interfaces import Cluster, Queueing
+from trimast.master.leader.jobs.interfaces import Cluster, QueueContext
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.prefetch import prefetch_behind
@@ -89,7 +89,7 @@ def on_instance_reports_decided(
     return effects + _confirm(state.agents, command.updates, reports)
 
 
-def _on_services_exited(state: Queueing, names: Iterable[JobName], now_ms: int) -> None:
+def _on_services_exited(state: QueueContext, names: Iterable[JobName], now_ms: int) -> None:
     for job in filter(None, map(state.registry.jobs.records.get, names)):
         if job.info.is_service:
             on_services_changed(state, now_ms)

@@ -21,7 +21,7 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
     eligible_agents,
 )
-from trimast.master.leader.jobs.interfaces import Cluster, Planning, Queueing
+from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, QueueContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import missing_share
 from trimast.master.leader.jobs.queue_updates import update_jobs
@@ -61,7 +61,7 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     return []
 
 
-def _drop_useless(state: Planning, services: Callable[[], _ServiceUsage], now_ms: int) -> None:
+def _drop_useless(state: PlanContext, services: Callable[[], _ServiceUsage], now_ms: int) -> None:
     reservations = state.jobs.reservations
     for name, reservation in list(reservations.by_job.items()):
         job = state.registry.jobs.records.get(name)
@@ -70,7 +70,7 @@ def _drop_useless(state: Planning, services: Callable[[], _ServiceUsage], now_ms
 
 
 def _reserve_for_starving(
-    state: Queueing, services: Callable[[], _ServiceUsage], now_ms: int
+    state: QueueContext, services: Callable[[], _ServiceUsage], now_ms: int
 ) -> None:
     """Reserve room for jobs that have waited too long, the longest waiting first."""
     reservations = state.jobs.reservations
@@ -117,7 +117,7 @@ def _reserve_for_starving(
 
 
 def _set_aside_hopeless(
-    state: Queueing, services: Callable[[], _ServiceUsage], now_ms: int
+    state: QueueContext, services: Callable[[], _ServiceUsage], now_ms: int
 ) -> None:
     """Dequeue jobs that services leave no room for, so that their role's guarantee can be lent."""
     names = _find_idle_claims(state, now_ms)
@@ -135,7 +135,7 @@ def _set_aside_hopeless(
         update_jobs(state, (info.name,), now_ms)
 
 
-def _find_idle_claims(state: Planning, now_ms: int) -> list[JobName]:
+def _find_idle_claims(state: PlanContext, now_ms: int) -> list[JobName]:
     """Return the first job of each role that is below its guarantee, if it has waited in vain."""
     order = state.allocator.order
     if not order.has_guarantees:
@@ -151,7 +151,7 @@ def _find_idle_claims(state: Planning, now_ms: int) -> list[JobName]:
 
 
 def _plan(
-    state: Planning, job: JobRecord, services: _ServiceUsage, now_ms: int, *, is_quota_only: bool
+    state: PlanContext, job: JobRecord, services: _ServiceUsage, now_ms: int, *, is_quota_only: bool
 ) -> Reservation | None:
     """Return a reservation, or None if the job has its share or waiting would not make room."""
     info = job.info
@@ -201,7 +201,7 @@ def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:
 
 
 def _can_help(
-    state: Planning, job: JobInfo, reservation: Reservation, services: _ServiceUsage, now_ms: int
+    state: PlanContext, job: JobInfo, reservation: Reservation, services: _ServiceUsage, now_ms: int
 ) -> bool:
     """Return whether the job will be able to start on what is reserved for it."""
     if any(agent_id not in state.allocator.agents for agent_id in reservation.agents):

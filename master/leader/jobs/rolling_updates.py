@@ -11,7 +11,7 @@ from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.replacements import (
-    Replacing,
+    ReplacementContext,
     keep_room_for_replacements,
     replace_instances,
 )
@@ -62,7 +62,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
 
 
 def _next_step(
-    state: Replacing, rollouts: Rollouts, job: JobRecord, now_ms: int
+    state: ReplacementContext, rollouts: Rollouts, job: JobRecord, now_ms: int
 ) -> list[LeaderEffect]:
     name = job.info.name
     registry = state.registry

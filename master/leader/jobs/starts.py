@@ -24,7 +24,7 @@ from trimast.master.leader.jobs.feasibility import (
     jobs_of,
     unschedulable_reason,
 )
-from trimast.master.leader.jobs.interfaces import Cluster, Queueing, QueueingMemory
+from trimast.master.leader.jobs.interfaces import Cluster, QueueContext, QueueMemory
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.stops import LostAgents
 from trimast.master.leader.jobs.placement import Placer, find_home
@@ -59,7 +59,7 @@ AVOID_MS: Final = 60_000
 _QUOTAS: Final = {Obstacle.QUOTA, Obstacle.GUARANTEES}
 
 
-class StartingMemory(QueueingMemory, Protocol):
+class StartMemory(QueueMemory, Protocol):
     """Adds the choice of ports and the record of a proposed start."""
 
     ports: PortPicker
@@ -67,11 +67,11 @@ class StartingMemory(QueueingMemory, Protocol):
     def begin_start(self, job: JobInfo, start: StartInstances) -> None: ...
 
 
-class Starting(Queueing, Protocol):
+class StartContext(QueueContext, Protocol):
     """The parts that place instances and promise them resources."""
 
     @property
-    def jobs(self) -> StartingMemory: ...
+    def jobs(self) -> StartMemory: ...
 
 
 def take_turn(
@@ -132,7 +132,7 @@ def _quantum(order: RoleTree, job: JobInfo) -> int:
 
 
 def try_to_start(
-    state: Starting, snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
+    state: StartContext, snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
 ) -> StartInstances | Obstacle:
     """Place up to `limit` instances, or a whole gang, and promise them their resources."""
     info = job.info
@@ -183,7 +183,7 @@ def _search(snapshot: Snapshot, count: int) -> None:
 
 
 def _place(
-    state: Starting, snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
+    state: StartContext, snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
 ) -> dict[AgentId, list[int]]:
     job = snapshot.job
     placed: dict[AgentId, list[int]] = {}
@@ -227,9 +227,7 @@ def avoids_until_ms(cluster: Cluster, job: JobInfo, instance: Instance) -> int:
     return instance.not_before_ms + AVOID_MS
 
 
-def _probe_failing_agent(
-    scheduler: StartingMemory, snapshot: Snapshot, now_ms: int
-) -> AgentId | None:
+def _probe_failing_agent(scheduler: StartMemory, snapshot: Snapshot, now_ms: int) -> AgentId | None:
     """Place one instance on a failing agent whose backoff has elapsed, and return that agent."""
     job = snapshot.job
     for agent_id, streak in scheduler.failing.of(job.name).items():
@@ -268,7 +266,7 @@ def _place_gang(
 
 
 def _promise(
-    state: Starting,
+    state: StartContext,
     snapshot: Snapshot,
     job: JobRecord,
     placed: Mapping[AgentId, Sequence[int]],

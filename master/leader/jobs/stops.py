@@ -36,20 +36,20 @@ EXAMINED_MAX: Final = 500
 _NEVER_MS: Final = 1 << 40
 
 
-class StoppingMemory(Protocol):
+class StopMemory(Protocol):
     """The instances to stop in batches, and the services to restart gradually."""
 
     stops: StopBacklog
     rollouts: Rollouts
 
 
-class Stopping(Timers, Protocol):
+class StopContext(Timers, Protocol):
     """The parts that schedule stops for later event loop iterations."""
 
     registry: RegistryState
 
     @property
-    def jobs(self) -> StoppingMemory: ...
+    def jobs(self) -> StopMemory: ...
 
 
 def on_job_action_decided(
@@ -73,7 +73,7 @@ def on_job_action_decided(
     return []
 
 
-def restart_instances(state: Stopping, name: JobName, now_ms: int) -> None:
+def restart_instances(state: StopContext, name: JobName, now_ms: int) -> None:
     """Restart the instances of a job. A service gets a rolling restart, to stay available."""
     job = state.registry.jobs.records.get(name)
     if job is not None and _uses_rolling_restart(job):
@@ -82,13 +82,13 @@ def restart_instances(state: Stopping, name: JobName, now_ms: int) -> None:
         stop_later(state, name, now_ms)
 
 
-def stop_later(state: Stopping, name: JobName, now_ms: int) -> None:
+def stop_later(state: StopContext, name: JobName, now_ms: int) -> None:
     """Schedule all instances of a cancelled or restarted job to be stopped in batches."""
     state.jobs.stops.add(name, state.registry.jobs.instances.get(name, ()))
     state.schedule_by(PeriodicTask.STOP_INSTANCES, now_ms, now_ms)
 
 
-def stop_if_cancelled(state: Stopping, names: Iterable[JobName], now_ms: int) -> None:
+def stop_if_cancelled(state: StopContext, names: Iterable[JobName], now_ms: int) -> None:
     """Stop the jobs that are cancelled.
 
     Call this after status reports, since failures can cancel a job.
@@ -166,7 +166,7 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     return stop_attempts(state, state.registry.jobs, lost, StopReason.LOST, now_ms)
 
 
-def _give_up_instances(state: brake.Braking, now_ms: int) -> list[InstanceId]:
+def _give_up_instances(state: brake.BrakeContext, now_ms: int) -> list[InstanceId]:
     """Return a batch of overdue instances, as far as the brake lets their agents be given up."""
     # This comes first, because agents that are given up no longer engage the brake.
     _record_given_up(state.registry, state.agents, state.jobs.lost)
