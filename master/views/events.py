@@ -320,7 +320,7 @@ class EventRing:
             return self.complete_after
         if not count:
             return self.newest
-        return self._events[-count - 1].index
+        return self._events[-count].index - 1
 
 
 class ClusterHistory:

@@ -101,3 +101,11 @@ def test_an_event_explains_a_failure_with_exit_code_zero() -> None:
     failure = a_report(TaskState.FAILED, 2, fence=cluster.running_task())
     cluster.report(replace(failure, exit_code=0, reason=StatusReason.COMMAND_EXECUTOR_FAILED))
     assert "its results are missing" in story_of(cluster)[-1]
+
+
+def test_the_last_events_include_all_of_the_entry_in_which_they_begin() -> None:
+    ring = EventRing()
+    for index in (3, 7):
+        ring.add(index, [LogEvent(index, 0, Subject.TASK, name, "running") for name in "ab"])
+    counts = [len(ring.after(ring.before_last(count))) for count in range(6)]
+    assert counts == [0, 2, 2, 4, 4, 4]
