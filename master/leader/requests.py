@@ -43,6 +43,7 @@ def request_number(event: ev.LeaderEvent) -> int:
             | ev.PauseRequested()
             | ev.ConversionRequested()
             | ev.FrameworkUpdateRequested()
+            | ev.OffersAccepted()
             | ev.KillRequested()
             | ev.TeardownRequested()
         ):

@@ -62,3 +62,8 @@ def test_only_operators_wait_for_a_response() -> None:
     assert request_number(ev.CommandDecided(DRAIN, 9, APPLIED, 3)) == 3
     assert request_number(ev.CommandDecided(AdmitAgent(AGENT, AGENT_INFO), 9, APPLIED, 3)) == 0
     assert request_number(ev.KillRequested(StreamId(1), TASK, AGENT, None)) == 0
+
+
+def test_an_accept_call_can_wait_for_a_response() -> None:
+    accepted = ev.OffersAccepted(StreamId(1), (OfferId("o1"),), (a_task(),), 0, request=3)
+    assert request_number(accepted) == 3
