@@ -30,7 +30,9 @@ CALLERS: Final = 8
 _WITHOUT_CHECK: Final = """
 from trimast.master.__main__ import main
 from trimast.auth.local_users import LocalUsers
-LocalUsers.refusal = lambda *arguments: None
+from trimast.auth.principal import ANYBODY
+assert hasattr(LocalUsers, "principal")
+LocalUsers.principal = lambda *arguments: ANYBODY
 main()
 """
 _GET: Final = b"GET /frameworks HTTP/1.1\r\nHost: localhost\r\n\r\n"

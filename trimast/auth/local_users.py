@@ -49,16 +49,8 @@ class LocalUsers:
         for port in ("grpc", "http", "raft"):
             self._refused.labels(port)
 
-    def refusal(self, port: str, client: SocketAddress, server: SocketAddress) -> str | None:
-        """Return why the client's Unix user is rejected, or None."""
-        try:
-            self.principal(port, client, server)
-        except Unidentified as reason:
-            return str(reason)
-        return None
-
     def refusal_on(self, port: str, transport: asyncio.BaseTransport | None) -> str | None:
-        """Return the `refusal` for an asyncio transport. Closed connections are rejected."""
+        """Return why the client is rejected, or None. Closed connections are rejected."""
         try:
             self.principal_on(port, transport)
         except Unidentified as reason:

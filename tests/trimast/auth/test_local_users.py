@@ -13,6 +13,7 @@ from tests.harness.other_user import connected_as_nobody, skip_unless_root
 from trimast.auth.allowed_users import UnknownUser, name_of
 from trimast.auth.connection_owner import SocketAddress
 from trimast.auth.local_users import LocalUsers
+from trimast.auth.principal import Unidentified
 
 Ends = tuple[SocketAddress, SocketAddress]
 OWNER = name_of(os.geteuid())
@@ -20,10 +21,14 @@ REFUSAL = f"this cluster belongs to {OWNER}; ask for --allow-users, or run as {O
 IN_A_CONTAINER = """
 import socket
 from trimast.auth.local_users import LocalUsers
+from trimast.auth.principal import Unidentified
 with socket.create_server(("127.0.0.1", 0)) as server:
     print(server.getsockname()[1], flush=True)
     accepted, peer = server.accept()
-    print(LocalUsers(["65534"]).refusal("http", peer, accepted.getsockname()))
+    try:
+        LocalUsers(["65534"]).principal("http", peer, accepted.getsockname())
+    except Unidentified as reason:
+        print(reason)
 """
 """Allows 65534, the uid of all users that are unknown in this namespace."""
 
@@ -48,15 +53,25 @@ def own_connection() -> Iterator[Ends]:
         yield client.getsockname(), server.getsockname()
 
 
+def refusal(
+    users: LocalUsers, port: str, client: SocketAddress, server: SocketAddress
+) -> str | None:
+    try:
+        users.principal(port, client, server)
+    except Unidentified as reason:
+        return str(reason)
+    return None
+
+
 def test_other_users_are_refused_with_the_owner_of_the_cluster() -> None:
     with connection_of_nobody() as ends:
-        assert LocalUsers().refusal("grpc", *ends) == REFUSAL
+        assert refusal(LocalUsers(), "grpc", *ends) == REFUSAL
 
 
 @pytest.mark.parametrize("user", ["nobody", "65534"])
 def test_allowed_users_are_served(user: str) -> None:
     with connection_of_nobody() as ends:
-        assert LocalUsers([user]).refusal("grpc", *ends) is None
+        assert refusal(LocalUsers([user]), "grpc", *ends) is None
 
 
 def test_root_is_always_served(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -64,18 +79,18 @@ def test_root_is_always_served(monkeypatch: pytest.MonkeyPatch) -> None:
     with own_connection() as of_root, connection_of_nobody() as of_nobody:
         monkeypatch.setattr(os, "geteuid", lambda: 65_534)
         users = LocalUsers()
-        assert users.refusal("grpc", *of_root) is None
-        assert users.refusal("grpc", *of_nobody) is None, "the owner of the process"
+        assert refusal(users, "grpc", *of_root) is None
+        assert refusal(users, "grpc", *of_nobody) is None, "the owner of the process"
 
 
 def test_a_closed_connection_is_refused() -> None:
     with own_connection() as ends:
         pass
-    assert LocalUsers().refusal("grpc", *ends) == REFUSAL
+    assert refusal(LocalUsers(), "grpc", *ends) == REFUSAL
 
 
 def test_only_loopback_connections_are_checked() -> None:
-    assert LocalUsers().refusal("grpc", ("10.0.0.1", 40_000), ("10.0.0.2", 5052)) is None
+    assert refusal(LocalUsers(), "grpc", ("10.0.0.1", 40_000), ("10.0.0.2", 5052)) is None
 
 
 def test_an_unknown_user_in_the_settings_is_refused() -> None:
@@ -88,7 +103,7 @@ def test_refusals_are_counted_one_by_one_and_logged_together() -> None:
     users = LocalUsers([], registry)
     with connection_of_nobody() as ends, capture_logs() as logs:
         for _ in range(3):
-            users.refusal("http", *ends)
+            refusal(users, "http", *ends)
     [logged] = logs
     assert (logged["event"], logged["port"], logged["last_user"]) == (
         "user_refused",
