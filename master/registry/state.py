@@ -278,8 +278,9 @@ class RegistryState:
     ) -> OperationRecord | None:
         return self.operations.get(framework_id, {}).get(operation_id)
 
-    def operations_of(self, framework_id: FrameworkId) -> tuple[OperationRecord, ...]:
-        return tuple(self.operations.get(framework_id, {}).values())
+    def operation_ids_of(self, framework_id: FrameworkId) -> tuple[OperationId, ...]:
+        """Return the ids of the operations whose results the framework has not acknowledged."""
+        return tuple(self.operations.get(framework_id, ()))
 
     # Changes
 

@@ -36,7 +36,7 @@ def send_operation_updates(
     state: LeaderState, stream: FrameworkStream, now_ms: int
 ) -> list[LeaderEffect]:
     """Send all unacknowledged results to a framework that has just subscribed."""
-    operation_ids = tuple(state.registry.operations.get(stream.framework_id, ()))
+    operation_ids = state.registry.operation_ids_of(stream.framework_id)
     send = partial(_send_if_unacknowledged, state, stream.framework_id)
     return respond_in_batches(stream, operation_ids, send, now_ms)
 

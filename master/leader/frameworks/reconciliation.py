@@ -167,7 +167,7 @@ def on_operation_states_requested(
 
     if event.operations:
         return respond_in_batches(stream, event.operations, report, now_ms)
-    operation_ids = tuple(state.registry.operations.get(framework_id, ()))
+    operation_ids = state.registry.operation_ids_of(framework_id)
     return respond_in_batches(stream, operation_ids, report_if_known, now_ms)
 
 

@@ -166,7 +166,7 @@ def refusal_of(registry: Registry, operation: Operation) -> str:
 def test_an_operation_with_an_id_is_kept_with_a_unique_uuid() -> None:
     registry = registry_with_operation()
     registry.convert(tracked(RESERVE, "op-2"))
-    first, second = registry.state.operations_of(FRAMEWORK)
+    first, second = registry.state.operations[FRAMEWORK].values()
     assert (first.operation, first.fence) == (RESERVE, 3)
     assert len(first.uuid) == len(second.uuid) == 16
     assert first.uuid != second.uuid
@@ -187,7 +187,7 @@ def test_a_duplicate_operation_id_is_refused() -> None:
 
 def test_an_acknowledged_operation_id_can_be_reused() -> None:
     registry = registry_with_operation()
-    [record] = registry.state.operations_of(FRAMEWORK)
+    [record] = registry.state.operations[FRAMEWORK].values()
     known = AcknowledgeOperation(FRAMEWORK, OPERATION, record.uuid)
     wrong = replace(known, uuid=b"-" * 16)
     for refused in (registry.do(wrong), registry.do(replace(known, operation_id=OperationId("x")))):
@@ -196,7 +196,7 @@ def test_an_acknowledged_operation_id_can_be_reused() -> None:
     assert registry.state.operations == {}
     assert isinstance(registry.do(known), Refused)
     assert registry.convert(RESERVE) == APPLIED
-    [again] = registry.state.operations_of(FRAMEWORK)
+    [again] = registry.state.operations[FRAMEWORK].values()
     assert again.uuid != record.uuid
 
 

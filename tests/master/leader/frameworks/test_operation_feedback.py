@@ -138,7 +138,7 @@ def test_a_new_instance_learns_of_operations_that_were_dropped() -> None:
 
 def test_many_unacknowledged_results_are_sent_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, _ = reserved()
-    [record] = cluster.registry.operations_of(FRAMEWORK)
+    [record] = cluster.registry.operations[FRAMEWORK].values()
     for number in range(999):
         operation = tracked(RESERVE, f"other-{number}")
         cluster.registry.add_operation(structs.replace(record, operation=operation))
