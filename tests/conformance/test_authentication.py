@@ -10,8 +10,8 @@ import pytest
 
 from tests.conformance.scenarios import FRAMEWORK, OPERATOR, SCHEDULER
 from tests.conformance.strict_client import JSON, Client, Response, as_json
-from tests.harness.cluster.joined_cluster import until
 from tests.harness.cluster.local_cluster import RESOURCES
+from tests.harness.conditions import eventually
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in
 from trimast.net.api_client import ApiClient
@@ -91,7 +91,7 @@ def test_only_its_own_principal_can_use_a_framework(guarded: ClusterFile) -> Non
 
     asyncio.run(story())
     [log] = Path(guarded.directory).rglob("access.jsonl")
-    assert until(lambda: "REVIVE" in log.read_text())
+    assert eventually(lambda: "REVIVE" in log.read_text())
     noted = [json.loads(line) for line in log.read_text().splitlines()]
     assert {each["by"] for each in noted} == {"bob"}
     assert [each["action"].split()[0] for each in noted] == ["SUBSCRIBE", "REVIVE"]

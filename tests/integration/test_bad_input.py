@@ -11,9 +11,9 @@ import grpc
 import grpc.aio
 import pytest
 
-from tests.harness.cluster.joined_cluster import until
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.registry_client import subscription
+from tests.harness.conditions import eventually
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
 from trimast.net.grpc_channel import open_channel
@@ -148,7 +148,9 @@ def test_invalid_calls_are_refused_with_the_reason(shared_cluster: ClusterFile) 
         assert text in details
     refusal = '"REVIVE of framework stranger", "refused"'
     master = shared_cluster.directory / "m1"
-    assert until(lambda: any(refusal in log.read_text() for log in master.rglob("access.jsonl")))
+    assert eventually(
+        lambda: any(refusal in log.read_text() for log in master.rglob("access.jsonl"))
+    )
     assert_serves(shared_cluster)
 
 

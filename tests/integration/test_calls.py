@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import until
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from trimast import jobs
 from trimast.jobs import CallFailed, Calls, JobFailed
 from trimast.local.cluster_file import ClusterFile
@@ -37,7 +37,7 @@ def test_calls_survive_the_leader(start_cluster: StartCluster, tmp_path: Path) -
         mapped: Future[list[Any]] = pool.submit(
             lambda: jobs.map(wait, range(20), name="squares", chunk=5, **where(cluster))
         )
-        assert until(lambda: any(row.running for row in _progress(cluster)))
+        assert eventually(lambda: any(row.running for row in _progress(cluster)))
         kill_member(cluster_in(cluster.directory), asyncio.run(leader_of(cluster, 20)).id)
         gate.touch()
         assert mapped.result() == [number**2 for number in range(20)]
@@ -84,7 +84,7 @@ def test_results_and_counts_arrive_while_a_call_still_runs(shared_cluster: Clust
     calls = jobs.as_completed(time.sleep, [0, 0, 600], **options)
     assert [next(calls), next(calls)] == [(0, None)] * 2
     job = jobs.Job("slow", tuple(shared_cluster.master_addresses))
-    assert until(lambda: job.calls == Calls(3, 2, 0))
+    assert eventually(lambda: job.calls == Calls(3, 2, 0))
     del calls
     with pytest.raises(JobFailed, match="cancelled: its map was interrupted"):
         job.wait()

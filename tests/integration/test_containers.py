@@ -2,14 +2,14 @@
 
 import json
 import re
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from tests.harness.conditions import eventually
 from tests.harness.programs.chart import HELM, NO_HELM
 from tests.harness.programs.containers import IMAGE, Podman, what_is_missing
 from tests.harness.programs.kubernetes_pods import Release
@@ -70,14 +70,14 @@ def test_a_compose_project_survives_the_loss_of_its_leader(podman: Podman) -> No
         rows = json.loads(trimast(known_by, "masters", "--json", check=False) or "[]")
         return next((row["id"] for row in rows if row["leading"]), "")
 
-    until(lambda: bool(leader("m1")))
+    assert eventually(lambda: bool(leader("m1")))
     assert trimast("m1", "run", "--", "echo", "hello") == "hello\n"
     trimast("m1", "submit", "--name", "long", "--", "sleep", "1000")
-    until(lambda: states(trimast("m1", "tasks", "--json")) == {"long.0.0": "running"})
+    assert eventually(lambda: states(trimast("m1", "tasks", "--json")) == {"long.0.0": "running"})
     old = leader("m1")
     other = "m2" if old == "m1" else "m1"
     podman.run("podman", "kill", f"{PROJECT}_{old}_1")
-    until(lambda: leader(other) not in {"", old})
+    assert eventually(lambda: leader(other) not in {"", old})
     assert trimast(other, "run", "--", "echo", "again") == "again\n"
     assert states(trimast(other, "tasks", "--json")) == {"long.0.0": "running"}
     for member, port in (("a1", 5051), (other, 5050)):
@@ -88,7 +88,7 @@ def test_a_compose_project_survives_the_loss_of_its_leader(podman: Podman) -> No
 @pytest.mark.usefixtures("project")
 def test_tasks_of_the_compose_project_cannot_read_credentials(podman: Podman) -> None:
     m1, a1 = f"{PROJECT}_m1_1", f"{PROJECT}_a1_1"
-    until(lambda: is_ready(podman, m1) and is_ready(podman, a1, "127.0.0.1:5051"))
+    assert eventually(lambda: is_ready(podman, m1) and is_ready(podman, a1, "127.0.0.1:5051"))
     run = ("podman", "exec", m1, "trimast", "run", "--", "sh", "-c", FIND_CREDENTIALS)
     assert int(podman.run(*run)) in CLUSTER_UIDS
     # The agent itself finds only its own.
@@ -104,7 +104,7 @@ def release(podman: Podman, tmp_path: Path) -> Iterator[Release]:
         pytest.skip(NO_HELM)
     with podman.own_network(), closing(Release(podman, tmp_path)) as release:
         release.apply("agents.replicas=1")
-        until(
+        assert eventually(
             lambda: (
                 len(json.loads(release.trimast("m1", "agents", "--json", check=False) or "[]")) == 1
             )
@@ -124,12 +124,14 @@ def test_an_agent_of_the_chart_keeps_its_identity_from_tasks_and_across_pods(
 
     assert int(release.trimast("m1", "run", "--", "sh", "-c", FIND_CREDENTIALS)) in CLUSTER_UIDS
     release.trimast("m1", "submit", "--service", "--name", "long", "--", "sleep", "1000")
-    until(lambda: tasks() == {"long.0.0": "running"})
+    assert eventually(lambda: tasks() == {"long.0.0": "running"})
     assert int(release.trimast("m1", "task", "exec", "long.0.0", "--", "id", "-u")) in CLUSTER_UIDS
     before = agents()
     release.delete_pod("trimast-agent-0")
     release.apply("agents.replicas=1")
-    until(lambda: [name for name, state in tasks().items() if state == "running"] == ["long.0.1"])
+    assert eventually(
+        lambda: [name for name, state in tasks().items() if state == "running"] == ["long.0.1"]
+    )
     assert agents() == before
     for container in ("trimast-m1-0-master", "trimast-agent-0-agent"):
         log = podman.run("sh", "-c", f"podman logs {container} 2>&1")
@@ -141,13 +143,15 @@ def test_the_chart_is_restored_after_the_loss_of_all_masters(
 ) -> None:
     """Follow docs/kubernetes.md."""
     release.trimast("m1", "submit", "--service", "--name", "long", "--", "sleep", "1000")
-    until(lambda: states(release.trimast("m1", "tasks", "--json")) == {"long.0.0": "running"})
+    assert eventually(
+        lambda: states(release.trimast("m1", "tasks", "--json")) == {"long.0.0": "running"}
+    )
     # A new key causes a scheduled backup at once.
     backups = release.volume("trimast-backups")
-    until(lambda: any(backups.glob("*.backup")))
+    assert eventually(lambda: any(backups.glob("*.backup")))
     first = set(backups.glob("*.backup"))
     [key] = re.findall(r"AGE-SECRET-KEY-\w+", release.trimast("m1", "backup", "--new-key"))
-    until(lambda: set(backups.glob("*.backup")) != first)
+    assert eventually(lambda: set(backups.glob("*.backup")) != first)
     for name in ("m1", "m2", "m3"):
         release.delete_pod(f"trimast-{name}-0")
 
@@ -161,8 +165,8 @@ def test_the_chart_is_restored_after_the_loss_of_all_masters(
     for name in ("m4", "m5", "m6"):
         release.delete_pod(f"trimast-{name}-0")
         release.apply(*values)
-        until(partial(is_ready, podman, f"trimast-{name}-0-master"))
-    until(lambda: is_ready(podman, "trimast-agent-0-agent", "127.0.0.1:5051"))
+        assert eventually(partial(is_ready, podman, f"trimast-{name}-0-master"))
+    assert eventually(lambda: is_ready(podman, "trimast-agent-0-agent", "127.0.0.1:5051"))
     release.trimast("m5", "hold", "release", "--yes")
     assert release.trimast("m6", "run", "--", "echo", "again") == "again\n"
     assert states(release.trimast("m4", "tasks", "--json")) == {"long.0.0": "running"}
@@ -177,10 +181,3 @@ def is_ready(podman: Podman, container: str, *address: str) -> bool:
 
 def states(listing: str) -> dict[str, str]:
     return {task["id"]: task["state"] for task in json.loads(listing)}
-
-
-def until(condition: Callable[[], bool], within_s: float = 60.0) -> None:
-    end_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < end_s
-        time.sleep(0.2)

@@ -8,11 +8,10 @@ import re
 import shutil
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
@@ -24,6 +23,7 @@ from deploy.grafana.generate import of_one_cluster
 from deploy.grafana.panels import DASHBOARDS
 from tests.harness.cluster.joined_cluster import CERTIFICATE_EXPIRY
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from trimast.local.lifecycle import free_ports, kill_member
 
 RULES = Path(__file__).parents[2] / "deploy" / "prometheus" / "rules.yml"
@@ -87,7 +87,7 @@ def prometheus(directory: Path, settings: str) -> Iterator[Prometheus]:
         )
     try:
         server = Prometheus(address)
-        until(server.is_ready)
+        assert eventually(server.is_ready)
         yield server
     finally:
         process.terminate()
@@ -110,10 +110,12 @@ def test_every_expression_is_answered_after_three_failovers(
     with prometheus(tmp_path / "prometheus", settings) as server:
         trimast("role", "set", "eng", "--dir", directory, "--weight", "2")
         trimast("submit", "--dir", directory, "--", "sleep", "1000")
-        until(lambda: bool(server.ask("trimast_master_jobs_running == 1")))
+        assert eventually(lambda: bool(server.ask("trimast_master_jobs_running == 1")))
         trimast("drill", "kill-leader", "--dir", directory, "--times", "3", "--yes")
         trimast("run", "--dir", directory, "--", "true")
-        until(lambda: bool(server.ask("increase(trimast_master_tasks_ended_total[1m]) > 0")))
+        assert eventually(
+            lambda: bool(server.ask("increase(trimast_master_tasks_ended_total[1m]) > 0"))
+        )
         # A local cluster has no certificates; `test_provisioned_cluster` checks that metric.
         # No job fails here; the incident drill checks that metric.
         # The metrics of pools exist only while there is a pool.
@@ -139,12 +141,14 @@ def test_alerts_fire_with_the_configuration_that_the_command_prints(
     cluster = start_cluster(masters=3, agents=1)
     settings = trimast("prometheus", "--dir", str(cluster.directory)).replace('"5s"', '"1s"')
     with prometheus(tmp_path / "prometheus", settings) as server:
-        until(lambda: len(server.ask('up{job="trimast"} == 1')) == 4)
-        until(lambda: server.get("alerts")["alerts"] == [])  # On a busy machine, one may be due.
+        assert eventually(lambda: len(server.ask('up{job="trimast"} == 1')) == 4)
+        assert eventually(
+            lambda: server.get("alerts")["alerts"] == []
+        )  # On a busy machine, one may be due.
         for member in cluster.masters:
             kill_member(cluster, member.id)
         expected = {"TrimastNoLeader"}
-        until(
+        assert eventually(
             lambda: expected <= {a["labels"]["alertname"] for a in server.get("alerts")["alerts"]}
         )
 
@@ -156,10 +160,3 @@ def check_names(expression: str, known: set[str]) -> None:
 def as_grafana_asks(expression: str, cluster: str) -> str:
     text = of_one_cluster(expression).replace("$cluster", cluster)
     return text.replace("$__rate_interval", "1m").replace("$__range", "1m")
-
-
-def until(condition: Callable[[], bool], within_s: float = 20.0) -> None:
-    end_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < end_s
-        time.sleep(0.05)

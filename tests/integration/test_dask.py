@@ -17,8 +17,9 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.harness.cluster.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_machine
 from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
@@ -40,7 +41,7 @@ def dask_on(cluster: ClusterFile, n_workers: int, **options: Any) -> Iterator[An
         if n_workers:
             client.wait_for_workers(n_workers, 60)
         yield client
-    assert until(lambda: not unfinished(cluster))
+    assert eventually(lambda: not unfinished(cluster))
 
 
 def unfinished(cluster: ClusterFile) -> list[jobs.Job]:
@@ -60,10 +61,10 @@ def test_scaling_down_keeps_results(shared_cluster: ClusterFile) -> None:
         # Scattered data cannot be computed again.
         data = [client.scatter(address, workers=[address]) for address in workers]
         client.cluster.scale(1)
-        assert until(lambda: len(unfinished(shared_cluster)) == 1)
+        assert eventually(lambda: len(unfinished(shared_cluster)) == 1)
         assert client.gather(data) == list(workers)
         client.cluster.scale(0)
-        assert until(lambda: not unfinished(shared_cluster), or_s=15)
+        assert eventually(lambda: not unfinished(shared_cluster), within_s=15)
 
 
 def test_adaptive_scaling_works_inside_a_running_event_loop(shared_cluster: ClusterFile) -> None:
@@ -71,7 +72,7 @@ def test_adaptive_scaling_works_inside_a_running_event_loop(shared_cluster: Clus
         with dask_on(shared_cluster, 0) as client:
             client.cluster.adapt(maximum=2, interval="100ms")
             assert list(client.get_executor().map(pow, [2, 3], [4, 5])) == [16, 243]
-            assert until(lambda: not unfinished(shared_cluster))
+            assert eventually(lambda: not unfinished(shared_cluster))
 
     asyncio.run(cell())
 
@@ -102,9 +103,11 @@ def test_the_results_of_the_only_worker_are_moved(start_cluster: StartCluster, c
         stop = ["agent", "drain", agent] if cause == "drain" else ["job", "restart", job]
         command = [sys.executable, "-m", "trimast.cli", *stop, "--dir", str(cluster.directory)]
         subprocess.run(command, check=True)
-        assert until(lambda: job not in [each.name for each in unfinished(cluster)], or_s=25)
+        assert eventually(
+            lambda: job not in [each.name for each in unfinished(cluster)], within_s=25
+        )
         assert data.result() == "irreplaceable"
-        assert until(lambda: len(unfinished(cluster)) == 1)
+        assert eventually(lambda: len(unfinished(cluster)) == 1)
 
 
 def test_a_crashed_worker_and_its_scattered_data_are_replaced(shared_cluster: ClusterFile) -> None:
@@ -175,12 +178,12 @@ def test_busy_and_queued_workers_do_not_outlive_their_client(
     command = [sys.executable, "-P", "-c", SLEEPER, masters, str(started)]
     with subprocess.Popen(command, start_new_session=True) as program:
         try:
-            assert until(started.exists)
+            assert eventually(started.exists)
             states = jobs.states(unfinished(shared_cluster))
             assert sorted(states.values()) == ["running", "waiting", "waiting"]
         finally:
             os.killpg(program.pid, number)
-    assert until(lambda: not unfinished(shared_cluster), or_s=15)
+    assert eventually(lambda: not unfinished(shared_cluster), within_s=15)
 
 
 def test_a_grid_search_survives_two_leaders_and_a_machine(start_cluster: StartCluster) -> None:
@@ -203,7 +206,7 @@ def test_a_grid_search_survives_two_leaders_and_a_machine(start_cluster: StartCl
     async def fit_and_kill(client: Any) -> None:
         sandbox = Path(variable(client, "MESOS_SANDBOX")[0])
         fitting = asyncio.get_running_loop().run_in_executor(None, fit)
-        assert until(lambda: all(client.processing().values()))
+        assert eventually(lambda: all(client.processing().values()))
         await asyncio.to_thread(kill_leader)
         kill_machine(cluster_in(cluster.directory), sandbox)
         assert not fitting.done()

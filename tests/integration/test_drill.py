@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from trimast.local.lifecycle import cluster_in
 from trimast.model.drill import DRILL_PATH, TimedFault
 from trimast.net.api_client import ApiClient
@@ -55,13 +56,13 @@ def test_a_fault_excludes_other_drills_and_ends_without_its_client(
 ) -> None:
     cluster = start_cluster(masters=3, agents=1)
     with ApiClient(cluster.master_addresses, timeout_s=10) as api:
-        assert until(lambda: not api.get(DRILL_PATH)["quorum_risk"])
+        assert eventually(lambda: not api.get(DRILL_PATH)["quorum_risk"])
         query = {"confirm": api.get(DRILL_PATH)["cluster"], str(fault): 12}
         victim = api.write("POST", DRILL_PATH, **query)["leader"]
-        assert until(lambda: api.write("POST", "/v1/leader/confirm")["id"] != victim)
+        assert eventually(lambda: api.write("POST", "/v1/leader/confirm")["id"] != victim)
         with pytest.raises(Conflict, match="has not ended yet"):
             api.write("POST", DRILL_PATH, **query)
-        assert until(lambda: not api.get(DRILL_PATH)["quorum_risk"])
+        assert eventually(lambda: not api.get(DRILL_PATH)["quorum_risk"])
 
 
 @pytest.mark.timeout(300)
@@ -92,9 +93,9 @@ def test_an_operator_drills_the_cluster_of_the_login(tmp_path: Path) -> None:
             assert f"drill: {action}" in cluster.run("audit", "--by", "otto")
 
         with cluster.begin("drill", "kill-leader", "--yes", "--times", "100") as endless:
-            assert until(lambda: cluster.run("audit").count("drill: kill") > 1)
+            assert eventually(lambda: cluster.run("audit").count("drill: kill") > 1)
             endless.send_signal(signal.SIGINT)
             endless.communicate()
         assert endless.returncode == 130
         assert json.loads(cluster.run("jobs", "--completed", "--json")) == []
-        assert until(lambda: "unreachable" not in cluster.run("masters"))
+        assert eventually(lambda: "unreachable" not in cluster.run("masters"))

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster import joined_cluster
-from tests.harness.cluster.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.joined_cluster import JoinedCluster
+from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
 from trimast.auth.client_context import ClientCertificate
 from trimast.model.identity import IdentityKind
@@ -71,9 +72,9 @@ def test_a_frozen_disk_blocks_no_request(
             assert request_status(cluster, "admin", path) == 200
         assert request_status(cluster, "admin", "/ready") in {200, 503}
         assert request_status(cluster, "admin", "/v1/jobs") == 307
-    assert until(lambda: request_status(cluster, "admin", "/ready") == 200)
+    assert eventually(lambda: request_status(cluster, "admin", "/ready") == 200)
     cluster.run("audit", "--verify")
-    assert until(lambda: not list(disk.path.glob("**/content/.*")))
+    assert eventually(lambda: not list(disk.path.glob("**/content/.*")))
 
 
 @pytest.mark.timeout(240)

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from tests.harness.faults.small_disks import fill_up, free_space, needs_small_disks, small_disk
 
 pytestmark = [pytest.mark.long, needs_small_disks]
@@ -31,7 +32,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]
             for token in (for_masters, for_masters, for_agents):
                 cluster.set_up("join", token)
             cluster.run("submit", "--name", "lasting", "--", "sleep", "600")
-            assert until(lambda: "running" in cluster.run("tasks", "--json"))
+            assert eventually(lambda: "running" in cluster.run("tasks", "--json"))
             yield cluster
         finally:
             cluster.close()
@@ -48,11 +49,11 @@ def log_of(machine: Path) -> str:
 def test_another_master_leads_until_there_is_space_again(cluster: JoinedCluster) -> None:
     full = cluster.leader()
     fill_up(full)
-    assert until(lambda: "disk_space_low" in log_of(full))
-    assert until(lambda: cluster.leader() != full)
+    assert eventually(lambda: "disk_space_low" in log_of(full))
+    assert eventually(lambda: cluster.leader() != full)
     assert cluster.run("run", "--", "echo", "meanwhile") == "meanwhile\n"
     free_space(full)
-    assert until(lambda: set(disks_of_masters(cluster).values()) == {"ok"})
+    assert eventually(lambda: set(disks_of_masters(cluster).values()) == {"ok"})
 
 
 def test_full_masters_survive_a_failover_and_need_only_space(cluster: JoinedCluster) -> None:
@@ -60,14 +61,14 @@ def test_full_masters_survive_a_failover_and_need_only_space(cluster: JoinedClus
     masters = cluster.machines[:3]
     for machine in masters:
         fill_up(machine)
-    assert until(lambda: set(disks_of_masters(cluster).values()) == {"nearly full"})
+    assert eventually(lambda: set(disks_of_masters(cluster).values()) == {"nearly full"})
     pids = {machine: cluster.pid(machine) for machine in masters}
     restarted = cluster.leader()
     cluster.restart(restarted)
-    assert until(lambda: '"leading": true' in cluster.run("masters", "--json"))
+    assert eventually(lambda: '"leading": true' in cluster.run("masters", "--json"))
     for machine in masters:
         free_space(machine)
-    assert until(lambda: set(disks_of_masters(cluster).values()) == {"ok"})
+    assert eventually(lambda: set(disks_of_masters(cluster).values()) == {"ok"})
     assert cluster.run("run", "--", "echo", "again") == "again\n"
     assert json.loads(cluster.run("tasks", "--json")) == before
     assert [each for each in masters if cluster.pid(each) != pids[each]] == [restarted]
@@ -82,9 +83,9 @@ def test_an_agent_is_used_again_once_the_task_that_filled_its_disk_is_gone(
         return str(json.loads(cluster.run("agents", "--json"))[0]["state"])
 
     cluster.run("submit", "--name", "hog", "--memory", "600", "--", "sh", "-c", HOG)
-    assert until(lambda: state() == "short_of_space")
+    assert eventually(lambda: state() == "short_of_space")
     cluster.run("status", code=1)
     cluster.run("job", "cancel", "hog")
-    assert until(lambda: state() == "active")
+    assert eventually(lambda: state() == "active")
     assert cluster.run("run", "--", "echo", "again") == "again\n"
     assert json.loads(cluster.run("tasks", "--json")) == before

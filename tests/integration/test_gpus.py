@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.agent.gpu_machines import NvidiaSmi, row
 from tests.harness.cluster.local_cluster import StartCluster, stop_cluster, trimast
-from tests.harness.cluster.services import until
+from tests.harness.conditions import eventually
 from tests.harness.programs.browser import a_page, needs_browser, open_view
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
@@ -51,7 +51,7 @@ def test_a_broken_gpu_takes_no_task_also_from_the_next_leader(
     smi.lists(row(0), row(1))
     cluster = start_cluster(resources="cpus:4;mem:2048;gpus:2", settings=SETTINGS)
     smi.lists(row(0, "1"), row(1))
-    until(lambda: BROKEN in trimast(cluster, "agents").stdout)
+    assert eventually(lambda: BROKEN in trimast(cluster, "agents").stdout, retry_on=(OSError,))
     assert gpus_given(cluster, count=3, each=1) == {b"1"}
     large = trimast(cluster, "submit", "--name", "large", "--resources", "gpus:2", "--", "true")
     assert "gpus:1 total; broken GPUs: 0" in large.stderr
@@ -59,7 +59,7 @@ def test_a_broken_gpu_takes_no_task_also_from_the_next_leader(
     assert gpus_given(cluster, count=3, each=1) == {b"1"}
     assert "dropped" not in (cluster.directory / "logs/a1.log").read_text()
     smi.lists(row(0), row(1))
-    until(lambda: BROKEN not in trimast(cluster, "agents").stdout)
+    assert eventually(lambda: BROKEN not in trimast(cluster, "agents").stdout, retry_on=(OSError,))
     assert gpus_given(cluster, count=1, each=2) == {b"0,1"}
     assert trimast(cluster, "job", "wait", "large").returncode == 0
 

@@ -23,7 +23,8 @@ import pytest
 from playwright.sync_api import sync_playwright
 
 from tests.harness.cluster import joined_cluster
-from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from tests.harness.programs.browser import CHROMIUM, needs_browser, open_view
 from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import read_authorities, write_private
@@ -82,7 +83,7 @@ def connect(cluster: JoinedCluster, user: str, kind: IdentityKind) -> ShortConne
     if kind is IdentityKind.AGENT:
         address = f"{cluster.address(cluster.machines[3])}:5051"
     connection = HttpPeer(address, OwnIdentity(login_of(cluster, user)), kind).connect(TIMEOUT_S)
-    assert until(lambda: connection.ask("GET", "/flags", timeout_s=TIMEOUT_S).status == 200)
+    assert eventually(lambda: connection.ask("GET", "/flags", timeout_s=TIMEOUT_S).status == 200)
     return connection
 
 
@@ -134,11 +135,11 @@ def test_a_password_has_the_level_that_was_granted(cluster: JoinedCluster) -> No
     password = f"Basic {b64encode(b'grafana:secret').decode()}"
     assert ask(cluster, master, "GET /v1/permissions", password).status == 403
     cluster.run("grant", "grafana", "developer")
-    assert until(lambda: ask(cluster, master, "GET /v1/permissions", password).status == 200)
+    assert eventually(lambda: ask(cluster, master, "GET /v1/permissions", password).status == 200)
     for request in ("GET /v1/audit", "GET /v1/jobs/of-a/instances/0/file?path=stdout"):
         assert ask(cluster, master, request, password).status == 403
     cluster.run("revoke", "user", "grafana")
-    assert until(lambda: ask(cluster, master, "GET /v1/permissions", password).status == 403)
+    assert eventually(lambda: ask(cluster, master, "GET /v1/permissions", password).status == 403)
 
 
 def test_renewal_does_not_extend_a_login_with_an_expiry(cluster: JoinedCluster) -> None:
@@ -152,8 +153,8 @@ def test_renewal_does_not_extend_a_login_with_an_expiry(cluster: JoinedCluster) 
         cluster.let_expire(login_of(cluster, "guest"))
         cluster.run("jobs", user="guest")
         assert OwnIdentity(login_of(cluster, "guest")).facts.not_after == end
-        assert until(to_master.is_closed, or_s=30)
-        assert until(to_agent.is_closed, or_s=10)
+        assert eventually(to_master.is_closed, within_s=30)
+        assert eventually(to_agent.is_closed, within_s=10)
     assert "login has expired" in cluster.run("jobs", user="guest", code=1)
 
 
@@ -254,7 +255,7 @@ def test_neither_another_nor_a_revoked_agent_passes_for_an_agent(cluster: Joined
         assert_refused(stolen, "another machine responds")
     finally:
         cluster.run("start", "--dir", str(agent))
-    assert until(lambda: '"active"' in cluster.run("agents", "--json"))
+    assert eventually(lambda: '"active"' in cluster.run("agents", "--json"))
     assert "marker" in cluster.run("logs", "of-a", user="user-a")
 
 
@@ -281,16 +282,16 @@ def test_a_rotation_closes_the_connections_of_the_old_authority(cluster: JoinedC
             cluster.run("jobs", user=user)
         cluster.run("tls", "rotate")
         cluster.run("jobs", user="user-a")
-        assert until(lambda: agent.read_bytes() != old_certificate, or_s=90)
+        assert eventually(lambda: agent.read_bytes() != old_certificate, within_s=90)
         with (
             connect(cluster, "user-b", IdentityKind.MASTER) as to_master,
             connect(cluster, "user-b", IdentityKind.AGENT) as to_agent,
         ):
             cluster.run("tls", "rotate")
-            assert until(lambda: to_master.is_closed() and to_agent.is_closed(), or_s=30)
+            assert eventually(lambda: to_master.is_closed() and to_agent.is_closed(), within_s=30)
         assert framework.stdout.readline() == "subscribed\n"
         framework.kill()
-    assert until(lambda: old_sessions.isdisjoint(list_raft_connections(cluster)))
+    assert eventually(lambda: old_sessions.isdisjoint(list_raft_connections(cluster)))
     assert cluster.run("run", "--", "echo", "still", user="user-a") == "still\n"
 
 

@@ -11,7 +11,7 @@ from typing import Final
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import until
+from tests.harness.conditions import eventually
 from tests.harness.programs.containers import ROOT, Podman, what_is_missing
 
 pytestmark = [
@@ -90,7 +90,7 @@ def test_haproxy_serves_a_web_service_on_a_static_port(cluster: Cluster) -> None
     [address] = cluster.trimast("job", "show", "haproxy", "--addresses").split()
     assert address.endswith(":80")
     url = f"http://{address}/haproxy/copyright"
-    assert until(
+    assert eventually(
         lambda: "HAProxy" in cluster.podman.run("curl", "-s", "--noproxy", "*", url, check=False)
     )
 

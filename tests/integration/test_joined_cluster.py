@@ -17,7 +17,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.conditions import eventually
 from trimast.auth.authority import new_key
 from trimast.auth.enrollment import request_for
 from trimast.auth.own_identity import OwnIdentity
@@ -89,7 +90,7 @@ def test_clients_can_do_what_their_level_allows(cluster: JoinedCluster) -> None:
     assert json.loads(cluster.run("agents", "--json", user="vera"))
     assert "does not allow run" in cluster.run("run", "--", "true", user="vera", code=1)
     cluster.run("submit", *HELD, user="dev")
-    assert until(lambda: "running" in cluster.run("tasks", "--json", user="dev"))
+    assert eventually(lambda: "running" in cluster.run("tasks", "--json", user="dev"))
     [task] = [row["id"] for row in json.loads(cluster.run("tasks", "--json"))]
     for order in (("job", "cancel", "held"), ("task", "kill", task), ("task", "logs", task)):
         assert "only for its own work, not for that of dev" in cluster.run(
@@ -130,7 +131,7 @@ def test_a_failover_changes_nothing_for_clients(cluster: JoinedCluster) -> None:
     assert cluster.run("run", "--", "echo", "again") == "again\n"
     masters = [each for each in cluster.machines if (each / "master").exists()]
     newest = max(audit_of(each)[-1][0] for each in masters)
-    assert until(lambda: all(audit_of(each)[-1][0] == newest for each in masters))
+    assert eventually(lambda: all(audit_of(each)[-1][0] == newest for each in masters))
     logs = [audit_of(each) for each in masters]
     assert logs[0] == logs[1] == logs[2]
     assert any(entry[1:] == ("dev", "submit job held") for entry in logs[0])
@@ -183,7 +184,7 @@ def test_strangers_do_not_reach_the_audit_log_and_changes_of_it_show(
         url = f"https://{cluster.address(machine)}:5050/identity/join"
         assert status_of(urllib.request.Request(url, body), context) in {307, 400}
     assert "enroll user root " not in cluster.run("audit", "--last", "0")
-    assert until(lambda: "m1, m2, m3: the same" in cluster.run("audit", "--verify"))
+    assert eventually(lambda: "m1, m2, m3: the same" in cluster.run("audit", "--verify"))
     log = cluster.machines[1] / "master" / "data" / "audit.jsonl"
     before = log.read_bytes()
     log.write_bytes(before.replace(b"enroll", b"revoke", 1))
@@ -363,7 +364,7 @@ def test_mesos_clients_may_use_passwords(cluster: JoinedCluster) -> None:
         basic = base64.b64encode(f"marathon:{password}".encode()).decode()
         state.add_header("Authorization", f"Basic {basic}")
         # 503 while they elect a leader.
-        assert until(lambda: status_of(state, context) != 503)
+        assert eventually(lambda: status_of(state, context) != 503)
         assert status_of(state, context) == status
 
 
@@ -372,7 +373,7 @@ def test_an_agent_whose_certificate_has_expired_returns_to_its_tasks(
     cluster: JoinedCluster,
 ) -> None:
     cluster.run("submit", "--name", "lasting", "--", "sleep", "600")
-    assert until(lambda: "running" in cluster.run("tasks", "--json"))
+    assert eventually(lambda: "running" in cluster.run("tasks", "--json"))
     before = json.loads(cluster.run("tasks", "--json"))
     machine = cluster.machines[3]
     cluster.let_expire(machine / "agent" / "identity")
@@ -385,14 +386,14 @@ def test_an_agent_whose_certificate_has_expired_returns_to_its_tasks(
 @pytest.mark.long
 def test_the_authority_is_replaced_while_tasks_run(cluster: JoinedCluster) -> None:
     cluster.run("submit", "--name", "kept", "--", "sleep", "600")
-    assert until(lambda: "running" in cluster.run("tasks", "--json"))
+    assert eventually(lambda: "running" in cluster.run("tasks", "--json"))
     before = json.loads(cluster.run("tasks", "--json"))
     certificate = cluster.machines[3] / "agent" / "identity" / "cert.pem"
     for _ in range(2):
         cluster.run("tls", "rotate")
         cluster.restart_leader()
     old = certificate.read_bytes()
-    assert until(lambda: certificate.read_bytes() != old, or_s=90)
+    assert eventually(lambda: certificate.read_bytes() != old, within_s=90)
     cluster.run("tls", "rotate")
     cluster.restart_leader()
     assert json.loads(cluster.run("tasks", "--json")) == before
@@ -418,7 +419,7 @@ def test_a_revoked_agent_does_not_return(cluster: JoinedCluster) -> None:
     cluster.kill(machine, "agent")
     log = machine / "agent" / "log"
     start_detached("trimast.agent", ["--config", str(machine / "agent" / "settings.toml")], log)
-    assert until(lambda: "was revoked" in log.read_text())
+    assert eventually(lambda: "was revoked" in log.read_text())
     assert json.loads(cluster.run("agents", "--json"))[0]["state"] != "active"
 
 

@@ -16,7 +16,8 @@ from tests.bench.limping.faults import FAULTS
 from tests.bench.limping.quorums import Masters, Member
 from tests.bench.replication import processes
 from tests.harness.cluster import joined_cluster
-from tests.harness.cluster.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.joined_cluster import JoinedCluster
+from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
 from trimast import jobs
 from trimast.model.status import CANNOT_COMMIT
@@ -61,9 +62,9 @@ def test_a_job_array_runs_exactly_once_through_a_fault(tmp_path: Path, fault_nam
                 job = await asyncio.to_thread(
                     jobs.submit, command, count=INSTANCES, cpus=1, masters=masters
                 )
-                assert await asyncio.to_thread(until, lambda: has_started(1))
+                assert await asyncio.to_thread(eventually, lambda: has_started(1))
                 with fault.inject(quorum, leader):
-                    assert await asyncio.to_thread(until, lambda: has_started(INSTANCES), 300)
+                    assert await asyncio.to_thread(eventually, lambda: has_started(INSTANCES), 300)
                 await asyncio.to_thread(job.wait)
 
     asyncio.run(run_array())
@@ -127,7 +128,7 @@ def read_status(cluster: JoinedCluster) -> Any:
 def test_all_views_name_a_frozen_disk(cluster: JoinedCluster, disks: list[LoopDisk]) -> None:
     first, _, third = (f"{cluster.address(machine)}:5050" for machine in cluster.machines)
     with disks[0].frozen():
-        assert until(lambda: read_status(cluster)["leader"] in ("m2", "m3"))
+        assert eventually(lambda: read_status(cluster)["leader"] in ("m2", "m3"))
         status = read_status(cluster)
         assert (status["can_commit"], status["failure_tolerance"]) == (True, 0)
         assert f"m1 ({first}) is impaired: its disk is stalled" in status["problems"][0]["problem"]
@@ -138,11 +139,11 @@ def test_all_views_name_a_frozen_disk(cluster: JoinedCluster, disks: list[LoopDi
         assert "is stalled" in cluster.run("master", "transfer", "--to", "m1", code=1)
         cluster.run("master", "transfer", "--to", "m3")
         with disks[1].frozen():
-            assert until(lambda: not read_status(cluster)["can_commit"])
+            assert eventually(lambda: not read_status(cluster)["can_commit"])
             assert read_status(cluster)["problems"][0]["problem"] == CANNOT_COMMIT
             assert CANNOT_COMMIT in cluster.run("health", third, code=1)
     # The cluster as a whole is not healthy, since a token for masters is still valid.
-    assert until(lambda: read_status(cluster)["failure_tolerance"] == 1)
+    assert eventually(lambda: read_status(cluster)["failure_tolerance"] == 1)
     assert read_status(cluster)["can_commit"]
 
 
@@ -157,5 +158,5 @@ def test_a_master_without_descriptors_is_reported_and_does_not_lead(
         return others_are_healthy and not victim["healthy"] and status["leader"] != victim["id"]
 
     resource.prlimit(cluster.pid(cluster.machines[number]), resource.RLIMIT_NOFILE, (3, 3))
-    assert until(is_reported)
+    assert eventually(is_reported)
     cluster.run("submit", "--", "true")

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 SUBMIT = """
@@ -65,7 +66,7 @@ def test_results_on_a_dead_agent_are_an_error_until_they_are_computed_again(
     [machine] = [e for e in cluster.machines if cluster.address(e) == agents()[dead]["hostname"]]
     cluster.kill(machine, "agent")
     cluster.restart_leader()
-    assert until(lambda: agents()[dead]["state"] == "unreachable", or_s=120)
+    assert eventually(lambda: agents()[dead]["state"] == "unreachable", within_s=120)
 
     target = str(cluster.directory / "fetched")
     for name in ("retried", "array"):

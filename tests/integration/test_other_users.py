@@ -11,8 +11,8 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import until
 from tests.harness.other_user import run_as_nobody, start_as_nobody
-from tests.harness.replication.real_cluster import until
 from trimast.cli.connection import Masters
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of

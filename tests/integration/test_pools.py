@@ -14,8 +14,9 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from tests.harness.programs.slurm import start_slurm
 from trimast import hooks
 
@@ -91,7 +92,9 @@ def finish(run: Run, count: int) -> None:
         is_done = json.loads(run("job", "show", "array", "--json"))["job"]["state"] == "done"
         return is_done and not pool_of(run)["machines"]
 
-    assert until(is_empty, or_s=150), run("events", "--no-follow")[-3000:] + run("explain", "array")
+    assert eventually(is_empty, within_s=150), run("events", "--no-follow")[-3000:] + run(
+        "explain", "array"
+    )
     assert json.loads(run("agents", "--json")) == []
     assert run("logs", "array").split() == [str(number) for number in range(count)]
 
@@ -128,7 +131,7 @@ def test_agents_run_in_slurm_allocations(cluster: JoinedCluster, shared: Path) -
         finish(cluster.run, 1_000)
         assert len(called(shared, "create")) > 3
         assert len(slurm.run("squeue", "-h", "--states=all").splitlines()) == 3
-        assert until(lambda: not slurm.run("squeue", "-h"), or_s=10)
+        assert eventually(lambda: not slurm.run("squeue", "-h"), within_s=10)
 
 
 @pytest.fixture
@@ -171,10 +174,10 @@ def test_a_machine_is_kept_for_its_results_and_released_when_it_dies(
 ) -> None:
     set_pool(local, shared, "local", "--boot-timeout=10s")
     local("submit", "--name", "one", "--wait", "--", "echo", "result")
-    assert until(lambda: "only copy of results of one" in local("pool", "machines"))
+    assert eventually(lambda: "only copy of results of one" in local("pool", "machines"))
     assert local("logs", "one") == "result\n"
     [pid_file] = shared.glob("pool/cpu-*/pid")
     os.kill(int(pid_file.read_text()), signal.SIGKILL)
-    assert until(lambda: not pool_of(local)["machines"], or_s=90)
+    assert eventually(lambda: not pool_of(local)["machines"], within_s=90)
     assert "results of these jobs are lost: one" in local("events", "--no-follow")
     assert not pid_file.parent.exists()

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.harness.cluster.joined_cluster import CERTIFICATE_EXPIRY, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import CERTIFICATE_EXPIRY, JoinedCluster
+from tests.harness.conditions import eventually
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
@@ -52,7 +53,7 @@ def test_provisioned_masters_form_a_cluster_and_rotate_their_authority(
     admin = cluster.directory / "identities" / "admin"
     first_authority = (admin / "ca.pem").read_bytes()
     # The first leader stores the authority in the registry, and only then knows any client.
-    assert until(lambda: all(can_scrape(cluster, host) for host in HOSTS.values()))
+    assert eventually(lambda: all(can_scrape(cluster, host) for host in HOSTS.values()))
     for host in HOSTS.values():
         assert 89 * DAY_S < certificate_expiry(cluster, host) - time.time() <= 90 * DAY_S
 
@@ -61,11 +62,13 @@ def test_provisioned_masters_form_a_cluster_and_rotate_their_authority(
     first_step = cluster.run("tls", "rotate", identity=admin)
     assert "1 of 3" in first_step
     assert "trimast prometheus" in first_step
-    assert until(lambda: all((e / "ca.pem").read_bytes() != first_authority for e in identities))
+    assert eventually(
+        lambda: all((e / "ca.pem").read_bytes() != first_authority for e in identities)
+    )
     assert "2 of 3" in cluster.run("tls", "rotate", identity=admin)
-    assert until(lambda: before.isdisjoint((e / "cert.pem").read_bytes() for e in identities))
+    assert eventually(lambda: before.isdisjoint((e / "cert.pem").read_bytes() for e in identities))
     assert "3 of 3" in cluster.run("tls", "rotate", identity=admin)
-    assert until(
+    assert eventually(
         lambda: all(first_authority not in (e / "ca.pem").read_bytes() for e in identities)
     )
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.harness.cluster.joined_cluster import until
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.task_ports import TASK_PORTS
+from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_machine
 from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
@@ -68,7 +68,7 @@ def test_a_program_outlives_two_leaders_and_a_machine(
 ) -> None:
     cluster = start_cluster(masters=3, agents=3, resources=f"cpus:1;mem:2048;ports:[{TASK_PORTS}]")
     job, starts = submit(cluster, tmp_path, 0, lost_after="5s"), tmp_path / "starts"
-    until(lambda: starts.exists() or job.state == "cancelled", 150)
+    eventually(lambda: starts.exists() or job.state == "cancelled", 150)
     assert starts.exists(), job[0].logs + job[1].logs
     for _ in range(2):
         kill_member(cluster_in(cluster.directory), asyncio.run(leader_of(cluster, 20)).id)
@@ -84,7 +84,7 @@ def test_a_program_outlives_two_leaders_and_a_machine(
     (tmp_path / "gate").touch()
     job.wait(200)
     assert job.outputs()[0].split() == [b"2646700", b"2.0", b"4096"]
-    assert until(lambda: not find_processes(job), 10)
+    assert eventually(lambda: not find_processes(job), 10)
     asyncio.run(revive(cluster.directory))
 
 
@@ -100,4 +100,4 @@ def test_the_exit_code_of_the_program_is_the_result_of_the_job(
     with pytest.raises(jobs.JobFailed):
         (job := submit(cluster, tmp_path, 7)).wait(200)
     assert [(each.number, each.exit_code) for each in job.failures] == [(0, 7)], job[0].logs
-    assert until(lambda: not find_processes(job), 10)
+    assert eventually(lambda: not find_processes(job), 10)

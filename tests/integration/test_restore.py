@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 from trimast.local.processes import identify_process
@@ -35,7 +36,7 @@ def submit_sleeper(cluster: JoinedCluster, name: str, *options: str) -> int:
     ledger = cluster.directory / name
     command = ("sh", "-c", f"trap 'exit 0' USR1; echo $$ >> {ledger}; sleep 600 & wait")
     cluster.run("submit", "--name", name, "--cpus", "0.1", *options, "--", *command)
-    assert until(lambda: bool(started_pids(ledger)))
+    assert eventually(lambda: bool(started_pids(ledger)))
     return started_pids(ledger)[0]
 
 
@@ -60,7 +61,7 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
     (root / "input").write_text("from a file")
     waiting = ("--name", "waiting", "--after", "finished", "--file", str(root / "input"))
     cluster.run("submit", *waiting, "--cpus", "0.1", "--", "cp", "input", str(root / "output"))
-    assert until(lambda: any((lost / "master/backups").glob("prod-*.backup")))
+    assert eventually(lambda: any((lost / "master/backups").glob("prod-*.backup")))
     backup = root / "prod.backup"
     cluster.run("backup", "--out", str(backup))
     assert "intact" in cluster.run("backup", "--check", str(backup), *key)
@@ -70,13 +71,13 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
 
     # The backup knows none of this.
     cluster.run("job", "cancel", "finished")
-    assert until(lambda: identify_process(finished) is None)
+    assert eventually(lambda: identify_process(finished) is None)
     cluster.set_up("join", for_agents)
     cluster.set_up("join", for_masters)
     new_agent, unknown_master = cluster.machines[2:]
     cluster.log_in("bob", "developer")
     submit_sleeper(cluster, "newer", "--count", "2", "--max-per-agent", "1")
-    assert until(lambda: len(started_pids(root / "newer")) == 2)
+    assert eventually(lambda: len(started_pids(root / "newer")) == 2)
     newer = started_pids(root / "newer")
     for machine in (lost, unknown_master):
         cluster.kill(machine)
@@ -115,15 +116,15 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
         ("rerun", "waiting"),
         ("resume", "kept"),
     }
-    assert until(lambda: held(cluster) == expected), held(cluster)
+    assert eventually(lambda: held(cluster) == expected), held(cluster)
     assert "trimast hold list" in cluster.run("explain", "job", "finished", user="new")
     assert "--yes" in cluster.run("hold", "release", user="new", code=2)
     assert all(map(identify_process, newer))
     assert started_pids(root / "finished") == [finished]
 
     cluster.run("hold", "release", "--yes", user="new")
-    assert until(lambda: not any(map(identify_process, newer)))
-    assert until(lambda: len(started_pids(root / "finished")) == 2)
+    assert eventually(lambda: not any(map(identify_process, newer)))
+    assert eventually(lambda: len(started_pids(root / "finished")) == 2)
     assert started_pids(root / "kept") == [kept]
     assert identify_process(kept) is not None
     # No agent has ever had the file of this job.

@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from tests.harness.faults.small_disks import fill_up, needs_small_disks, small_disk
 from tests.harness.programs.s3_server import BUCKET, FlakyProxy, flaky_s3
 from trimast.cli.machines import directories
@@ -175,13 +176,13 @@ def test_all_results_outlive_killed_processes_and_deleted_agents(
     script = "seq {} > n.txt; echo {}"
     cluster.run("submit", *options.split(), "--", "sh", "-c", script, user="ann")
     for step in range(1, 9):
-        assert until(lambda: row_of(cluster, "all")["done"] >= step * COUNT // 12)  # noqa: B023
+        assert eventually(lambda: row_of(cluster, "all")["done"] >= step * COUNT // 12)  # noqa: B023
         if step % 3:
             cluster.restart(agents_of(cluster)[step % 2], "agent")
         else:
             cluster.restart_leader()
     assert row_of(cluster, "all")["state"] == "running"
-    assert until(lambda: row_of(cluster, "all")["ended_at_ms"] is not None, or_s=300)
+    assert eventually(lambda: row_of(cluster, "all")["ended_at_ms"] is not None, within_s=300)
     assert row_of(cluster, "all")["done"] == COUNT
 
     for machine in agents_of(cluster):
@@ -203,7 +204,7 @@ def test_all_results_outlive_killed_processes_and_deleted_agents(
         waiting.communicate()
         assert waiting.returncode == 3
 
-    assert until(lambda: '"active"' not in cluster.run("agents", "--json"), or_s=120)
+    assert eventually(lambda: '"active"' not in cluster.run("agents", "--json"), within_s=120)
     attempt = json.loads(cluster.run("job", "attempts", "all.3", "--json"))[-1]["attempt"]
     path = row_of(cluster, "all")["results"].removeprefix("s3:/")
     assert s3.forward("PUT", f"{path}/3/{attempt}/stdout", b"4\n")[0] == 200

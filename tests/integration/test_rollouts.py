@@ -10,9 +10,9 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import until
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.services import SERVER, again_and_again
+from tests.harness.conditions import eventually
 from trimast.jobs import Job, submit
 from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile
@@ -75,14 +75,14 @@ def test_one_instance_is_updated_and_drained_without_a_failed_request(
 
     with again_and_again(look_up, 0.5), again_and_again(request, 0.03):
         update = deploy(cluster, tmp_path, f"{program} {tmp_path}/lives 2")
-        assert until(is_surging)
+        assert eventually(is_surging)
         kill_leader(cluster)
         assert (done := finish(update))[0] == 0, done
         code, errors = finish(deploy(cluster, tmp_path, "exit 1"))
         assert (code, "version 3 runs again" in errors) == (1, True), errors
         agent_id = client.show("web")["instances"][0]["agent_id"]
         drain = begin(cluster, "agent", "drain", agent_id, "--wait")
-        assert until(is_surging)
+        assert eventually(is_surging)
         kill_leader(cluster)
         assert (done := finish(drain))[0] == 0, done
     assert list(dict.fromkeys(responses)) == ["1", "2"]
@@ -100,5 +100,5 @@ def test_a_busy_service_grows(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     masters = cluster.master_addresses
     submit("while :; do :; done", name="busy", service=True, scale={"max": 2}, masters=masters)
-    assert until(lambda: Job("busy", tuple(masters)).progress.running == 2, 90)
+    assert eventually(lambda: Job("busy", tuple(masters)).progress.running == 2, 90)
     assert "the target is 60%" in json.dumps(connect(masters).explain("busy"))

@@ -16,7 +16,8 @@ import pyrage
 import pytest
 
 from tests.harness.agent.container_node import REAL_IMAGE, why_no_real_podman
-from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from trimast.local.processes import launchers_under
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
@@ -126,7 +127,7 @@ def test_a_secret_reaches_its_tasks_and_nothing_else(cluster: JoinedCluster) -> 
         alice("submit", *boxed, *USES, "--", "sleep", "600")
     leak = f'until [ -e {root}/go ]; do sleep 0.1; done; echo "bad $PW" >&2; exit 1'
     alice("submit", "--name", "leaky", *USES, "--", "sh", "-c", leak)
-    assert until(lambda: alice("tasks").lower().count("running") == 2 + has_podman)
+    assert eventually(lambda: alice("tasks").lower().count("running") == 2 + has_podman)
 
     assert json.loads(cluster.run("secret", "list", "--json", user="olga")) == []
     stolen = cluster.run("submit", *USES, "--", "env", user="olga", code=2)
@@ -142,7 +143,7 @@ def test_a_secret_reaches_its_tasks_and_nothing_else(cluster: JoinedCluster) -> 
     cluster.run("start", "agent", "--dir", str(agent))
     check_delivery()
     (root / "go").touch()
-    assert until(lambda: "bad REDACTED" in alice("job", "attempts", "leaky"))
+    assert eventually(lambda: "bad REDACTED" in alice("job", "attempts", "leaky"))
     assert "plain.0.0" in alice("tasks")
     cluster.run("start", "master", "--dir", str(lost))
 
@@ -167,12 +168,12 @@ def test_a_secret_reaches_its_tasks_and_nothing_else(cluster: JoinedCluster) -> 
     alice("secret", "delete", "PW", "--force")
     cluster.run("hold", "release", "--yes")
     alice("job", "restart", "plain")
-    assert until(lambda: "alice has no secret PW" in alice("job", "show", "plain"))
+    assert eventually(lambda: "alice has no secret PW" in alice("job", "show", "plain"))
     on_tmpfs = [Path(record.read_text()) for record in agent.rglob("secrets/*.path")]
     for job in ("plain", "boxed")[: 1 + has_podman]:
         alice("cancel", job)
     assert on_tmpfs
-    assert until(lambda: not any(each.exists() for each in on_tmpfs))
+    assert eventually(lambda: not any(each.exists() for each in on_tmpfs))
 
     identity = pyrage.x25519.Identity.from_str(key)
     seen |= {

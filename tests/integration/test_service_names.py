@@ -21,7 +21,8 @@ from dns.message import from_wire, make_query
 from dns.rcode import NOERROR
 
 from tests.harness.cluster.local_cluster import StartCluster, set_dns_port
-from tests.harness.cluster.services import SERVER, again_and_again, until
+from tests.harness.cluster.services import SERVER, again_and_again
+from tests.harness.conditions import eventually
 from tests.harness.programs.load_balancers import dns_port, haproxy, nginx
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
@@ -158,7 +159,7 @@ def test_no_request_fails_during_an_update_while_leaders_die(
         resolver.ask()
         return len(resolver.found()[-1][1]) == 3
 
-    until(are_all_up)
+    assert eventually(are_all_up, retry_on=(OSError,))
     pages: dict[int, list[str]] = {}
     with ExitStack() as running:
         balancers = (
@@ -174,13 +175,13 @@ def test_no_request_fails_during_an_update_while_leaders_die(
 
         running.enter_context(again_and_again(resolver.ask, 0.01))
         for port in balancers:
-            until(partial(lambda port: ask(port) == "1", port))
+            assert eventually(partial(lambda port: ask(port) == "1", port), retry_on=(OSError,))
             pages[port] = []
             running.enter_context(again_and_again(partial(note_page, port), 0.02))
         for version in (2, 3):
             submit_web(cluster, lives, version)
             replace_leader(cluster, meanwhile=partial(crash_oldest, lives))
-            until(partial(all_respond, str(version)))
+            assert eventually(partial(all_respond, str(version)), retry_on=(OSError,))
 
     responses = resolver.found()
     assert {page for found in pages.values() for page in found} == {"1", "2", "3"}

@@ -11,7 +11,7 @@ from urllib.request import urlopen
 import pytest
 
 from tests.harness.cluster.local_cluster import trimast
-from tests.harness.cluster.services import until
+from tests.harness.conditions import eventually
 from tests.harness.programs.load_balancers import (
     TRAEFIK,
     dns_port,
@@ -44,7 +44,7 @@ def site(shared_cluster: ClusterFile) -> ClusterFile:
         labels={"traefik.http.routers.site.rule": "Host(`127.0.0.1`)"},
         masters=shared_cluster.master_addresses,
     )
-    until(lambda: len(addresses(shared_cluster)) == 2)
+    assert eventually(lambda: len(addresses(shared_cluster)) == 2, retry_on=(OSError,))
     return shared_cluster
 
 
@@ -77,7 +77,7 @@ def test_prometheus_finds_the_instances(site: ClusterFile, tmp_path: Path) -> No
     with (tmp_path / "log").open("wb") as log:
         prometheus = subprocess.Popen(command, cwd=tmp_path, stdout=log, stderr=log)
     try:
-        until(has_found)
+        assert eventually(has_found, retry_on=(OSError,))
     finally:
         prometheus.kill()
         prometheus.wait()
@@ -91,7 +91,7 @@ def responds_at(port: int) -> bool:
 @pytest.mark.skipif(shutil.which("haproxy") is None, reason="needs haproxy")
 def test_haproxy_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     with haproxy("site", [dns_port(site, site.masters[0])], tmp_path / "haproxy") as port:
-        until(partial(responds_at, port))
+        assert eventually(partial(responds_at, port), retry_on=(OSError,))
 
 
 @pytest.mark.skipif(
@@ -99,10 +99,10 @@ def test_haproxy_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
 )
 def test_nginx_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     with nginx("site", site, [dns_port(site, site.masters[0])], tmp_path / "nginx") as port:
-        until(partial(responds_at, port))
+        assert eventually(partial(responds_at, port), retry_on=(OSError,))
         if nginx_version() < (1, 27, 3):
             log = tmp_path / "nginx/logs/log"
-            until(lambda: "signal process" in log.read_text())
+            assert eventually(lambda: "signal process" in log.read_text(), retry_on=(OSError,))
             assert "[emerg]" not in log.read_text()
             written = (tmp_path / "nginx/upstream.conf").read_text()
             assert all(f"    server {each};\n" in written for each in addresses(site))
@@ -112,7 +112,7 @@ def test_nginx_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
 @pytest.mark.skipif(TRAEFIK is None, reason="needs traefik, or micromamba and make test-long")
 def test_traefik_finds_the_instances_and_their_rule(site: ClusterFile, tmp_path: Path) -> None:
     with traefik(site.masters[0], tmp_path / "traefik") as port:
-        until(partial(responds_at, port))
+        assert eventually(partial(responds_at, port), retry_on=(OSError,))
 
 
 @pytest.mark.skipif(shutil.which("dig") is None, reason="needs the package bind9-dnsutils")
@@ -134,4 +134,6 @@ def test_an_instance_has_no_address_while_it_is_paused(site: ClusterFile) -> Non
     for order, left in (("pause", 1), ("resume", 2)):
         done = trimast(site, "task", order, "site.1")
         assert done.returncode == 0, done.stderr
-        until(partial(lambda count: len(addresses(site)) == count, left))
+        assert eventually(
+            partial(lambda count: len(addresses(site)) == count, left), retry_on=(OSError,)
+        )

@@ -9,7 +9,8 @@ from urllib.error import HTTPError
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import is_running
@@ -82,7 +83,7 @@ def test_each_user_reads_only_their_own_results_after_a_drain_and_a_failover(
             running = [row["id"] for row in rows if row["state"] == "running"]
             return [sum(each.startswith(user) for each in running) for user in USERS]
 
-        assert until(lambda: count_running() == [2, COUNT]), count_running()
+        assert eventually(lambda: count_running() == [2, COUNT]), count_running()
         agents = [row["id"] for row in json.loads(cluster.run("agents", "--json"))]
         cluster.run("agent", "drain", agents[0])
         leader = cluster.leader()
@@ -96,7 +97,7 @@ def test_each_user_reads_only_their_own_results_after_a_drain_and_a_failover(
         for machine in cluster.machines[3:]:
             os.kill(cluster.pid(machine, "agent"), signal.SIGUSR1)
         homes = [directories.machine(each, "agent") for each in cluster.machines[3:]]
-        assert until(lambda: not any(map(is_running, homes)))
+        assert eventually(lambda: not any(map(is_running, homes)))
         assert check_readers(cluster, masters) == {"store"}
     finally:
         cluster.close()

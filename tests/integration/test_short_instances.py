@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
-from tests.harness.cluster.services import until
+from tests.harness.conditions import eventually
 from trimast.jobs import submit
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
@@ -39,7 +39,10 @@ def test_each_instance_runs_once_while_launchers_agents_and_leaders_are_killed(
     ran = tmp_path / "ran"
     job = submit(f"echo {{}} >> {ran}", count=COUNT, cpus=0.5, masters=cluster.master_addresses)
     for number, victim in enumerate(VICTIMS, start=1):
-        until(partial(lambda least: ran.read_text().count("\n") >= least, number * BETWEEN_KILLS))
+        assert eventually(
+            partial(lambda least: ran.read_text().count("\n") >= least, number * BETWEEN_KILLS),
+            retry_on=(OSError,),
+        )
         kill(cluster.directory, victim)
     job.wait()
     assert sorted(map(int, ran.read_text().split())) == list(range(COUNT))

@@ -14,8 +14,9 @@ from tempfile import TemporaryDirectory
 import psutil
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from tests.harness.other_user import NOBODY, skip_unless_root
 from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
@@ -40,7 +41,7 @@ class Run:
         return self.log.read_text()
 
     def wait_for(self, *paths: Path) -> None:
-        until(lambda: all(map(Path.exists, paths)) or self.process.poll() is not None, WAIT_S)
+        eventually(lambda: all(map(Path.exists, paths)) or self.process.poll() is not None, WAIT_S)
         assert all(map(Path.exists, paths)), self.log.read_text()
 
 
@@ -201,11 +202,11 @@ def test_a_step_waits_for_its_input_and_fails_without_it(
     blocker = jobs.submit("sleep 600", cpus=4, masters=masters)
     (work / "data").write_text("late")
     with snakemake(cluster, work, LATE, "--latency-wait", "60" if appears else "1") as run:
-        assert until(lambda: len(jobs.list_jobs(masters=masters)) == 2)
+        assert eventually(lambda: len(jobs.list_jobs(masters=masters)) == 2)
         (work / "data").rename(work / "hidden")
         blocker.cancel()
         if appears:
-            assert until(lambda: jobs.list_jobs(masters=masters)[-1].state == "running")
+            assert eventually(lambda: jobs.list_jobs(masters=masters)[-1].state == "running")
             (work / "hidden").rename(work / "data")
             run.finish()
         else:
@@ -260,7 +261,9 @@ def test_a_workflow_outlasts_failed_status_calls_and_submissions(
         run.wait_for(work / "runs")
         kill_member(cluster, cluster.masters[0].id)
         (work / "open").touch()
-        assert until(lambda: run.log.read_text().partition("rule during")[2].count("Waiting") > 1)
+        assert eventually(
+            lambda: run.log.read_text().partition("rule during")[2].count("Waiting") > 1
+        )
         asyncio.run(revive(cluster.directory))
         run.finish()
     assert (work / "runs").read_text().split() == ["before", "during"]
@@ -326,7 +329,7 @@ def test_a_workflow_survives_two_leaders_and_an_agent(
             def has_run() -> bool:
                 return len(runs.read_text().split()) >= count
 
-            until(lambda: has_run() or run.process.poll() is not None, 600)
+            eventually(lambda: has_run() or run.process.poll() is not None, 600)
             assert has_run(), run.log.read_text()
 
         for count in (STEPS // 8, STEPS // 4):

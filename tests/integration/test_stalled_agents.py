@@ -19,8 +19,9 @@ import psutil
 import pytest
 
 from tests.harness.clients.command import trimast
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
 from trimast.local.processes import launchers_under
 
@@ -54,7 +55,7 @@ class Site:
         return next(row for row in rows if row["id"] == VICTIM)
 
     def await_state(self, state: str) -> None:
-        assert until(lambda: self.victim_row()["state"] == state), self.victim_row()
+        assert eventually(lambda: self.victim_row()["state"] == state), self.victim_row()
 
     def submit(self, name: str, *options: str) -> None:
         """Submit a job array that needs both agents."""
@@ -157,14 +158,14 @@ def test_a_job_array_finishes_beside_a_stalled_agent(
         site.submit(array, "--lost-after", "1s")
         site.submit(once, "--at-most-once")
         site.await_state("stalled")
-        assert until(lambda: reason in site.victim_row()["stall"])
+        assert eventually(lambda: reason in site.victim_row()["stall"])
         status = cluster.begin("status")
         assert reason in status.communicate()[0]
         assert status.returncode == 1
         cluster.run("job", "wait", array)
     site.await_state("active")
     cluster.run("job", "wait", once)
-    assert until(lambda: site.victim_row()["tasks"] == 0)
+    assert eventually(lambda: site.victim_row()["tasks"] == 0)
     assert site.starts(once) == list(range(INSTANCES))
     assert set(site.starts(array)) == set(range(INSTANCES))
     if fault is not slow_syncs:  # That agent still starts instances, but reports them too late.
@@ -189,7 +190,7 @@ def test_an_idle_agent_stays_stalled_across_a_failover_and_returns(site: Site) -
     cluster = site.cluster
     with frozen_disk(site):
         site.await_state("stalled")
-        assert until(lambda: "unreachable" in cluster.run("events", "--no-follow"))
+        assert eventually(lambda: "unreachable" in cluster.run("events", "--no-follow"))
         cluster.restart_leader()
         site.await_state("stalled")
         # An instance of this job that went to the victim would wait there forever.
@@ -215,6 +216,6 @@ def test_a_hung_podman_stalls_an_agent_until_it_responds(
 
     hangs.touch()
     run("submit", "--image", "any", "--", "true")
-    assert until(lambda: "is stalled: podman does not respond" in run("status"), or_s=90)
+    assert eventually(lambda: "is stalled: podman does not respond" in run("status"), within_s=90)
     hangs.unlink()
-    assert until(lambda: "is healthy" in run("status"))
+    assert eventually(lambda: "is healthy" in run("status"))

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import until
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_machine
 from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
@@ -136,7 +136,7 @@ def start_sweep(cluster: ClusterFile, directory: Path, running: int) -> subproce
     options = ("hydra/launcher=trimast", "hydra.launcher.lost_after=5s", f"+x=range({RUNS})")
     (directory / "starts").touch()
     sweep = start(cluster, directory, SWEEP, "--multirun", *options)
-    until(lambda: len(read_starts(directory)) == running or sweep.poll() is not None, 120)
+    eventually(lambda: len(read_starts(directory)) == running or sweep.poll() is not None, 120)
     assert len(read_starts(directory)) == running
     return sweep
 
@@ -177,7 +177,7 @@ def test_only_the_runs_of_a_dead_machine_are_repeated_in_a_sweep_that_loses_two_
     lost, sandbox = read_starts(tmp_path)[0]
     kill_machine(cluster_in(cluster.directory), Path(sandbox))
     (tmp_path / "gate").touch()
-    assert until(lambda: len(read_starts(tmp_path)) > 4)
+    assert eventually(lambda: len(read_starts(tmp_path)) > 4)
     kill_member(cluster_in(cluster.directory), asyncio.run(leader_of(cluster, 20)).id)
 
     assert sweep.wait() == 0

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
-from tests.harness.cluster.services import until
 from tests.harness.cluster.task_ports import TASK_PORTS
+from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_machine
 from trimast.jobs import submit
 
@@ -59,7 +59,7 @@ def test_four_processes_finish_though_one_of_their_two_machines_dies(
         masters=cluster.master_addresses,
     )
     halfway = [tmp_path / f"halfway-{rank}" for rank in range(4)]
-    until(lambda: all(link.exists() for link in halfway))
+    assert eventually(lambda: all(link.exists() for link in halfway), retry_on=(OSError,))
     assert {link.readlink().relative_to(cluster.directory).parts[0] for link in halfway} == {
         "a1",
         "a2",

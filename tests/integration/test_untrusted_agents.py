@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from trimast.auth.enrollment import join as enroll
 from trimast.auth.enrollment import load_or_create_key
 from trimast.auth.identity_directory import write_identity
@@ -39,7 +40,7 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
     greedy = 'resources = "cpus:100000;mem:1000"\nattributes = "zone:secure"\n'
     settings.write_text(before + greedy)
     cluster.restart(machine, "agent")
-    assert until(lambda: "cpus:100000" in only_agent(cluster)["distrusted"])
+    assert eventually(lambda: "cpus:100000" in only_agent(cluster)["distrusted"])
     believed = only_agent(cluster)
     assert believed["attributes"] == ""
     assert believed["resources"].partition(";")[0] == honest.partition(";")[0]
@@ -58,7 +59,7 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
     settings.write_text(before)
     cluster.restart(machine, "agent")
     cluster.run("agent", "trust", believed["id"], "--resources", honest)
-    assert until(lambda: only_agent(cluster)["resources"] == honest)
+    assert eventually(lambda: only_agent(cluster)["resources"] == honest)
 
 
 def test_an_agent_with_the_name_of_a_person_is_told_apart_in_the_logs(

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from tests.harness.agent.container_node import REAL_IMAGE, why_no_real_podman
-from tests.harness.cluster.joined_cluster import until
 from tests.harness.cluster.shared_agent import (
     CHECKS_OF_ONE_USER,
     DOWNLOADS_OF_ONE_USER,
@@ -21,6 +20,7 @@ from tests.harness.cluster.shared_agent import (
     SharedAgent,
     start_shared_agent,
 )
+from tests.harness.conditions import eventually
 from trimast.model.accounts import choose_uid, is_login_account
 from trimast.model.status import CLUSTER_STATUS_PATH
 
@@ -48,7 +48,7 @@ def private_image(agent: SharedAgent) -> Iterator[str]:
 def begin_slow_job(agent: SharedAgent, name: str, command: str, **fields: object) -> Path:
     """Return the sandbox of a job of user-b, which starts when the web server is released."""
     agent.submit(USER_B, name, command, uris=[f"http://{agent.web.address}/slow"], **fields)
-    assert until(lambda: agent.web.count_hanging("/slow") == 1)
+    assert eventually(lambda: agent.web.count_hanging("/slow") == 1)
     return agent.sandbox_of(name)
 
 
@@ -129,7 +129,7 @@ def test_a_volume_needs_the_permissions_of_its_user(agent: SharedAgent) -> None:
     fields = {"image": REAL_IMAGE, "volumes": [f"{home}/data:/d", f"{home}/data/file:/f:ro"]}
     assert agent.run(USER_A, "own", "sleep 1; cat /d/file /f", **fields) == "markermarker"
     assert "Permission denied" in agent.run(USER_B, "foreign", "cat /d/file", **fields)
-    assert until(lambda: str(home) not in Path("/proc/self/mountinfo").read_text())
+    assert eventually(lambda: str(home) not in Path("/proc/self/mountinfo").read_text())
 
 
 def test_a_fifo_in_place_of_the_output_does_not_block_the_launcher(agent: SharedAgent) -> None:
@@ -157,7 +157,7 @@ def test_checks_and_downloads_connect_as_the_user_of_their_task(agent: SharedAge
     health = {"http": "/who-checks", "port": agent.web.server_port, "delay": "0s"}
     uris = [f"http://{agent.web.address}/who-downloads"]
     agent.submit(USER_B, "who", "exec sleep 600", health=health, uris=uris)
-    assert until(lambda: len(agent.web.uids) == 2)
+    assert eventually(lambda: len(agent.web.uids) == 2)
     uids = set(agent.web.uids.values())
     agent.cancel(USER_B, "who")
     assert uids == {choose_uid(USER_B)}
@@ -181,7 +181,7 @@ def test_messages_reach_neither_other_users_nor_support_bundles(agent: SharedAge
     assert item in agent.run(USER_A, "array", "true", items=[item], outputs=["{}.txt"])
     agent.run(USER_A, "done", "true", items=[item])
     agent.submit(USER_A, "crashing", [f"/{item}"], service=True)
-    assert until(lambda: item in json.dumps(agent.request(USER_A, "/v1/jobs")))
+    assert eventually(lambda: item in json.dumps(agent.request(USER_A, "/v1/jobs")))
     paths = ["/v1/jobs", "/v1/events", "/v1/tasks?completed=true", "/v1/tasks/jobs/array.0.0"]
     paths += ["/state", CLUSTER_STATUS_PATH]
     for job in ("array", "done", "crashing"):
@@ -210,7 +210,7 @@ def test_a_user_with_all_their_slots_delays_nobody_and_loses_them_with_the_tasks
     with agent.occupied_by(USER_B):
         agent.time_service_start(USER_A, "service")
         assert len(agent.web.hanging) == CHECKS_OF_ONE_USER + DOWNLOADS_OF_ONE_USER
-    assert until(lambda: not agent.web.hanging, or_s=30)
+    assert eventually(lambda: not agent.web.hanging, within_s=30)
 
 
 def test_a_user_has_the_same_uid_on_all_agents_and_after_a_restart(agent: SharedAgent) -> None:

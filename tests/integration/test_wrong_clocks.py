@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from tests.harness.faults.clocks import Clocks, needs_clocks
 from trimast.cli.errors import Failed
 from trimast.cli.machines import directories
@@ -52,7 +53,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     try:
         site.set_up()
         site.cluster.run("submit", "--name", "lasting", "--", "sleep", "600")
-        assert until(lambda: "running" in site.cluster.run("tasks", "--json"))
+        assert eventually(lambda: "running" in site.cluster.run("tasks", "--json"))
         yield site
     finally:
         site.cluster.close()
@@ -73,11 +74,11 @@ def test_work_goes_on_while_the_leaders_clock_is_wrong_and_after_it(site: Site) 
         return {name for name in names if name.startswith("minutely@")}
 
     site.clocks.set(leader.name, just_before_a_minute(HALF_A_DAY_S))
-    assert until(lambda: any(age_s(name) < -HALF_A_DAY_S / 2 for name in runs()))
+    assert eventually(lambda: any(age_s(name) < -HALF_A_DAY_S / 2 for name in runs()))
     assert site.cluster.run("run", "--", "echo", "ahead") == "ahead\n"
     known = runs()
     site.clocks.set(leader.name, just_before_a_minute(0))
-    assert until(lambda: any(abs(age_s(name)) < 120 for name in runs() - known), or_s=20)
+    assert eventually(lambda: any(abs(age_s(name)) < 120 for name in runs() - known), within_s=20)
     site.clocks.set(leader.name, 0)
     assert site.cluster.run("run", "--", "echo", "right") == "right\n"
     assert (leader / "master" / "log").read_text().count("clock_stepped") == 2
@@ -97,10 +98,10 @@ def test_a_master_returns_after_its_clock_was_months_ahead(site: Site) -> None:
     site.clocks.set(victim.name, A_SEASON_S)
     site.cluster.kill(victim)
     site.start(victim)
-    assert until(lambda: "tls_certificate_expired" in (victim / "master" / "log").read_text())
+    assert eventually(lambda: "tls_certificate_expired" in (victim / "master" / "log").read_text())
     assert not site.all_masters_work()
     site.clocks.set(victim.name, 0)
-    assert until(site.all_masters_work, or_s=90)
+    assert eventually(site.all_masters_work, within_s=90)
 
 
 def test_a_master_whose_clock_is_months_behind_says_so(site: Site) -> None:
@@ -112,7 +113,7 @@ def test_a_master_whose_clock_is_months_behind_says_so(site: Site) -> None:
         site.start(victim)
     site.clocks.set(victim.name, 0)
     site.start(victim)
-    assert until(site.all_masters_work)
+    assert eventually(site.all_masters_work)
 
 
 def test_an_agent_returns_to_its_tasks_after_its_clock_was_months_behind(site: Site) -> None:
@@ -121,8 +122,10 @@ def test_an_agent_returns_to_its_tasks_after_its_clock_was_months_behind(site: S
     site.clocks.set(agent.name, -A_SEASON_S)
     site.cluster.kill(agent, "agent")
     site.start(agent, "agent")
-    assert until(lambda: "certificate is not yet valid" in (agent / "agent" / "log").read_text())
+    assert eventually(
+        lambda: "certificate is not yet valid" in (agent / "agent" / "log").read_text()
+    )
     site.clocks.set(agent.name, 0)
-    assert until(lambda: site.rows("agents")[0]["state"] == "active")
+    assert eventually(lambda: site.rows("agents")[0]["state"] == "active")
     assert site.rows("tasks") == before
     assert site.cluster.run("run", "--", "echo", "again") == "again\n"

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.conditions import until
 from tests.harness.replication.in_memory import InMemoryLog
-from tests.harness.replication.real_cluster import Recorder, commit, real_cluster, until
+from tests.harness.replication.real_cluster import Recorder, commit, real_cluster
 from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,

@@ -23,8 +23,8 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.request import urlopen
 
-from tests.harness.cluster.joined_cluster import until
 from tests.harness.cluster.long_task import TASK_SCRIPT, read_ledger
+from tests.harness.conditions import eventually
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
@@ -88,7 +88,7 @@ class Update:
         self.runs("submit", *service, "--", "sh", "-c", script)
         schedule = ("--name", "tick", "--cron", "* * * * *")
         self.runs("submit", *schedule, "--", "sh", "-c", f"echo tick >> {self.directory}/ticks")
-        assert until(lambda: len(self.serving()) == 3)
+        assert eventually(lambda: len(self.serving()) == 3)
 
     def begins_batch(self) -> str:
         script = (
@@ -119,7 +119,7 @@ class Update:
         }
         self.runs("job", "wait", self.begins_batch())
         for name, before in compared.items():
-            assert until(lambda: self.metric(name, COMPARED) > before)  # noqa: B023
+            assert eventually(lambda: self.metric(name, COMPARED) > before)  # noqa: B023
             assert self.metric(name, "state_digests_mismatched_total") == 0, (
                 f"{name} has another state"
             )
@@ -226,7 +226,7 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         update.works("a new master leads old ones")
         update.stops("m3")
         written = update.metric("m1", SNAPSHOTS)
-        assert until(lambda: update.metric("m1", SNAPSHOTS) >= written + 2)
+        assert eventually(lambda: update.metric("m1", SNAPSHOTS) >= written + 2)
         old.trimast("revive", "--dir", update.directory)
         assert update.metric("m3", "snapshots_installed_total") > 0
         update.works("an old master has the snapshot of a new one")
@@ -235,7 +235,7 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         update.works("the last old master leads new ones")
         assert update.rules_version() == old_rules, "not all masters know the new rules"
         update.replaces("m3", new)
-        assert until(lambda: update.rules_version() > old_rules)
+        assert eventually(lambda: update.rules_version() > old_rules)
         update.works("all masters are new, all agents old")
         for agent in AGENTS:
             batch = update.begins_batch()
@@ -252,7 +252,7 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
     update.checks_schedule()
     restart(update, new)
     update.runs("job", "cancel", "web")
-    assert until(lambda: not update.serving())
+    assert eventually(lambda: not update.serving())
 
 
 def restart(update: Update, new: Build) -> None:
@@ -263,7 +263,7 @@ def restart(update: Update, new: Build) -> None:
     update.client = new
     update.works("all data was started again")
     assert jobs.keys() <= update.jobs().keys()
-    assert until(lambda: len(update.serving()) == 3)
+    assert eventually(lambda: len(update.serving()) == 3)
     update.checks_jobs()
 
 

@@ -9,16 +9,15 @@ import re
 import signal
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import psutil
 
+from tests.harness.conditions import eventually
 from trimast.auth.authority import Authority, Seal, read_authority
 from trimast.auth.identity_directory import CERTIFICATE_FILE
 from trimast.auth.own_identity import OwnIdentity
@@ -159,7 +158,7 @@ class JoinedCluster:
     def restart(self, machine: Path, kind: str = "master") -> None:
         """Kill a process, and start it again with the same settings and identity."""
         self.kill(machine, kind)
-        until(lambda: not is_running(directories.machine(machine, kind)))
+        eventually(lambda: not is_running(directories.machine(machine, kind)))
         self.run("start", kind, "--dir", str(machine))
 
     def let_expire(self, identity: Path) -> None:
@@ -185,17 +184,10 @@ class JoinedCluster:
                 with suppress(psutil.NoSuchProcess):
                     process.send_signal(numbers[path])
         directory = self.directory
-        until(lambda: not [*launchers_under(directory), *keepers_under(directory)], or_s=10)
+        eventually(
+            lambda: not [*launchers_under(directory), *keepers_under(directory)], within_s=10
+        )
         stop([*launchers_under(directory), *keepers_under(directory)], 5)
-
-
-def until(is_true: Callable[[], bool], or_s: float = WAIT_MAX_S) -> bool:
-    end_s = time.monotonic() + or_s
-    while not is_true():
-        if time.monotonic() >= end_s:
-            return False
-        time.sleep(0.05)
-    return True
 
 
 def response_to(

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from threading import Event, Thread
 
@@ -26,13 +26,3 @@ def again_and_again(work: Callable[[], None], every_s: float) -> Iterator[None]:
     finally:
         is_over.set()
         thread.join()
-
-
-def until(is_true: Callable[[], bool]) -> None:
-    end_s = time.monotonic() + 40
-    while True:
-        with suppress(OSError):
-            if is_true():
-                return
-        assert time.monotonic() < end_s
-        time.sleep(0.1)

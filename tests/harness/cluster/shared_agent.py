@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.harness.agent.container_node import real_rules
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.cli.machines import directories
 
@@ -181,7 +182,7 @@ class SharedAgent:
 
     def wait(self, user: str, name: str) -> str:
         """Return the message of a job's failure, or else its output."""
-        assert until(lambda: self.request(user, f"/v1/jobs/{name}")["job"]["ended_at_ms"])
+        assert eventually(lambda: self.request(user, f"/v1/jobs/{name}")["job"]["ended_at_ms"])
         for failure in self.request(user, f"/v1/jobs/{name}")["failures"]:
             return f"failed: {failure['message']} {failure['last_error_line']}"
         return (self.sandbox_of(name) / "stdout").read_text().strip()
@@ -208,8 +209,8 @@ class SharedAgent:
         self.submit(user, "checks", "exec sleep 600", count=CHECKS_OF_ONE_USER + 2, health=health)
         self.submit(user, "downloads", "true", count=2 * DOWNLOADS_OF_ONE_USER, uris=uris)
         try:
-            assert until(lambda: self.web.count_hanging("/slow-check") == CHECKS_OF_ONE_USER)
-            assert until(lambda: self.web.count_hanging("/slow-file") == DOWNLOADS_OF_ONE_USER)
+            assert eventually(lambda: self.web.count_hanging("/slow-check") == CHECKS_OF_ONE_USER)
+            assert eventually(lambda: self.web.count_hanging("/slow-file") == DOWNLOADS_OF_ONE_USER)
             yield
         finally:
             self.cancel(user, "checks")
@@ -227,7 +228,9 @@ class SharedAgent:
         self.cluster.run(
             "submit", str(job_file), "--file", str(self.directory / "ready"), user=user
         )
-        assert until(lambda: self.request(user, f"/v1/jobs/{name}")["job"]["healthy"], or_s=30)
+        assert eventually(
+            lambda: self.request(user, f"/v1/jobs/{name}")["job"]["healthy"], within_s=30
+        )
         took_s = time.monotonic() - began_s
         self.cancel(user, name)
         return took_s

@@ -14,7 +14,7 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import Any, Final
 
-from tests.harness.cluster.joined_cluster import until
+from tests.harness.conditions import eventually
 
 MOTO: Final = Path(os.environ.get("MOTO_SERVER") or Path(sys.prefix) / "moto/bin/moto_server")
 BUCKET: Final = "results"
@@ -113,7 +113,7 @@ def flaky_s3() -> Iterator[FlakyProxy]:
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as moto, FlakyProxy(port) as proxy:
         Thread(target=proxy.serve_forever, daemon=True).start()
         try:
-            assert until(is_listening)
+            assert eventually(is_listening)
             assert proxy.forward("PUT", f"/{BUCKET}")[0] == 200
             yield proxy
         finally:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.harness.cluster.joined_cluster import until
+from tests.harness.conditions import eventually
 
 CONFIGURATION = """\
 ClusterName=test
@@ -65,15 +65,15 @@ def start_slurm(directory: Path) -> Iterator[Slurm]:
 
     try:
         start("munged", "--foreground", "--force", f"--socket={directory}/munge.socket", *files)
-        assert until((directory / "munge.socket").exists, or_s=10)
+        assert eventually((directory / "munge.socket").exists, within_s=10)
         start("slurmctld", "-D")
         start("slurmd", "-D")
-        assert until(lambda: slurm.run("sinfo", "-ho", "%t").strip() == "idle", or_s=30)
+        assert eventually(lambda: slurm.run("sinfo", "-ho", "%t").strip() == "idle", within_s=30)
         yield slurm
     finally:
         if slurm.run("squeue", "-h"):
             slurm.run("scancel", "--me")
-            until(lambda: not slurm.run("squeue", "-h"), or_s=10)
+            eventually(lambda: not slurm.run("squeue", "-h"), within_s=10)
         for daemon in reversed(daemons):
             daemon.terminate()
             daemon.wait()

@@ -2,11 +2,12 @@
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.harness.conditions import until
 from tests.simulation.raft.commands import CapturedCommands, RestoredCommands
 from trimast.replication.config import PeerAddress, ReplicationConfig, TlsFiles
 from trimast.replication.node.fail_stop import Fatal
@@ -117,12 +118,6 @@ class RealCluster:
         leader = self.leader()
         assert leader is not None
         return leader
-
-
-async def until(condition: Callable[[], bool], *, within_s: float = 20.0) -> None:
-    async with asyncio.timeout(within_s):
-        while not condition():  # noqa: ASYNC110 - what is waited for says nothing by itself
-            await asyncio.sleep(0.002)
 
 
 async def commit(log: ReplicatedLog, command: bytes) -> ProposalOutcome:

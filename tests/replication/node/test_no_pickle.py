@@ -18,7 +18,8 @@ def import_all(name):
 
 import_all("trimast.replication")
 import_all("trimast.master")
-from tests.harness.replication.real_cluster import real_cluster, surely_commit, until
+from tests.harness.conditions import until
+from tests.harness.replication.real_cluster import real_cluster, surely_commit
 
 class Unpickled(BaseException): ...
 

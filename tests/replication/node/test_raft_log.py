@@ -6,13 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.replication.real_cluster import (
-    Recorder,
-    commit,
-    real_cluster,
-    surely_commit,
-    until,
-)
+from tests.harness.conditions import until
+from tests.harness.replication.real_cluster import Recorder, commit, real_cluster, surely_commit
 from trimast.net.errors import CannotListen
 from trimast.replication.node.fail_stop import FatalCause
 from trimast.replication.node.raft_log import RaftLog

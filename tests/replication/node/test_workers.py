@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.replication.real_cluster import real_cluster, until
+from tests.harness.conditions import until
+from tests.harness.replication.real_cluster import real_cluster
 from trimast.replication.node.raft_log import RaftLog
 from trimast.replication.node.workers import DiskThread
 from trimast.replication.replicated_log import Committed

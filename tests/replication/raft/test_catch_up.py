@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.harness.replication.real_cluster import RealCluster, commit, real_cluster, until
+from tests.harness.conditions import until
+from tests.harness.replication.real_cluster import RealCluster, commit, real_cluster
 from trimast.replication.storage.snapshot_file import SnapshotDamaged
 
 SETTINGS: dict[str, Any] = {

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.conditions import until
 from tests.harness.replication.lone_replica import (
     LoneReplica,
     body_of,
@@ -12,7 +13,7 @@ from tests.harness.replication.lone_replica import (
     info_of,
     lone_replica,
 )
-from tests.harness.replication.real_cluster import Recorder, real_cluster, surely_commit, until
+from tests.harness.replication.real_cluster import Recorder, real_cluster, surely_commit
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
 from trimast.replication.config import MIB

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
+from tests.harness.conditions import until
 from tests.harness.replication.network import GOOD, Client, Dial, User, config, run, running
-from tests.harness.replication.real_cluster import free_ports, until
+from tests.harness.replication.real_cluster import free_ports
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
 from trimast.replication.transport import wire
 from trimast.replication.transport.messages import Envelope, Stale

@@ -2,8 +2,9 @@
 
 import asyncio
 
+from tests.harness.conditions import until
 from tests.harness.replication.network import GOOD, Dial, User, config, run, running
-from tests.harness.replication.real_cluster import free_ports, until
+from tests.harness.replication.real_cluster import free_ports
 from trimast.replication.config import PeerAddress
 from trimast.replication.transport.network import Network
 

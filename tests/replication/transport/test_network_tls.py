@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from tests.harness.conditions import until
 from tests.harness.replication import certificates
 from tests.harness.replication.certificates import (
     BLUE,
@@ -23,7 +24,7 @@ from tests.harness.replication.certificates import (
     master,
 )
 from tests.harness.replication.network import Client, User, config, link
-from tests.harness.replication.real_cluster import commit, free_ports, real_cluster, until
+from tests.harness.replication.real_cluster import commit, free_ports, real_cluster
 from trimast.auth.authority import Issued
 from trimast.model.identity import Identity, IdentityKind
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb

@@ -7,9 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.harness.conditions import until
 from tests.harness.other_user import run_as_nobody, start_as_nobody
 from tests.harness.replication.network import config, running
-from tests.harness.replication.real_cluster import free_ports, until
+from tests.harness.replication.real_cluster import free_ports
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
 from trimast.replication.transport.messages import ReplicaInfo
 from trimast.replication.transport.wire import info_to_proto

@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 
+from tests.harness.conditions import until
 from tests.harness.replication import certificates
 from tests.harness.replication.certificates import (
     BLUE,
@@ -21,7 +22,7 @@ from tests.harness.replication.certificates import (
     master,
 )
 from tests.harness.replication.network import User, config, link
-from tests.harness.replication.real_cluster import free_ports, until
+from tests.harness.replication.real_cluster import free_ports
 from trimast.auth.authority import Authority, Issued
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.identity import Identity, IdentityKind
