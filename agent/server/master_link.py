@@ -28,6 +28,7 @@ from trimast.model.agent_link import (
     TaskSample,
     Welcome,
 )
+from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import JobName
 from trimast.net.failover import Heartbeats
 from trimast.net.leader_finder import QUERY_TIMEOUT_S, LeaderFinder, NoLeader
@@ -48,9 +49,9 @@ FIRST_HEARTBEAT_S: Final = 5.0
 """How long a leader may take to welcome the agent before the agent tests the connection."""
 GOODBYE_TIMEOUT_S: Final = 1.0
 REQUEST_TIMEOUT_S: Final = 2.0
-SEARCH_AFTER_S: Final = 0.5
-SEARCH_AFTER_PER_AGENT_S: Final = 0.005
-SEARCH_AFTER_MAX_S: Final = 20.0
+SEARCH_AFTER_MS: Final = 500
+SEARCH_AFTER_PER_AGENT_MS: Final = 5
+SEARCH_AFTER_MAX_MS: Final = 20_000
 """An agent without an invitation asks the masters for the leader after one to two times this."""
 TURNED_AWAY_S: Final = 180.0
 """A search takes a connection, and a full master needs its last ones for operators."""
@@ -263,10 +264,12 @@ class MasterLink:
         for attempt in count():
             size = self._standby.cluster_size
             is_small = size <= SMALL_CLUSTER
-            pause_s = SEARCH_AFTER_S + SEARCH_AFTER_PER_AGENT_S * size
-            if not is_small:
-                pause_s *= 2 ** min(attempt, 8)
-            await asyncio.sleep(min(pause_s, SEARCH_AFTER_MAX_S) * self._random.uniform(1, 2))
+            doublings = 0 if is_small else attempt
+            first_ms = SEARCH_AFTER_MS + SEARCH_AFTER_PER_AGENT_MS * size
+            pause_ms = exponential_delay_ms(
+                doublings, first_ms=first_ms, max_ms=SEARCH_AFTER_MAX_MS
+            )
+            await asyncio.sleep(pause_ms / 1000 * self._random.uniform(1, 2))
             is_connecting = not self._standby.has_heard and attempt < CONNECTING_ATTEMPTS
             if is_connecting or self._standby.cluster_size > 2 * max(size, SMALL_CLUSTER):
                 continue
@@ -283,7 +286,7 @@ class MasterLink:
                 await self._log_no_leader(error)
                 continue
             self._standby.start()
-            await asyncio.sleep(SEARCH_AFTER_S)  # Its invitation may be under way.
+            await asyncio.sleep(SEARCH_AFTER_MS / 1000)  # Its invitation may be under way.
             if not leader.backlog:
                 in_vain += 1
                 self._standby.restart(leader.master_id, leader.grpc)
