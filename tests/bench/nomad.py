@@ -20,6 +20,7 @@ from typing import Any, Final
 import aiohttp
 
 from trimast.local.lifecycle import HOST, free_ports
+from trimast.process.mounts import read_mounts
 
 MEMBERS: Final = 3
 POLL_S: Final = 0.01
@@ -64,7 +65,7 @@ class Nomad:
             process.kill()
             process.wait()
         # Each task had a file system for its secrets.
-        mounted = [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines()]
+        mounted = [mount.path for mount in read_mounts()]
         for path in (path for path in mounted if path.startswith(f"{self._directory}/")):
             subprocess.run(["umount", path], check=True)
 
