@@ -117,7 +117,7 @@ OPENS_WITH_A_QUESTION = re.compile(
     r'"""(What|Who|Whom|Whose|How|Whether|Where|When|Whatever|Whoever)\b'
 )
 
-SAYS_NOT_WHAT_IT_IS = re.compile(r'"{3}(Args|Attributes):')
+SAYS_NOT_WHAT_IT_IS = re.compile(r'"{3}\s*(Args|Attributes):')
 
 BANNED_NAMES = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
 

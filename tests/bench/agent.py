@@ -82,7 +82,8 @@ class OneByOne(Scheduler):
 
 
 class SleepScheduler(Scheduler):
-    """
+    """A scheduler that starts sleeping tasks on every agent.
+
     Args:
         count: tasks on each agent.
 

@@ -39,7 +39,8 @@ PATIENCE_S: Final = 120.0
 
 
 class Quorum:
-    """
+    """Three masters, with or without certificates.
+
     Attributes:
         identity: directory of a client; None without certificates.
     """

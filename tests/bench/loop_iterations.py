@@ -25,7 +25,8 @@ NOTED_FROM_S: Final = 0.01
 
 @dataclass(frozen=True, slots=True)
 class Iteration:
-    """
+    """One long iteration of an event loop.
+
     Attributes:
         ended_s: wall clock.
         took_s: duration without waiting for a core.

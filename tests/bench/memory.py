@@ -31,7 +31,8 @@ PROGRAMS: Final = ("master.__main__", "agent.__main__", "agent.launcher.keeper")
 
 @dataclass(frozen=True, slots=True)
 class AtRest:
-    """
+    """The memory usage of an idle cluster.
+
     Attributes:
         one_master_mib: its resident set, with all that it shares here: so much it needs on a
             machine of its own.

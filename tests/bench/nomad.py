@@ -41,7 +41,8 @@ class _Ports:
 
 
 class Nomad:
-    """
+    """A Nomad cluster on loopback.
+
     Attributes:
         servers, clients: their processes.
     """

@@ -16,7 +16,8 @@ MiB = 2**20
 
 @dataclass(frozen=True, slots=True)
 class Spent:
-    """
+    """The CPU time that the processes of a cluster have used.
+
     Attributes:
         cpu_s: total by kind of process: leader, followers, agents, launchers, tasks and framework.
     """

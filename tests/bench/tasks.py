@@ -47,7 +47,8 @@ PEERS_COUNT = 3_000
 
 
 class AsFastAsOffered(Scheduler):
-    """
+    """A scheduler that launches tasks as fast as it receives offers.
+
     Args:
         count: number of tasks; None for no limit.
         seconds: no task is launched after this time.

@@ -83,7 +83,8 @@ CLIENTS: Final[dict[str, _Client]] = {
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """
+    """The throughput and CPU cost of one kind of call.
+
     Attributes:
         per_s: calls per second.
         cpu_ms: CPU time of the master for each call.

@@ -31,7 +31,8 @@ FRAMEWORK = {
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """
+    """A running cluster and the addresses of two of its masters.
+
     Attributes:
         leader, follower: `host:port`.
     """
@@ -120,7 +121,8 @@ async def subscribe(client: Client, address: str, **info: object) -> Framework:
 async def with_running_task(
     client: Client, address: str, **more: object
 ) -> tuple[Framework, dict[str, Any]]:
-    """
+    """Subscribe a framework and start a sleeping task.
+
     Args:
         more: fields of the task.
     """

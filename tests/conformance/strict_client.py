@@ -18,7 +18,8 @@ JSON = "application/json"
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """
+    """An HTTP response.
+
     Attributes:
         headers: with their original names.
     """

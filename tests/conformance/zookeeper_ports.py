@@ -9,7 +9,8 @@ from trimast.local.startup import SETTINGS_NAME, log_of
 
 
 def start_with_zookeeper_ports(start_cluster: StartCluster, tmp_path: Path) -> ClusterFile:
-    """
+    """Start a cluster whose masters serve ZooKeeper clients.
+
     Args:
         tmp_path: of the same test as `start_cluster`.
     """

@@ -85,7 +85,8 @@ async def writing(cluster: ClusterFile) -> AsyncIterator[Writer]:
 async def injected(
     master: Master, trace: Path, fault: str, *, path: Path | None = None
 ) -> AsyncIterator[None]:
-    """
+    """Inject a fault into the system calls of a master.
+
     Args:
         fault: in the format of `strace --inject`.
         path: only calls for this file; None for all.

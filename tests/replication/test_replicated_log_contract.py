@@ -32,7 +32,8 @@ COMMAND_VERSION = 7
 
 @dataclass
 class Subject:
-    """
+    """A replicated log under test.
+
     Attributes:
         lose: ends the leadership of the log at once.
     """

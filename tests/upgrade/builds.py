@@ -28,7 +28,8 @@ class CommandFailed(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """
+    """An installed version of Trimast.
+
     Attributes:
         directory: contains its packages.
         python: has its dependencies.

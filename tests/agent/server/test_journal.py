@@ -20,7 +20,8 @@ from trimast.process.fatal import FATAL_EXIT_CODE
 
 
 class Disk:
-    """
+    """A journal in a real file, with a record of its writes.
+
     Attributes:
         written: numbers of the batches that were reported as on disk.
         fsyncs: how many writes that took.

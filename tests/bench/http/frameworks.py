@@ -29,7 +29,8 @@ def subscribe_call(name: str) -> _Call:
 
 @dataclass(slots=True)
 class Subscribed:
-    """
+    """The subscription of a framework, which builds its calls.
+
     Attributes:
         heard: called with each event.
     """

@@ -22,7 +22,8 @@ _OUTSTANDING: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """
+    """The measurements of a follower's catch-up.
+
     Attributes:
         entries: number of log entries; each may hold many commands.
         p99_ms: the median over windows of half a second.
@@ -40,7 +41,8 @@ class Returned:
 
 
 async def bench(replicas: Replicas, *, commands: int, outstanding: int) -> Returned:
-    """
+    """Let a follower miss commands, and measure how it catches up.
+
     Args:
         outstanding: concurrent commands while the follower is down.
     """

@@ -10,7 +10,8 @@ NAMES = ("a", "b", "c")
 
 
 class Cluster(Protocol):
-    """
+    """A cluster of three processes that commits writes.
+
     Attributes:
         title: its name in tables.
         put_method: the unary call that returns once the write is committed.

@@ -101,7 +101,8 @@ _Load = Callable[[int, float], Awaitable[Measured]]
 
 @dataclass(frozen=True, slots=True)
 class Ratio:
-    """
+    """Our results relative to those of a peer.
+
     Attributes:
         best_rate: our best rate divided by the peer's.
         sequential_p50: our median latency with one write at a time, divided by the peer's; None if

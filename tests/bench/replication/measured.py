@@ -9,7 +9,8 @@ from tests.bench.spread import Median
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """
+    """The throughput and latencies under one load.
+
     Attributes:
         rate: commits per second.
         failed: writes that were not committed. No other figure includes them.

@@ -33,7 +33,8 @@ class Replicas:
         *,
         one_by_one: bool = False,
     ) -> None:
-        """
+        """Configure the replicas.
+
         Args:
             one_by_one: each command gets its own entry.
         """

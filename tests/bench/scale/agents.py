@@ -100,7 +100,8 @@ class Totals:
 
 
 class Agent:
-    """
+    """A simulated agent.
+
     Args:
         held: tasks that run already, with their fences.
         finish_after_s: duration of each task; None forever.
@@ -205,7 +206,8 @@ def digest_of(held: dict[Key, int]) -> bytes:
 
 
 def _contexts(path: Path, numbers: range) -> Iterable[ssl.SSLContext]:
-    """
+    """Load the TLS contexts of the agents with these numbers.
+
     Args:
         path: JSON file with the authority, and certificate and key of each agent, all in PEM.
     """

@@ -21,7 +21,8 @@ COMMIT_EVERY_S: Final = 0.01
 
 @dataclass(slots=True)
 class _Side:
-    """
+    """The measurements of the rounds with watchers, or of those without.
+
     Attributes:
         launches_per_s, leader_cpu_ms: of each round; CPU time for each task.
         commits_ms: latencies of single commands, as a client sees them.
@@ -44,7 +45,8 @@ class _Side:
 async def watching(
     directory: Path, *, agents: int, tasks: int, watchers: int, times: int, patience_s: float
 ) -> dict[str, Any]:
-    """
+    """Measure launches with and without watchers.
+
     Args:
         tasks: launched in each round.
         times: pairs of rounds, one without watchers and one with them.

@@ -31,7 +31,8 @@ _FIND_WITHIN_S: Final = 10.0
 
 
 class Masters:
-    """
+    """The master processes of a benchmark.
+
     Attributes:
         cluster: of three masters and no agent.
         environment, agent_options: what clients and simulated agents need for TLS.

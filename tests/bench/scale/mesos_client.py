@@ -23,7 +23,8 @@ TASKS_AN_OFFER = 10
 
 
 class PromisesCounted(MesosSchedulerDriver):  # type: ignore[misc]
-    """
+    """A pymesos driver that counts its successful ACCEPT calls.
+
     Attributes:
         promises: number of ACCEPTs that were answered with 202. pymesos also returns without an
             error when it has sent nothing, since it is not connected.

@@ -8,7 +8,8 @@ _PERIOD_S: Final = 0.05
 
 
 class Stalls:
-    """
+    """A detector of pauses of the whole machine.
+
     Attributes:
         longest_s: largest delay of a timer in this process since `begin`. The process does almost
             nothing, so a delay means that all cores were busy or the machine was paused.

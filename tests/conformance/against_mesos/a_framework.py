@@ -75,7 +75,8 @@ def amounts(cpus: float, mem: float, **more: object) -> list[dict[str, Any]]:
 
 
 def a_task(name: str, offer: Mapping[str, Any], command: str, **more: Any) -> dict[str, Any]:
-    """
+    """Return a small task for the agent of an offer.
+
     Args:
         command: "" for a task of an executor.
     """

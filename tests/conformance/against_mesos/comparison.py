@@ -29,7 +29,8 @@ _ROW: Final = re.compile(r"^\| `([^|]+)` \| `([^|]+)` \| (.+) \|$", re.M)
 
 
 class Difference(NamedTuple):
-    """
+    """A difference between the responses of the two clusters.
+
     Attributes:
         step: of the story, such as `running: GET_TASKS`.
         text: begins with a path in the response.

@@ -22,7 +22,8 @@ _COUNTED: Final = ("slaves_", "tasks_unreachable", "tasks_running")
 
 
 def tell(side: Side, directory: Path) -> None:
-    """
+    """Run the story against one cluster.
+
     Args:
         directory: for the reports of executors.
     """

@@ -39,7 +39,8 @@ _INFO: Final[Mapping[str, Any]] = {
 
 
 def tell(side: Side, directory: Path) -> None:
-    """
+    """Run the story against one cluster.
+
     Args:
         directory: for the reports of executors.
     """

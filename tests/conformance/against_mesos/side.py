@@ -50,7 +50,8 @@ class Stream:
 
 @dataclass(slots=True)
 class Side:
-    """
+    """A cluster under comparison, with its recorded responses.
+
     Attributes:
         master, agent: `host:port`.
         responses: the response to each step.
@@ -69,7 +70,8 @@ class Side:
     def ask(
         self, address: str, path: str, body: object = None, method: str = "", **headers: str
     ) -> Response:
-        """
+        """Send an HTTP request and return the response.
+
         Args:
             body: a text is sent as it is, anything else as JSON.
             headers: `_` in their names stands for `-`.

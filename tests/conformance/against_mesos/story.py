@@ -31,7 +31,8 @@ PORTS: Final = {"range": [{"begin": 31000, "end": 31001}]}
 
 
 def tell(side: Side, directory: Path) -> None:
-    """
+    """Run the story against one cluster.
+
     Args:
         directory: for the reports of executors.
     """

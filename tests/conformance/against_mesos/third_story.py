@@ -39,7 +39,8 @@ _TALKERS: Final = ("addressed", "limited", "wordy", "restless")
 
 
 def tell(side: Side, directory: Path) -> None:
-    """
+    """Run the story against one cluster.
+
     Args:
         directory: for the reports of executors.
     """

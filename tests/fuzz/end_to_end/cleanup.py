@@ -33,7 +33,8 @@ async def validate_work(cluster: FuzzedCluster) -> str | None:
 
 
 class _Work:
-    """
+    """The work that is left in a fuzzed cluster.
+
     Attributes:
         waits_for: text for people.
         unexplained: a job that has failed or was cancelled without a reason.

@@ -39,7 +39,8 @@ class Outcome:
 
 
 class Findings:
-    """
+    """The harmful requests that were found, by cause.
+
     Attributes:
         texts: the report for each cause: a place in the code, or a failure of a call or cluster.
     """
@@ -58,7 +59,8 @@ class Findings:
             sys.stdout.flush()
 
     def add_outcome(self, outcome: Outcome, options: str) -> None:
-        """
+        """Record the outcome of a harmful request.
+
         Args:
             options: of the command that repeats the request.
         """

@@ -18,7 +18,8 @@ AT_ONCE: Final = 8
 
 
 class Fuzzer:
-    """
+    """A fuzzer with its own cluster.
+
     Args:
         directory: for the cluster; it must not exist.
     """

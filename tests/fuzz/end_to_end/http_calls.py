@@ -18,7 +18,8 @@ _FORM: Final = "application/x-www-form-urlencoded"
 
 
 class _Call(NamedTuple):
-    """
+    """A valid HTTP request, from which malformed ones are derived.
+
     Attributes:
         target: path and query. Names in braces are those of `KnownIds`.
         body: JSON.

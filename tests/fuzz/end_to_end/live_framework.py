@@ -20,7 +20,8 @@ _Event = scheduler_pb2.Event
 
 
 class LiveFramework:
-    """
+    """A subscribed framework that supplies offers.
+
     Args:
         address: HTTP port of the leader.
         known: the ids of this framework are added.

@@ -34,7 +34,8 @@ UNCHANGED_IN = 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HttpRequest:
-    """
+    """An HTTP request with a malformed value.
+
     Attributes:
         call: its name before the change.
         target: path and query, encoded.
@@ -51,7 +52,8 @@ class HttpRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GrpcRequest:
-    """
+    """A gRPC request with a malformed value.
+
     Attributes:
         method: such as "/trimast.v1.Jobs/Submit".
         messages: one, or all of a stream.

@@ -32,7 +32,8 @@ _TOO_LONG: Final = "received metadata size exceeds"
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """
+    """The response to a malformed request.
+
     Attributes:
         status: of HTTP or gRPC, or why there is none.
     """
@@ -51,7 +52,8 @@ class Response:
 
 
 class Sender:
-    """
+    """A client for the ports of a fuzzed cluster.
+
     Args:
         masters: the leader, and another one.
         agent: `host:port` of its HTTP server.

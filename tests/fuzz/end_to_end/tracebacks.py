@@ -21,7 +21,8 @@ _EXPECTED: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Traceback:
-    """
+    """An exception in a log.
+
     Attributes:
         place: innermost line of our own code.
         text: from the log of one process.

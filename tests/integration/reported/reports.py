@@ -18,7 +18,8 @@ RESOURCES: Final = "cpus:4;mem:4096;gpus:2"
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """
+    """The observed and the expected behavior.
+
     Attributes:
         seen, expected: they are equal if the report is settled.
     """
@@ -29,7 +30,8 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """
+    """A reported problem and the function that reproduces it.
+
     Attributes:
         agents: how many the cluster has.
         is_slow: takes many minutes, so no test runs it.

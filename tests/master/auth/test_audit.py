@@ -110,7 +110,8 @@ class Launches:
         self.log = LaunchLog(directory, soon=self.callbacks.append)
 
     def apply(self, index: int, *tasks: str, reason: str = "") -> None:
-        """
+        """Apply a log entry with one command for each task.
+
         Args:
             tasks: each with its framework, as in "f1:t1".
         """

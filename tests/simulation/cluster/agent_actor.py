@@ -42,7 +42,8 @@ class Stamps:
 
 @dataclass(slots=True)
 class AgentActor:
-    """
+    """A simulated agent.
+
     Attributes:
         dial: opens a link to a leader of at least this epoch; calls back with its connection, or
             with None.

@@ -29,7 +29,8 @@ class Bug(Exception):
 
 @dataclass(slots=True)
 class Bugs:
-    """
+    """An injector of exceptions into cores.
+
     Attributes:
         share: of the events and commands that are to raise.
         found: how many have raised.

@@ -29,7 +29,8 @@ ASK_AGAIN_MS = 700
 
 @dataclass(slots=True)
 class FrameworkActor:
-    """
+    """A simulated framework.
+
     Attributes:
         ends: the terminal states of each task, each counted once by its uuid.
         open: launched tasks whose final state it does not know.

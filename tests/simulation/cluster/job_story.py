@@ -55,7 +55,8 @@ PEACE_BEFORE_CANCEL_MS = 20_000
 
 @dataclass(slots=True)
 class JobStory(Story):
-    """
+    """A story that includes jobs.
+
     Attributes:
         wanted: repeated until it is committed.
         versions_at_end: what the instances of the service run before it is cancelled.

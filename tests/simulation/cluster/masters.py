@@ -44,7 +44,8 @@ class Endpoints(Protocol):
 
 @dataclass(eq=False, slots=True)
 class ActiveLeader:
-    """
+    """A master that acts as the leader, or once did.
+
     Attributes:
         is_over: the leader knows that it was deposed, or is dead.
     """
@@ -61,7 +62,8 @@ class ActiveLeader:
 
 @dataclass(slots=True)
 class Masters:
-    """
+    """The simulated masters and their shared log.
+
     Attributes:
         committed: every command, in the order of the log.
         bugs: make cores raise. Without them, no core may.

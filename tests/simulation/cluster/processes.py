@@ -23,7 +23,8 @@ TASK_MOST_MS = 3_000
 
 @dataclass(slots=True)
 class Processes:
-    """
+    """The simulated processes of one machine.
+
     Attributes:
         tell: receives events while the agent is up.
         starts: how often each task was started, by key and fence, for the check of rule T2.

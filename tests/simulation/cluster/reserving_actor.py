@@ -26,7 +26,8 @@ ASK_AGAIN_MS = 700
 
 @dataclass(slots=True)
 class ReservingActor(FrameworkActor):
-    """
+    """A simulated framework that reserves and releases resources.
+
     Attributes:
         wanted: number of operations, one after the other.
         begun: operations so far.

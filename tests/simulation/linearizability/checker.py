@@ -57,7 +57,8 @@ REFUTED: Final = _Refuted()
 
 
 def is_linearizable(model: Model, history: Iterable[Operation], *, steps_max: int = 10**8) -> bool:
-    """
+    """Return whether the history is linearizable under the model.
+
     Args:
         steps_max: for each key.
 

@@ -18,7 +18,8 @@ _INFINITE = float("inf")
 
 @dataclass(slots=True)
 class _Group:
-    """
+    """The write of one value, and the reads that returned the value.
+
     Attributes:
         written_s: when its write was called; infinite while no write is known.
         first_return_s: at least one operation of the group took effect before this.

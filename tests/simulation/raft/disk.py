@@ -15,7 +15,8 @@ class PowerLoss(Exception):
 
 @dataclass(slots=True)
 class _Content:
-    """
+    """The content of a simulated file, and how much of it is durable.
+
     Attributes:
         data: including preallocated zeros.
         durable_size_bytes: the file has at least this size after a power failure, including zeros.

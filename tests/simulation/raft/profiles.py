@@ -9,7 +9,8 @@ _MEND = ("mend",) * 4
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """
+    """A mix of faults and their rate.
+
     Attributes:
         faults: chosen at random; a fault that is listed twice is twice as likely.
         strikes_per_s: faults per second, on average.

@@ -10,7 +10,8 @@ if TYPE_CHECKING:
 
 
 class RecordedState:
-    """
+    """A state machine that records its commands.
+
     Attributes:
         is_astray: its state differs from that of the others.
         starts: counts starts and crashes of the replica.

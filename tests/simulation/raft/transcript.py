@@ -33,7 +33,8 @@ _SETTLES_S = 0.05
 
 
 class Transcript:
-    """
+    """An interpreter for the commands of a transcript.
+
     Attributes:
         lines: what happened since the last command.
     """

@@ -49,7 +49,8 @@ class Masters:
 
 
 def join_with(masters: Masters, cluster: str) -> Enrolled:
-    """
+    """Start the masters and enroll with a token.
+
     Args:
         cluster: whose authority the token names.
     """

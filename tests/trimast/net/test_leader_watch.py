@@ -27,7 +27,8 @@ Responder = Callable[["grpc.aio.ServicerContext[Any, Any]"], Awaitable[int]]
 
 
 class WatchedMaster(cluster_pb2_grpc.ClusterServicer):
-    """
+    """A fake master that responds to requests for the next leader.
+
     Attributes:
         asked: epochs in the requests.
     """
