@@ -98,7 +98,7 @@ class FailureCounter:
         self._by_ending: dict[Hashable, _Tally] = {}
 
     def add(self, number: int, agent_id: AgentId, ending: Hashable, *, is_deciding: bool) -> None:
-        """Count an attempt. `ending` is the last item of its `Span`."""
+        """Count an attempt. `ending` is that of its `Span`."""
         tally = self._by_ending.get(ending)
         # Read the whole attempt only for a new ending, or to replace an example that was retried
         # with one that has decided its instance.
@@ -177,7 +177,7 @@ def select_like(
     is_alike = dict[Hashable, bool]()
     found = list[int]()
     for spans in records.spans():
-        failed = [(span[0], span[-1]) for span in spans if letters[span[0]] == "f"]
+        failed = [(span.number, span.ending) for span in spans if letters[span.number] == "f"]
         for number, ending in failed:
             if ending not in is_alike and (attempt := records.latest(number)):
                 is_alike[ending] = cause_of(attempt) == cause

@@ -175,19 +175,20 @@ class _Totals:
 
     def add(self, spans: Sequence[Span], decided: Sequence[Span], stride: int) -> None:
         """Add a batch of attempts, and sample the run time of one success in every `stride`."""
-        # The items of a span are 0: number, 1: attempt, 2: agent, 3: end time, 4: run time, 5: peak
-        # memory, 6: CPU time, and 7: ending, which is None for a success.
-        self.first_start_ms = min(self.first_start_ms, *(s[3] - s[4] for s in spans))
-        self.peak_bytes = max(self.peak_bytes, *(s[5] for s in spans))
-        self.cpu_ms += sum([s[6] for s in spans])
-        self.measured_ms += sum([s[4] for s in spans if s[5]])
+        self.first_start_ms = min(
+            self.first_start_ms, *(span.ended_at_ms - span.run_ms for span in spans)
+        )
+        self.peak_bytes = max(self.peak_bytes, *(span.peak_memory_bytes for span in spans))
+        self.cpu_ms += sum([span.cpu_ms for span in spans])
+        self.measured_ms += sum([span.run_ms for span in spans if span.peak_memory_bytes])
         if not decided:
             return
         self.decided += len(decided)
-        self.decided_ms += sum([s[4] for s in decided])
-        self.last_end_ms = max(self.last_end_ms, *(s[3] for s in decided))
-        self.ends.update([s[3] // 1000 for s in decided])
-        times = [s[4] for s in decided if s[7] is None]
+        self.decided_ms += sum([span.run_ms for span in decided])
+        self.last_end_ms = max(self.last_end_ms, *(span.ended_at_ms for span in decided))
+        self.ends.update([span.ended_at_ms // 1000 for span in decided])
+        successes = [span for span in decided if span.ending is None]
+        times = [span.run_ms for span in successes]
         if not times:
             return
         # The offset continues the stride from the previous batch.
@@ -195,11 +196,12 @@ class _Totals:
         self.done += len(times)
         self.shortest_ms = min(self.shortest_ms, *times)
         if len(self.slowest) < STRAGGLERS_MAX or max(times) > self.slowest[0][0]:
-            for span in (s for s in decided if s[7] is None):
+            for span in successes:
+                candidate = (span.run_ms, span.number, span.attempt, span.agent_id)
                 if len(self.slowest) < STRAGGLERS_MAX:
-                    heappush(self.slowest, (span[4], *span[:3]))
+                    heappush(self.slowest, candidate)
                 else:
-                    heappushpop(self.slowest, (span[4], *span[:3]))
+                    heappushpop(self.slowest, candidate)
 
 
 def report_job(
@@ -227,15 +229,17 @@ def report_job(
     stride = -(-max(1, job.done) // SAMPLES_MAX)
     if earlier := list(map(span_of, records.earlier)):
         totals.add(earlier, (), stride)
-    for number, _, agent_id, _, _, _, _, ending in earlier:
-        if ending is not None:
-            failures.add(number, agent_id, ending, is_deciding=False)
+    for span in earlier:
+        if span.ending is not None:
+            failures.add(span.number, span.agent_id, span.ending, is_deciding=False)
     for spans in records.spans():
         if spans:
-            totals.add(spans, [s for s in spans if letters[s[0]] in "df"], stride)
-        for number, _, agent_id, _, _, _, _, ending in spans:
-            if ending is not None:
-                failures.add(number, agent_id, ending, is_deciding=letters[number] == "f")
+            totals.add(spans, [span for span in spans if letters[span.number] in "df"], stride)
+        for span in spans:
+            if span.ending is not None:
+                failures.add(
+                    span.number, span.agent_id, span.ending, is_deciding=letters[span.number] == "f"
+                )
         yield
     groups = failures.groups(registry, job)
     ages = [max(0, now_ms - started_at_ms(task)) for task in running]

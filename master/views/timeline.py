@@ -147,21 +147,23 @@ class _Builder:
     def add_attempts(
         self, records: JobAttempts, spans: Iterable[Span], results: dict[Hashable, Result]
     ) -> None:
-        for number, attempt, agent_id, end_ms, run_ms, _, _, ending in spans:
+        for span in spans:
+            ending = span.ending
             if ending not in results:
                 found: Attempt | None
                 if isinstance(ending, Attempt):
                     found = ending
                 else:
-                    found = records.latest(number)
+                    found = records.latest(span.number)
                 if found and found.is_failure:
                     results[ending] = "failed"
                 else:
                     results[ending] = "stopped"
-            if self._add(agent_id, end_ms - run_ms, end_ms, results[ending]):
-                task_id = task_id_of(records.job, number, attempt)
-                bar = (round(end_ms - run_ms), end_ms, task_id, JOBS, results[ending])
-                self.bars[agent_id].append(bar)
+            begin_ms = span.ended_at_ms - span.run_ms
+            if self._add(span.agent_id, begin_ms, span.ended_at_ms, results[ending]):
+                task_id = task_id_of(records.job, span.number, span.attempt)
+                bar = (round(begin_ms), span.ended_at_ms, task_id, JOBS, results[ending])
+                self.bars[span.agent_id].append(bar)
 
     def add_task(self, task: TaskRecord, now_ms: int) -> None:
         begin_ms = min(now_ms, started_at_ms(task))

@@ -121,15 +121,36 @@ _IS_SIGNALLED: Final = 2
 _IS_STORED: Final = 4
 Whereabouts = tuple[int | None, AgentId, bool, bool]
 """The number of an attempt, its agent, whether it is stored, and whether it had a process."""
-Span = tuple[int, int, AgentId, int, float, float, float, Hashable]
-"""An attempt in brief: its instance and number, agent, end and run time in ms, peak memory in
-bytes, CPU time in ms, and None after a success. Attempts that ended alike have equal last items."""
+
+
+class Span(Value):
+    """The part of an `Attempt` that reports need, which is faster to read from a row.
+
+    Attributes:
+        ending: None after a success. Attempts with equal values have ended in the same way.
+    """
+
+    number: int
+    attempt: int
+    agent_id: AgentId
+    ended_at_ms: int
+    run_ms: float
+    peak_memory_bytes: float
+    cpu_ms: float
+    ending: Hashable
 
 
 def span_of(record: Attempt) -> Span:
-    ending = None if record.is_success else record
-    measured = record.run_ms, record.peak_memory_bytes, record.cpu_ms
-    return record.number, record.attempt, record.agent_id, record.ended_at_ms, *measured, ending
+    return Span(
+        number=record.number,
+        attempt=record.attempt,
+        agent_id=record.agent_id,
+        ended_at_ms=record.ended_at_ms,
+        run_ms=record.run_ms,
+        peak_memory_bytes=record.peak_memory_bytes,
+        cpu_ms=record.cpu_ms,
+        ending=None if record.is_success else record,
+    )
 
 
 class JobAttempts(Value):
@@ -162,23 +183,37 @@ class JobAttempts(Value):
         exited = _CODES[EndReason.EXITED]
         for page in sorted(self.pages):
             rows = enumerate(_ROW.iter_unpack(self.pages[page]), page * ROWS_PER_PAGE)
-            yield [
+            spans: list[Span] = []
+            for number, row in rows:
                 (
-                    number,
-                    row[1],  # Attempt.
-                    agents[row[2]],
-                    row[3] * 1000 + row[4],  # End time.
-                    row[5],  # Run time.
-                    row[6],  # Peak memory.
-                    row[7],  # CPU time.
-                    # None after exit code 0; otherwise the reason, flags, status and strings.
-                    None
-                    if row[0] == exited and row[8] & _HAS_EXITED and not row[9]
-                    else (row[0], row[8:]),
+                    reason,
+                    attempt,
+                    agent,
+                    end_s,
+                    end_ms,
+                    run_ms,
+                    peak,
+                    cpu_ms,
+                    flags,
+                    status,
+                    message,
+                    error_line,
+                ) = row
+                if not reason:
+                    continue
+                is_success = reason == exited and flags & _HAS_EXITED and not status
+                span = Span(
+                    number=number,
+                    attempt=attempt,
+                    agent_id=agents[agent],
+                    ended_at_ms=end_s * 1000 + end_ms,
+                    run_ms=run_ms,
+                    peak_memory_bytes=peak,
+                    cpu_ms=cpu_ms,
+                    ending=None if is_success else (reason, flags, status, message, error_line),
                 )
-                for number, row in rows
-                if row[0]
-            ]
+                spans.append(span)
+            yield spans
 
     def locations(self, start: int, end: int) -> Iterator[tuple[int, Whereabouts]]:
         """Yield the number and the latest attempt of each instance in a range that has one."""
