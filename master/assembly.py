@@ -331,7 +331,7 @@ def _start_leader_parts(config: MasterConfig, replica: _Replica) -> _LeaderParts
     admission = Admission(lambda: leadership.leader is not None, prometheus)
     deaf_time = DeafTime(monotonic_ms, lambda: bool(admission.backlog), prometheus)
     leadership.began = admission.advance
-    leadership.deaf_ms = deaf_time.total_ms
+    leadership.uncounted_ms = deaf_time.total_ms
     cluster = ClusterService(
         replica.leader_check, registry_log, backup_sender, operator_requests, admission
     )

@@ -149,13 +149,13 @@ def begin_stopping(
     effects: list[AgentEffect] = []
     for executor in list(state.executors.values()):
         if end_tasks or executor.metadata.ends_with_agent:
-            effects += shut_down(state, executor, now_ms, by_order=False)
+            effects += shut_down(state, executor, now_ms, reports_killed=False)
     for task in list(state.tasks.values()):
         if task.metadata.executor_id is not None and task.phase is not Phase.ACCEPTED:
             continue  # The task terminates with its executor.
         if task.is_live and (end_tasks or task.metadata.ends_with_agent):
             grace_ms = _stop_grace_ms(state, task)
-            effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=False)
+            effects += kill_task(state, task, grace_ms, stamps, now_ms, reports_killed=False)
         elif task.is_live and task.predecessor is not None:
             effects += revoke(state, task, stamps)
     return effects

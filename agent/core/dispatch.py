@@ -273,7 +273,7 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
             case TimerKind.EXECUTOR_IDLE:
                 assert isinstance(timer.key, ExecutorKey)
                 executor = state.executors[timer.key]
-                effects += shut_down(state, executor, now_ms, by_order=True)
+                effects += shut_down(state, executor, now_ms, reports_killed=True)
             case TimerKind.STOP:
                 pass  # `continue_stopping` checks the time after every event.
             case _:

@@ -96,12 +96,12 @@ class TerminateProcess(Value):
     """Ask all processes of a task to stop, with a signal.
 
     Attributes:
-        by_order: See `Kill` in `agent/core/tasks/task.py`.
+        reports_killed: See `Kill` in `agent/core/tasks/task.py`.
     """
 
     key: TaskKey
     fence: int
-    by_order: bool = True
+    reports_killed: bool = True
     signal: int = SIGTERM
 
 

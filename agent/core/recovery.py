@@ -40,7 +40,7 @@ def recover(
     for task in state.tasks.values():
         if task.is_live and task.metadata.ends_with_agent:
             # Its framework does not checkpoint, so the task terminates with the agent.
-            task.kill = Kill(due_ms=0, by_order=False)
+            task.kill = Kill(due_ms=0, reports_killed=False)
     effects: list[AgentEffect] = [
         _find_executor(state, executor, spawned.get((executor.key.process_key, executor.fence)))
         for executor in state.executors.values()
@@ -80,7 +80,7 @@ def _find_executor(
     assert state.agent_id is not None
     executor.phase = Phase.RECOVERING
     if executor.metadata.ends_with_agent:
-        executor.ending = Kill(due_ms=0, by_order=False)
+        executor.ending = Kill(due_ms=0, reports_killed=False)
     if process is None:
         return FindProcess(state.agent_id, executor.key.process_key, executor.fence)
     identity = (process.pid, process.start_ticks, process.boot_id)
@@ -91,7 +91,7 @@ def _find_executor(
 def _rejoin(state: AgentState, task: Task, executor_id: ExecutorId) -> None:
     """Attach a task to its executor. Its state is unknown until the executor resubscribes."""
     task.phase = Phase.RECOVERING
-    if task.stream.made and task.state is TaskState.STAGING:
+    if task.stream.newest and task.state is TaskState.STAGING:
         task.state = TaskState.RUNNING  # It was reported, and the report was acknowledged.
     state.executors[ExecutorKey(task.key.framework_id, executor_id)].tasks[task.key] = None
 
@@ -139,7 +139,7 @@ def _replay_accepted(state: AgentState, record: rec.TaskAccepted) -> None:
         return
     if held is not None:
         forget(state, held)
-    stream = UpdateStream(made=record.settled, written=record.settled)
+    stream = UpdateStream(newest=record.settled, written=record.settled)
     state.tasks[record.key] = Task(
         record.key, record.fence, Phase.ACCEPTED, metadata=record.metadata, stream=stream
     )
@@ -156,7 +156,7 @@ def _replay_executor(state: AgentState, record: rec.ExecutorAccepted) -> None:
 
 def _replay_report(state: AgentState, update: StatusUpdate) -> None:
     task = state.tasks.get(TaskKey(update.framework_id, update.task_id))
-    if task is None or task.fence != update.fence or update.sequence <= task.stream.made:
+    if task is None or task.fence != update.fence or update.sequence <= task.stream.newest:
         return
     task.stream.restore(update)
     task.state = update.state

@@ -43,11 +43,13 @@ class Containerizer(Protocol):
     def end_unknown(self) -> None:
         """Kill all tasks that were neither started nor recovered. Called after `find`."""
 
-    def terminate(self, key: TaskKey, fence: int, *, by_order: bool, number: int = SIGTERM) -> None:
+    def terminate(
+        self, key: TaskKey, fence: int, *, reports_killed: bool, number: int = SIGTERM
+    ) -> None:
         """Send a signal to all processes of the task, if it is running.
 
         Args:
-            by_order: Recorded with the process; see `ProcessStarted`.
+            reports_killed: Recorded with the process; see `ProcessStarted`.
         """
 
     def kill(self, key: TaskKey, fence: int) -> None:

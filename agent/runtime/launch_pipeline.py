@@ -72,7 +72,7 @@ class LaunchPreparerPool:
             # Wait for the next event loop iteration, so that all orders of this one share a batch.
             asyncio.get_running_loop().call_soon(self._start_next_batch, order.owner)
 
-    async def run_in_turn(self, function: Callable[[], None]) -> None:
+    async def run_after_current_work(self, function: Callable[[], None]) -> None:
         """Call a function in a worker thread, after the current batches that have no volumes.
 
         Handing a volume over takes time for each of its files. If the self-test waited for that,

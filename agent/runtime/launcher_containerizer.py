@@ -217,9 +217,9 @@ class LauncherContainerizer:
         self._secrets.delete_unknown()
 
     def terminate(
-        self, key: TaskKey, fence: int, *, by_order: bool, number: int = signal.SIGTERM
+        self, key: TaskKey, fence: int, *, reports_killed: bool, number: int = signal.SIGTERM
     ) -> None:
-        stop_reason = StopReason.BY_ORDER if by_order else StopReason.AGENT_STOPS
+        stop_reason = StopReason.BY_ORDER if reports_killed else StopReason.AGENT_STOPS
         self._signal(LaunchId(key, fence), signal.Signals(number), stop_reason)
         self._containers.terminate(LaunchId(key, fence), signal.Signals(number))
 

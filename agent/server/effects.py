@@ -186,9 +186,14 @@ class EffectPerformer:
             case fx.FindProcess():
                 self._containerizer.find(effect)
             case fx.TerminateProcess():
-                log.info("task_terminating", **_log_fields(effect), by_order=effect.by_order)
+                log.info(
+                    "task_terminating", **_log_fields(effect), reports_killed=effect.reports_killed
+                )
                 self._containerizer.terminate(
-                    effect.key, effect.fence, by_order=effect.by_order, number=effect.signal
+                    effect.key,
+                    effect.fence,
+                    reports_killed=effect.reports_killed,
+                    number=effect.signal,
                 )
             case fx.KillProcess():
                 log.info("task_killed", **_log_fields(effect))

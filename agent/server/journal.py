@@ -104,7 +104,7 @@ class JournalWriter:
             self._is_busy = True
             asyncio.get_running_loop().call_soon(self._write_pending)
 
-    async def run_in_turn(self, function: Callable[[], None]) -> None:
+    async def run_after_current_work(self, function: Callable[[], None]) -> None:
         """Call a function in the journal's thread, after the write that is in progress."""
         await asyncio.get_running_loop().run_in_executor(self._pool, function)
 

@@ -42,10 +42,14 @@ def list_components(
     proc_reader = DiskThreads("self-test")
 
     async def test_journal() -> None:
-        await journal.run_in_turn(partial(write_test_file, work_dir.journal.parent, sync=True))
+        await journal.run_after_current_work(
+            partial(write_test_file, work_dir.journal.parent, sync=True)
+        )
 
     async def test_sandboxes() -> None:
-        await preparers.run_in_turn(partial(write_test_file, work_dir.sandboxes, sync=False))
+        await preparers.run_after_current_work(
+            partial(write_test_file, work_dir.sandboxes, sync=False)
+        )
 
     async def test_launcher_descriptors() -> None:
         await proc_reader.run(check_free_descriptors, containerizer.link.pid)

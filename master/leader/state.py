@@ -70,7 +70,8 @@ class LeaderState:
         wall_offset_ms: The wall clock minus the monotonic clock at election. It is fixed, so the
             leader's timestamps never go backwards.
         calendar_offset_ms: The current offset, including clock adjustments, for cron jobs.
-        deaf_ms: The time during which this leader could not hear its clients. The server sets it.
+        uncounted_ms: The time during which this leader could not hear its clients, and which
+            deadlines do not count. The server sets it.
         launching: The launches that the log has not decided yet.
         accepts: The ACCEPT calls that wait for the log, by correlation id.
         paused_accepts: The ids of those that only wait for a later event loop iteration.
@@ -109,7 +110,7 @@ class LeaderState:
     pools: PoolMemory = field(default_factory=PoolMemory)
     last_offers_ms: int = -1_000_000
     allocation_runs: int = 0
-    deaf_ms: int = 0
+    uncounted_ms: int = 0
     calendar_offset_ms: int = field(init=False)
     jobs: JobScheduler = field(init=False)
     _ids_given: int = 0
@@ -131,7 +132,7 @@ class LeaderState:
 
     def listening_ms(self, now_ms: int) -> int:
         """Return the time on the clock of all deadlines that can end in the loss of a task."""
-        return now_ms - self.deaf_ms
+        return now_ms - self.uncounted_ms
 
     def is_marked_unreachable(self, agent_id: AgentId) -> bool:
         """Return whether the agent is unreachable in the registry, or is proposed to be."""

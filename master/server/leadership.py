@@ -203,7 +203,7 @@ class Leadership:
 
     Attributes:
         leader: None while this master is not the leader.
-        deaf_ms: Returns the total of the time that deadlines do not count; see `DeafTime`.
+        uncounted_ms: Returns the total of the time that deadlines do not count; see `DeafTime`.
         began: Called whenever `leader` has been set.
     """
 
@@ -213,7 +213,7 @@ class Leadership:
     settings: LeaderSettings
     metrics: MasterMetrics
     leader: ActiveLeader | None = None
-    deaf_ms: Callable[[int], int] = lambda _now_ms: 0
+    uncounted_ms: Callable[[int], int] = lambda _now_ms: 0
     began: Callable[[], None] = lambda: None
     refused_requests: RefusedRequests = field(default_factory=RefusedRequests)
     _log: ReplicatedLog | None = None
@@ -296,11 +296,11 @@ class Leadership:
             self._restart_core(ev.DeadlinePassed(), error)
             return
 
-        deaf_before_ms = self.deaf_ms(started_ms)
+        uncounted_before_ms = self.uncounted_ms(started_ms)
 
         def now_ms() -> int:
             at_ms = monotonic_ms()
-            state.deaf_ms = self.deaf_ms(at_ms) - deaf_before_ms
+            state.uncounted_ms = self.uncounted_ms(at_ms) - uncounted_before_ms
             state.calendar_offset_ms = wall_ms() - at_ms
             if abs(state.calendar_offset_ms - state.wall_offset_ms) > CLOCK_CHANGE_MAX_MS:
                 asyncio.get_running_loop().call_soon(self._on_clock_step, state)

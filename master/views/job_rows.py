@@ -602,8 +602,8 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
     patience_ms = job.info.lost_after_ms
     if not since_ms or patience_ms is None:
         return None
-    # `lost_since_ms` is on the clock of `listening_ms`, which is behind by `deaf_ms`.
-    return state.wall_ms(min(since_ms) + patience_ms + state.deaf_ms)
+    # `lost_since_ms` is on the clock of `listening_ms`, which is behind by `uncounted_ms`.
+    return state.wall_ms(min(since_ms) + patience_ms + state.uncounted_ms)
 
 
 def _open_row(

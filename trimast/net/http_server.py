@@ -51,7 +51,9 @@ class ConnectionGuard:
     def __len__(self) -> int:
         return len(self._transports)
 
-    def made(self, connection: asyncio.BaseProtocol, transport: asyncio.Transport) -> None:
+    def on_connection_made(
+        self, connection: asyncio.BaseProtocol, transport: asyncio.Transport
+    ) -> None:
         loop = asyncio.get_running_loop()
         self._transports[connection] = transport
         self._unused[connection] = loop.call_later(
@@ -111,7 +113,7 @@ class GuardedConnection(web.RequestHandler):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         assert isinstance(transport, asyncio.Transport)
-        self._guard.made(self, transport)
+        self._guard.on_connection_made(self, transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._guard.lost(self)

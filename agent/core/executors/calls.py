@@ -65,7 +65,7 @@ def on_executor_subscribed(
         return [*effects, SendToExecutor(executor.key, event.stream_id, Shutdown())]
     if not executor.tasks and is_new:
         # All its tasks were killed before it had subscribed.
-        return effects + shut_down(state, executor, now_ms, by_order=True)
+        return effects + shut_down(state, executor, now_ms, reports_killed=True)
     return effects + deliver_waiting(state, executor) + _repeat_kills(state, executor)
 
 
@@ -96,9 +96,9 @@ def _reconcile_recovered_tasks(
         if task.phase is not Phase.RECOVERING:
             continue
         task.phase = Phase.RUNNING
-        if task.stream.made or key.task_id in event.tasks:
+        if task.stream.newest or key.task_id in event.tasks:
             continue  # The executor has reported on the task or lists it, so it has received it.
-        was_killed = task.kill is not None and task.kill.by_order
+        was_killed = task.kill is not None and task.kill.reports_killed
         task_state = TaskState.KILLED if was_killed else TaskState.DROPPED
         effects += finish_task(
             state,
@@ -171,7 +171,7 @@ def _report(
         source=StatusSource.EXECUTOR,
         timestamp_ms=status.timestamp_ms,
         uuid=status.uuid,
-        sequence=task.stream.made + 1,
+        sequence=task.stream.newest + 1,
         fence=task.fence,
         reason=status.reason,
         message=status.message,
@@ -202,7 +202,7 @@ def on_shut_down_executor(
     executor = state.executors.get(order.key)
     if executor is None:
         return []
-    return shut_down(state, executor, now_ms, by_order=True)
+    return shut_down(state, executor, now_ms, reports_killed=True)
 
 
 def on_executor_message(state: AgentState, event: ExecutorMessageReceived) -> list[AgentEffect]:

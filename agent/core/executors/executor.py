@@ -40,7 +40,7 @@ class Executor:
         was_subscribed: True if it has subscribed since the agent started.
         is_recovered: True if it predates an agent restart and has not subscribed since.
         ending: Set once it was asked to shut down.
-        is_resized: True if its tasks have changed since its limits were set.
+        needs_resize: True if its tasks have changed since its limits were set.
         failure_reason: Why the agent killed it, for the reports about its tasks.
     """
 
@@ -52,7 +52,7 @@ class Executor:
     stream_id: int | None = None
     was_subscribed: bool = False
     is_recovered: bool = False
-    is_resized: bool = True
+    needs_resize: bool = True
     ending: Kill | None = None
     failure_reason: StatusReason | None = None
     pid: int = 0

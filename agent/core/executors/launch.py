@@ -75,7 +75,7 @@ def assign_executor(
         executor.tasks[task.key] = None
         return [ExecutorAccepted(key, run.fence, metadata)], None
     executor.tasks[task.key] = None
-    executor.is_resized = True
+    executor.needs_resize = True
     state.timers.cancel(Timer(TimerKind.EXECUTOR_IDLE, key))
     if executor.ending is None and executor.metadata.info.is_same_as(info):
         return [], None
@@ -170,7 +170,7 @@ def _start(state: AgentState, executor: Executor) -> list[AgentEffect]:
     command = replace(info.command, environment=environment + gpu_variables(executor.metadata.gpus))
     # The containerizer starts tasks, so the executor is described as one. Its limits include the
     # resources of its tasks.
-    executor.is_resized = False
+    executor.needs_resize = False
     task_info = TaskInfo(
         TaskId(info.executor_id),
         info.name or info.executor_id,
@@ -219,7 +219,7 @@ def on_executor_started(
     if executor.ending is not None:
         return effects + terminate(state, executor, now_ms)
     if not executor.tasks and not is_recovered:
-        return effects + shut_down(state, executor, now_ms, by_order=True)
+        return effects + shut_down(state, executor, now_ms, reports_killed=True)
     return effects
 
 
@@ -252,8 +252,8 @@ def resize_executors(state: AgentState) -> list[AgentEffect]:
     effects: list[AgentEffect] = []
     for executor in state.executors.values():
         # If it is starting or recovering, its limits are set once it runs.
-        if executor.is_resized and executor.phase is Phase.RUNNING:
-            executor.is_resized = False
+        if executor.needs_resize and executor.phase is Phase.RUNNING:
+            executor.needs_resize = False
             share = share_of(state, executor)
             limits = limits_of(state, executor)
             effects.append(ResizeProcess(executor.key.process_key, executor.fence, share, limits))

@@ -39,16 +39,16 @@ ProcessOutcome = ev.ProcessExited | ev.ProcessVanished | ev.ProcessMissing | ev.
 
 
 def shut_down(
-    state: AgentState, executor: Executor, now_ms: int, *, by_order: bool
+    state: AgentState, executor: Executor, now_ms: int, *, reports_killed: bool
 ) -> list[AgentEffect]:
     """Shut an executor down. If this is called twice, the first deadline applies.
 
     Args:
-        by_order: True if its framework asked or it is idle, False if the agent is stopping.
+        reports_killed: True if its framework asked or it is idle, False if the agent is stopping.
     """
     if executor.ending is not None or executor.phase is Phase.ACCEPTED:
         return []
-    executor.ending = Kill(now_ms + shutdown_grace_ms(state, executor), by_order)
+    executor.ending = Kill(now_ms + shutdown_grace_ms(state, executor), reports_killed)
     if executor.phase in {Phase.STARTING, Phase.RECOVERING}:
         return []  # `terminate` is called once its process runs.
     return terminate(state, executor, now_ms)
@@ -61,8 +61,8 @@ def terminate(state: AgentState, executor: Executor, now_ms: int) -> list[AgentE
     if executor.stream_id is not None:
         effects.append(SendToExecutor(executor.key, executor.stream_id, Shutdown()))
     else:
-        by_order = executor.ending.by_order
-        effects.append(TerminateProcess(executor.key.process_key, executor.fence, by_order))
+        reports_killed = executor.ending.reports_killed
+        effects.append(TerminateProcess(executor.key.process_key, executor.fence, reports_killed))
     return effects + force_when_due(state, executor, now_ms)
 
 
@@ -85,7 +85,7 @@ def on_subscription_timeout(executor: Executor, now_ms: int) -> list[AgentEffect
         executor.failure_reason = StatusReason.EXECUTOR_REREGISTRATION_TIMEOUT
     else:
         executor.failure_reason = StatusReason.EXECUTOR_REGISTRATION_TIMEOUT
-    executor.ending = executor.ending or Kill(now_ms, by_order=True)
+    executor.ending = executor.ending or Kill(now_ms, reports_killed=True)
     return [
         LogExecutorEvent(executor.key, executor.fence, "asked_to_end", executor.failure_reason),
         KillProcess(executor.key.process_key, executor.fence),
@@ -159,7 +159,7 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
 def _terminal_state(
     executor: Executor, task: Task, event: ProcessOutcome, boot_id: str
 ) -> tuple[TaskState, StatusReason | None]:
-    if task.kill is not None and task.kill.by_order:
+    if task.kill is not None and task.kill.reports_killed:
         return TaskState.KILLED, StatusReason.EXECUTOR_TERMINATED
     if executor.failure_reason is not None:
         return TaskState.FAILED, executor.failure_reason
@@ -167,7 +167,7 @@ def _terminal_state(
         return TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
     if isinstance(event, ev.ProcessMissing) and executor.metadata.boot_id == boot_id:
         return TaskState.DROPPED, StatusReason.AGENT_RESTARTED
-    is_stop = executor.ending is not None and not executor.ending.by_order
+    is_stop = executor.ending is not None and not executor.ending.reports_killed
     is_restart = (
         isinstance(event, ev.ProcessVanished) and event.reason is ev.VanishReason.MACHINE_RESTARTED
     )

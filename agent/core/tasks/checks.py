@@ -45,8 +45,8 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: 
 
 def on_time_up(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
     """Kill a task that has reached its maximum run time."""
-    effects = kill_task(state, task, grace_of(state, task), stamps, now_ms, by_order=False)
-    if task.kill is not None and not task.kill.by_order:
+    effects = kill_task(state, task, grace_of(state, task), stamps, now_ms, reports_killed=False)
+    if task.kill is not None and not task.kill.reports_killed:
         task.kill.failure_reason = StatusReason.MAX_COMPLETION_TIME_REACHED
     return effects
 
@@ -137,7 +137,7 @@ def _record_failure(
     effects = _record_health(state, task, False, detail, stamps)
     if probe_state.failures >= health.failures_max:
         grace_ms = grace_of(state, task)
-        effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+        effects += kill_task(state, task, grace_ms, stamps, now_ms, reports_killed=True)
     return effects
 
 

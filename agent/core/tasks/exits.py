@@ -50,7 +50,7 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         message += ", killed because it exceeded its maximum run time"
         if is_job:
             message += time_remedy(task.metadata.watch)
-    elif task.kill is not None and not task.kill.by_order:
+    elif task.kill is not None and not task.kill.reports_killed:
         message += " because the agent was stopped"
     summary = event.summary
     if task.metadata.merges_stderr and event.last_output_line:
@@ -74,7 +74,7 @@ def on_process_vanished(
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING, Phase.RUNNING}
-    if task.kill is not None and task.kill.by_order:
+    if task.kill is not None and task.kill.reports_killed:
         task_state = TaskState.KILLED
         reason = None
     elif task.kill is not None and task.kill.failure_reason is not None:
@@ -102,7 +102,7 @@ def on_process_missing(
         # It may have run: the launcher's records of starts do not survive a restart of the machine.
         vanished = ProcessVanished(event.key, event.fence, VanishReason.MACHINE_RESTARTED)
         return on_process_vanished(state, vanished, stamps)
-    if task.kill is not None and task.kill.by_order:
+    if task.kill is not None and task.kill.reports_killed:
         task_state = TaskState.KILLED
         reason = StatusReason.TASK_KILLED_DURING_LAUNCH
     else:
@@ -128,7 +128,7 @@ def _terminal_state(
 ) -> tuple[TaskState, StatusReason | None]:
     if kill is not None:
         # This applies even with exit code 0, because the task may not have completed its work.
-        if kill.by_order:
+        if kill.reports_killed:
             return TaskState.KILLED, None
         if kill.failure_reason is not None:
             return TaskState.FAILED, kill.failure_reason

@@ -38,24 +38,30 @@ def on_kill_tasks(
             grace_ms = kill.grace_ms
             if grace_ms is None:
                 grace_ms = grace_of(state, task)
-            effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+            effects += kill_task(state, task, grace_ms, stamps, now_ms, reports_killed=True)
     return effects
 
 
 def kill_task(
-    state: AgentState, task: Task, grace_ms: int, stamps: Stamps, now_ms: int, *, by_order: bool
+    state: AgentState,
+    task: Task,
+    grace_ms: int,
+    stamps: Stamps,
+    now_ms: int,
+    *,
+    reports_killed: bool,
 ) -> list[fx.AgentEffect]:
     """Terminate a task. If it is killed twice, the earlier deadline applies."""
     is_waiting = task.metadata.executor_id is not None and task.phase is Phase.STARTING
     if task.phase is Phase.ACCEPTED or is_waiting:
-        return _kill_unstarted(state, task, stamps, by_order)
+        return _kill_unstarted(state, task, stamps, reports_killed)
     is_first = task.kill is None
     due_ms = now_ms + grace_ms
     if task.kill is None:
-        task.kill = Kill(due_ms, by_order)
+        task.kill = Kill(due_ms, reports_killed)
     else:
         task.kill.due_ms = min(task.kill.due_ms, due_ms)
-        task.kill.by_order = task.kill.by_order or by_order
+        task.kill.reports_killed = task.kill.reports_killed or reports_killed
     if task.phase is Phase.STARTING:
         if not is_first:
             return []
@@ -103,13 +109,13 @@ def force_when_due(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentE
 
 
 def _terminate(task: Task, kill: Kill) -> fx.AgentEffect:
-    return fx.TerminateProcess(task.key, task.fence, kill.by_order, task.metadata.kill_signal)
+    return fx.TerminateProcess(task.key, task.fence, kill.reports_killed, task.metadata.kill_signal)
 
 
 def _kill_unstarted(
-    state: AgentState, task: Task, stamps: Stamps, by_order: bool
+    state: AgentState, task: Task, stamps: Stamps, reports_killed: bool
 ) -> list[fx.AgentEffect]:
-    if by_order:
+    if reports_killed:
         task_state = TaskState.KILLED
         reason = StatusReason.TASK_KILLED_DURING_LAUNCH
         message = "Killed before it was started"
@@ -138,7 +144,7 @@ def _ask_executor(
     """
     assert task.metadata.executor_id is not None
     executor = state.executors[ExecutorKey(task.key.framework_id, task.metadata.executor_id)]
-    task.kill = task.kill or Kill(now_ms, by_order=True)
+    task.kill = task.kill or Kill(now_ms, reports_killed=True)
     if executor.stream_id is None or task.phase is not Phase.RUNNING:
         return []
     message = EndTask(task.key.task_id, grace_ms)
@@ -162,7 +168,7 @@ def kill_broken_groups(state: AgentState, stamps: Stamps, now_ms: int) -> list[A
         for task in rest:
             if task.is_live and task.kill is None:
                 grace_ms = grace_of(state, task)
-                effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+                effects += kill_task(state, task, grace_ms, stamps, now_ms, reports_killed=True)
     return effects
 
 

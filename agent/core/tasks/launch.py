@@ -209,7 +209,7 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
     message = event.reason
-    if task.kill is not None and task.kill.by_order:
+    if task.kill is not None and task.kill.reports_killed:
         task_state = TaskState.KILLED
         reason = StatusReason.TASK_KILLED_DURING_LAUNCH
         if event.is_revoked:

@@ -60,7 +60,7 @@ def make_report(
         source=source,
         timestamp_ms=stamps.wall_ms(),
         uuid=stamps.report_uuid(),
-        sequence=task.stream.made + 1,
+        sequence=task.stream.newest + 1,
         fence=task.fence,
         reason=reason,
         message=_replace_surrogates(message),
@@ -124,7 +124,7 @@ def report_terminal(state: AgentState, task: Task, report: StatusReported) -> li
     executor = _executor_of(state, task)
     if executor is not None:
         executor.tasks.pop(task.key, None)
-        executor.is_resized = True
+        executor.needs_resize = True
     update = report.update
     return [
         LogTaskFinished(task.key, task.fence, update.state, update.message, update.reason),
@@ -292,7 +292,7 @@ def write_report(state: AgentState, task: Task, *records: Record) -> list[AgentE
     If earlier reports about the task are held, this one joins them even if the agent is idle again.
     Otherwise it could be written and sent out of order.
     """
-    reported = ReportsWritten(task.key, task.fence, task.stream.made)
+    reported = ReportsWritten(task.key, task.fence, task.stream.newest)
     held = state.held_reports.get(task.key)
     if held is None:
         if not _is_busy(state) and task.key.framework_id != JOBS:

@@ -27,7 +27,7 @@ class UpdateStream:
     """The reports about one task, which are sent in order and only after they are on disk.
 
     Attributes:
-        made: The sequence number of the newest report, starting at 1.
+        newest: The sequence number of the newest report, starting at 1.
         written: Reports up to this sequence number are on disk.
         sent: Reports up to this sequence number were sent over the current link.
         attempts: The number of resends without an acknowledgement.
@@ -35,7 +35,7 @@ class UpdateStream:
     """
 
     unacknowledged: list[StatusUpdate] = field(default_factory=list)
-    made: int = 0
+    newest: int = 0
     written: int = 0
     sent: int = 0
     attempts: int = 0
@@ -46,30 +46,30 @@ class UpdateStream:
         """All reports up to this sequence number are acknowledged."""
         if self.unacknowledged:
             return self.unacknowledged[0].sequence - 1
-        return self.made
+        return self.newest
 
     def add(self, update: StatusUpdate) -> None:
-        assert update.sequence == self.made + 1
-        self.made += 1
+        assert update.sequence == self.newest + 1
+        self.newest += 1
         self.unacknowledged.append(update)
         self._record(update)
 
     def withdraw(self, update: StatusUpdate) -> None:
         """Remove the newest report, which was neither written nor sent."""
-        assert self.written < update.sequence == self.made
-        self.made -= 1
+        assert self.written < update.sequence == self.newest
+        self.newest -= 1
         self.unacknowledged.pop()
 
     def restore(self, update: StatusUpdate) -> None:
         """Add a report from the journal. Earlier ones are missing if they were acknowledged."""
-        if update.sequence > self.made:
-            self.made = self.written = update.sequence
+        if update.sequence > self.newest:
+            self.newest = self.written = update.sequence
             self.unacknowledged.append(update)
             self._record(update)
 
     def mark_written(self, sequence: int) -> None:
         """Record that the reports up to `sequence` are on disk."""
-        assert sequence <= self.made
+        assert sequence <= self.newest
         self.written = max(self.written, sequence)
 
     def next_to_send(self) -> list[StatusUpdate]:
@@ -123,13 +123,13 @@ class Kill:
 
     Attributes:
         due_ms: When SIGKILL follows.
-        by_order: True if the task is to be reported as KILLED: after an order, a failed health
+        reports_killed: True if the task will be reported as KILLED: after an order, a failed health
             check or a failure in its group. False if the agent is stopping or the time is up.
         failure_reason: Why the agent killed the task, unless it did so because it is stopping.
     """
 
     due_ms: int
-    by_order: bool
+    reports_killed: bool
     failure_reason: StatusReason | None = None
 
 

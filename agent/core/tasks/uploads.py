@@ -73,7 +73,7 @@ def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> li
         end = replace(end, state=TaskState.FAILED, reason=StatusReason.COMMAND_EXECUTOR_FAILED)
         # A kill limits the time for the upload, so the error is not the task's failure.
         if task.kill is not None and not event.missing:
-            if task.kill.by_order:
+            if task.kill.reports_killed:
                 end = replace(end, state=TaskState.KILLED, reason=None)
             else:
                 end = replace(end, state=TaskState.LOST, reason=StatusReason.AGENT_RESTARTED)

@@ -153,7 +153,7 @@ def test_an_agent_without_tasks_stops_at_once() -> None:
 def test_tasks_get_sigterm_then_sigkill() -> None:
     agent = agent_with_running_task(kill_grace_ms=600_000)
     assert agent.handle(ev.StopRequested(end_tasks=True), 0) == [
-        TerminateProcess(KEY, 7, by_order=False)
+        TerminateProcess(KEY, 7, reports_killed=False)
     ]
     assert agent.handle(ev.DeadlinePassed(), 3_000) == [KillProcess(KEY, 7)]
 
@@ -245,6 +245,6 @@ def test_a_task_of_a_framework_that_does_not_checkpoint_terminates_with_the_agen
     agent.handle(started(), 0)
     agent.handle(started(OTHER, 8), 0)
     on_disk(agent)
-    assert agent.handle(ev.StopRequested(), 0) == [TerminateProcess(KEY, 7, by_order=False)]
+    assert agent.handle(ev.StopRequested(), 0) == [TerminateProcess(KEY, 7, reports_killed=False)]
     agent.handle(ev.ProcessExited(KEY, 7, None, 15), 0)
     assert of_type(on_disk(agent), ExitAgent) == [ExitAgent(0, "asked to stop")]

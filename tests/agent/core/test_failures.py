@@ -90,7 +90,7 @@ def test_a_running_task_is_not_looked_for_and_the_others_are() -> None:
 def test_a_task_is_given_up_once() -> None:
     once, _ = restarted(welcomed_agent(), LaunchId(KEY, 7))
     twice, effects = restarted(once, LaunchId(KEY, 7))
-    assert twice.state.tasks[KEY].stream.made == 1
+    assert twice.state.tasks[KEY].stream.newest == 1
     assert effects == restarted(once)[1]
 
 

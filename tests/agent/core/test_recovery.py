@@ -179,7 +179,7 @@ def test_a_task_without_checkpointing_is_killed_after_a_restart() -> None:
         [ADMITTED, rec.EpochSeen(3), rec.TaskAccepted(KEY, 7, 0, metadata), *RAN[3:]]
     )
     assert agent.handle(started(), 0)[1:] == [
-        fx.TerminateProcess(KEY, 7, by_order=False),
+        fx.TerminateProcess(KEY, 7, reports_killed=False),
         fx.KillProcess(KEY, 7),
     ]
     [note, _write] = agent.handle(ev.ProcessExited(KEY, 7, None, 9), 0)

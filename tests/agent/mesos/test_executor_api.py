@@ -65,7 +65,7 @@ def test_a_stream_begins_with_subscribed_followed_by_tasks() -> None:
 
             async with session.post(one.url, json=UPDATE) as update:
                 assert (update.status, await update.read()) == (202, b"")
-            assert one.agent.state.tasks[KEY].stream.made == 1
+            assert one.agent.state.tasks[KEY].stream.newest == 1
 
     asyncio.run(main())
 

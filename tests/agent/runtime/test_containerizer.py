@@ -132,7 +132,7 @@ def test_a_paused_task_is_found_paused_and_can_be_killed(tell: Teller) -> None:
         watched.containerizer.pause(KEY, 7, paused=False)
         assert await watched.next(ev.ProcessPaused) == ev.ProcessPaused(KEY, 7, False)
         watched.containerizer.pause(KEY, 7, paused=True)
-        watched.containerizer.terminate(KEY, 7, by_order=True)
+        watched.containerizer.terminate(KEY, 7, reports_killed=True)
         assert await watched.next(ev.ProcessExited) == ev.ProcessExited(KEY, 7, None, 15)
 
     tell(story)
@@ -155,7 +155,7 @@ def test_a_terminated_task_exits(tell: Teller) -> None:
     async def story(watched: Watched) -> None:
         watched.start("sleep")
         await watched.next(ev.ProcessStarted)
-        watched.containerizer.terminate(KEY, 7, by_order=True)
+        watched.containerizer.terminate(KEY, 7, reports_killed=True)
         assert await watched.next(ev.ProcessExited) == ev.ProcessExited(KEY, 7, None, 15)
 
     tell(story)
@@ -173,7 +173,7 @@ def test_a_task_that_ignores_sigterm_can_be_killed(tell: Teller) -> None:
 
 def test_killing_an_unknown_task_does_nothing(tell: Teller) -> None:
     async def story(watched: Watched) -> None:
-        watched.containerizer.terminate(KEY, 7, by_order=True)
+        watched.containerizer.terminate(KEY, 7, reports_killed=True)
         watched.containerizer.kill(KEY, 7)
         watched.start("true")
         await watched.next(ev.ProcessExited)
@@ -192,7 +192,7 @@ def test_tasks_do_not_disturb_each_other(tell: Teller) -> None:
         watched.start("true")
         await watched.next(ev.ProcessExited)
         assert len(watched.events) == 3
-        watched.containerizer.terminate(OTHER, 7, by_order=True)
+        watched.containerizer.terminate(OTHER, 7, reports_killed=True)
         assert await watched.next(ev.ProcessExited, OTHER) == ev.ProcessExited(OTHER, 7, None, 15)
 
     tell(story)
@@ -205,7 +205,7 @@ def test_a_task_outlives_its_containerizer_and_is_found_by_the_next(tell: Teller
         await watched.restart()
         watched.find()
         assert await watched.next(ev.ProcessStarted) == started
-        watched.containerizer.terminate(KEY, 7, by_order=True)
+        watched.containerizer.terminate(KEY, 7, reports_killed=True)
         assert await watched.next(ev.ProcessExited) == ev.ProcessExited(KEY, 7, None, 15)
 
     tell(story)
@@ -233,18 +233,20 @@ def test_a_task_that_was_never_started_is_missing(tell: Teller) -> None:
     tell(story)
 
 
-@pytest.mark.parametrize("by_order", [True, False])
-def test_the_stop_reason_survives_a_restart(tell: Teller, by_order: bool) -> None:
+@pytest.mark.parametrize("reports_killed", [True, False])
+def test_the_stop_reason_survives_a_restart(tell: Teller, reports_killed: bool) -> None:
     async def story(watched: Watched) -> None:
         watched.start("sleep")
         await watched.next(ev.ProcessStarted)
-        watched.containerizer.terminate(KEY, 7, by_order=by_order)
+        watched.containerizer.terminate(KEY, 7, reports_killed=reports_killed)
         await watched.next(ev.ProcessExited)
         await watched.restart()
         watched.find()
         started = await watched.next(ev.ProcessStarted)
         assert isinstance(started, ev.ProcessStarted)
-        assert started.asked is (ev.StopReason.BY_ORDER if by_order else ev.StopReason.AGENT_STOPS)
+        assert started.asked is (
+            ev.StopReason.BY_ORDER if reports_killed else ev.StopReason.AGENT_STOPS
+        )
 
     tell(story)
 

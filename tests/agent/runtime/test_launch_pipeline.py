@@ -233,7 +233,7 @@ def test_the_self_test_does_not_wait_for_the_hand_over_of_large_volumes() -> Non
             for _ in range(2):
                 pool.add(StartProcess(AGENT, KEY, 7, replace(task_info(), resources=volume), ""))
                 assert await asyncio.to_thread(started.acquire, timeout=20)
-            await asyncio.wait_for(pool.run_in_turn(lambda: None), 20)
+            await asyncio.wait_for(pool.run_after_current_work(lambda: None), 20)
         finally:
             released.set()
             await pool.close()

@@ -230,7 +230,7 @@ def test_sigterm_reaches_the_whole_process_group(run: Run) -> None:
         )
         await node.event()
         await node.file("ready")
-        node.processes.terminate(KEY, 7, by_order=True)
+        node.processes.terminate(KEY, 7, reports_killed=True)
         assert await node.event() == ProcessExited(KEY, 7, 3, None)
         assert node.written("stdout") == "child\n"
 
@@ -244,7 +244,7 @@ def test_sigkill_reaches_the_whole_process_group(run: Run) -> None:
         )
         await node.event()
         child = int(await node.file("child"))
-        node.processes.terminate(KEY, 7, by_order=True)
+        node.processes.terminate(KEY, 7, reports_killed=True)
         assert process_facts(child) is not None
         node.processes.kill(KEY, 7)
         assert await node.event() == ProcessExited(KEY, 7, None, 9)

@@ -51,10 +51,12 @@ class FakeContainerizer:
     def end_unknown(self) -> None:
         self._orders.append(self._end_unknown)
 
-    def terminate(self, key: TaskKey, fence: int, *, by_order: bool, number: int = 15) -> None:
+    def terminate(
+        self, key: TaskKey, fence: int, *, reports_killed: bool, number: int = 15
+    ) -> None:
         run = LaunchId(key, fence)
         self._machine.asked.setdefault(
-            run, ev.StopReason.BY_ORDER if by_order else ev.StopReason.AGENT_STOPS
+            run, ev.StopReason.BY_ORDER if reports_killed else ev.StopReason.AGENT_STOPS
         )
         if self._machine.commands.get(run) != "stubborn":
             self._orders.append(lambda: self._end(run, None, 15))

@@ -124,7 +124,7 @@ def test_an_executor_that_is_not_subscribed_gets_sigterm() -> None:
     agent.handle(ExecutorUnsubscribed(EXECUTOR, 1), 0)
     effects = said(agent, ShutDownExecutor(*EXECUTOR))
     assert of_type(effects, TerminateProcess) == [
-        TerminateProcess(EXECUTOR.process_key, FENCE, by_order=True)
+        TerminateProcess(EXECUTOR.process_key, FENCE, reports_killed=True)
     ]
 
 

@@ -73,7 +73,7 @@ def last(agent: Agent) -> StatusUpdate:
 
 
 def reports(agent: Agent) -> int:
-    return agent.state.tasks[KEY].stream.made
+    return agent.state.tasks[KEY].stream.newest
 
 
 def test_the_first_check_runs_after_the_delay_with_the_tasks_environment() -> None:
@@ -165,7 +165,9 @@ def test_a_late_result_is_ignored() -> None:
 def test_a_task_that_exceeds_its_run_time_is_killed_and_failed() -> None:
     agent = agent_with(replace(task_info(), max_completion_ms=10_000))
     effects = agent.handle(ev.DeadlinePassed(), 10_000)
-    assert of_type(effects, TerminateProcess) == [TerminateProcess(KEY, FENCE, by_order=False)]
+    assert of_type(effects, TerminateProcess) == [
+        TerminateProcess(KEY, FENCE, reports_killed=False)
+    ]
     forced = agent.handle(ev.DeadlinePassed(), 10_000 + RULES.kill_grace_ms)
     assert of_type(forced, KillProcess) == [KillProcess(KEY, FENCE)]
     agent.handle(ev.ProcessExited(KEY, FENCE, None, 9), 14_000)

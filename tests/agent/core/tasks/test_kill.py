@@ -198,7 +198,9 @@ def test_the_processes_of_a_group_share_a_directory() -> None:
 def test_when_one_fails_the_others_are_killed() -> None:
     agent = agent_with_group()
     effects = agent.handle(ev.ProcessExited(KEY, FENCE, 1, None), 0)
-    assert of_type(effects, TerminateProcess) == [TerminateProcess(OTHER, FENCE, by_order=True)]
+    assert of_type(effects, TerminateProcess) == [
+        TerminateProcess(OTHER, FENCE, reports_killed=True)
+    ]
     agent.handle(ev.ProcessExited(OTHER, FENCE, None, 15), 0)
     assert agent.state.tasks[OTHER].state is TaskState.KILLED
 
@@ -224,7 +226,7 @@ def test_the_rest_of_a_broken_group_is_killed_after_a_restart() -> None:
     state, _ = recover(records_of(agent.state), RULES, INFO)
     again = Agent(state, CountedStamps(made=100))
     effects = again.handle(ev.ProcessStarted(OTHER, FENCE, 42, 99), 0)
-    assert TerminateProcess(OTHER, FENCE, by_order=True) in effects
+    assert TerminateProcess(OTHER, FENCE, reports_killed=True) in effects
 
 
 def test_the_shared_directory_is_released_with_the_last_task() -> None:

@@ -72,5 +72,5 @@ def test_a_restored_stream_continues_its_numbers() -> None:
     stream = UpdateStream()
     stream.restore(RUNNING)
     stream.restore(RUNNING)
-    assert (stream.unacknowledged, stream.made, stream.written) == ([RUNNING], 2, 2)
+    assert (stream.unacknowledged, stream.newest, stream.written) == ([RUNNING], 2, 2)
     stream.add(FINISHED)

@@ -164,7 +164,7 @@ def test_sigterm_reaches_the_container(tell: Tell) -> None:
         node.start(POLITE)
         await node.next(ev.ProcessStarted)
         await asyncio.sleep(0.5)
-        node.processes.terminate(KEY, 7, by_order=True)
+        node.processes.terminate(KEY, 7, reports_killed=True)
         assert await node.exit_code() == 5
         assert not node.has_container()
 
