@@ -19,8 +19,9 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.views.attempts import InstanceStates
 from trimast.master.views.event_rows import EventRow, select_events
-from trimast.master.views.events import ClusterHistory, Subject
+from trimast.master.views.events import Subject
 from trimast.master.views.failure_groups import item_of
+from trimast.master.views.history import ClusterHistory
 from trimast.master.views.job_definition import define_job
 from trimast.master.views.job_report import JobReport, report_job
 from trimast.master.views.job_rows import InstanceRow, count_calls, instance_row

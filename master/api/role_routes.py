@@ -8,7 +8,8 @@ import msgspec
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import ApiError, Call, Count, route
 from trimast.master.registry.roles import RoleSpec, change_from_fields
-from trimast.master.views.roles import RoleRow, role_rows, validate_guarantees, validate_names
+from trimast.master.views.role_warnings import validate_guarantees, validate_names
+from trimast.master.views.roles import RoleRow, role_rows
 from trimast.master.views.usage import UsageBy, UsageRow, usage_rows
 from trimast.model.access import Verb
 from trimast.model.framework import ROLE_SETTINGS, is_within_role

@@ -15,8 +15,9 @@ from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import RequestKill
 from trimast.master.views.attempts import AttemptRow, attempt_row, deciding_attempt
-from trimast.master.views.events import LAUNCHED, ClusterHistory
+from trimast.master.views.events import LAUNCHED
 from trimast.master.views.finished_tasks import FinishedTask, find_finished_task, seek_tasks
+from trimast.master.views.history import ClusterHistory
 from trimast.master.views.rows import TaskRow, task_row
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId, TaskKey

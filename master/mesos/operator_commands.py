@@ -25,7 +25,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.server.grpc_status import mesos_status_of
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
-from trimast.master.views.roles import validate_guarantees
+from trimast.master.views.role_warnings import validate_guarantees
 from trimast.mesos.calls import Refusal
 from trimast.mesos.codecs.resources import check_resource_count, resources_from_proto, scalar_milli
 from trimast.model.addresses import address_in

@@ -20,7 +20,7 @@ from trimast.master.server.registry_codec import (
     command_from_bytes,
     snapshot_chunks,
 )
-from trimast.master.views.events import ClusterHistory
+from trimast.master.views.history import ClusterHistory
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.net.messages import BadMessage
 from trimast.replication.state_machine import SnapshotUnreadable

@@ -11,8 +11,8 @@ from trimast.master.registry.jobs.attempts import Attempt, JobAttempts, Span, sp
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.events import ClusterHistory
 from trimast.master.views.failure_groups import hostname_of
+from trimast.master.views.history import ClusterHistory
 from trimast.master.views.job_report import started_at_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.jobs.info import JOBS, task_id_of

@@ -14,7 +14,7 @@ from trimast.auth.principal import current_principal
 from trimast.master.api.web.watch_hub import WatchHub, encode, fields_of
 from trimast.master.auth.http_credentials import SESSION_PROTOCOL
 from trimast.master.server.registry_log import RegistryLog
-from trimast.master.views.events import ClusterHistory
+from trimast.master.views.history import ClusterHistory
 from trimast.net.http_server import json_error
 from trimast.process.clock import monotonic_ms
 

@@ -26,7 +26,7 @@ from trimast.master.api.report_routes import ReportRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.sandbox_routes import SandboxRoutes
 from trimast.master.api.task_routes import TaskRoutes
-from trimast.master.views.events import ClusterHistory
+from trimast.master.views.history import ClusterHistory
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

@@ -11,7 +11,7 @@ from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.job_routes import JobRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.task_routes import TaskRoutes
-from trimast.master.views.events import ClusterHistory
+from trimast.master.views.history import ClusterHistory
 from trimast.net.http_server import new_application
 
 Send = Callable[..., Awaitable[Any]]

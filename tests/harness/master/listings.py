@@ -11,7 +11,7 @@ from trimast.master.api.pages import PageRequest
 from trimast.master.api.task_routes import TaskRoutes
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.events import ClusterHistory
+from trimast.master.views.history import ClusterHistory
 from trimast.master.views.rows import AgentRow, FrameworkRow, OfferRow, TaskRow
 
 

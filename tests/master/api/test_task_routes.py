@@ -20,7 +20,8 @@ from trimast.master.api.router import ApiError
 from trimast.master.api.task_routes import TaskDetails, TaskRoutes
 from trimast.master.leader.events import ReportAcknowledged
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.events import ClusterHistory, LogEvent, Subject
+from trimast.master.views.events import LogEvent, Subject
+from trimast.master.views.history import ClusterHistory
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.task_lifecycle import TaskState

@@ -12,7 +12,8 @@ from tests.harness.leader.led_cluster import (
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
-from trimast.master.views.events import EventRing, LogEvent, Subject
+from trimast.master.views.events import LogEvent, Subject
+from trimast.master.views.history import EventRing
 from trimast.model.ids import JobName
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState

@@ -9,7 +9,8 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.measured_exits import end, now
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.views import job_report, timeline
-from trimast.master.views.events import ClusterHistory, LogEvent, Subject
+from trimast.master.views.events import LogEvent, Subject
+from trimast.master.views.history import ClusterHistory
 from trimast.master.views.job_definition import define_job
 from trimast.master.views.job_report import JobReport, report_job
 from trimast.master.views.timeline import Timeline, build_timeline

@@ -18,6 +18,7 @@ from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.roles import SetRoles, change_from_fields
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.registry_view import take_view
+from trimast.master.views.role_warnings import validate_guarantees, validate_names
 from trimast.master.views.roles import (
     RoleRow,
     ports_by_role,
@@ -25,8 +26,6 @@ from trimast.master.views.roles import (
     shares_of_offers,
     shares_of_tasks,
     tasks_by_agent,
-    validate_guarantees,
-    validate_names,
 )
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, TaskId
