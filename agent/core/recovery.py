@@ -70,8 +70,14 @@ def _find(state: AgentState, task: Task, process: rec.ProcessSpawned | None) -> 
     task.boot_id = process.boot_id
     # Its process was recorded together with the report that it runs.
     task.state = TaskState.RUNNING
-    identity = (process.pid, process.start_ticks, process.boot_id)
-    return FindProcess(state.agent_id, task.key, task.fence, *identity)
+    return FindProcess(
+        agent_id=state.agent_id,
+        key=task.key,
+        fence=task.fence,
+        pid=process.pid,
+        start_ticks=process.start_ticks,
+        boot_id=process.boot_id,
+    )
 
 
 def _find_executor(
@@ -83,9 +89,17 @@ def _find_executor(
         executor.ending = Kill(due_ms=0, reports_killed=False)
     if process is None:
         return FindProcess(state.agent_id, executor.key.process_key, executor.fence)
-    identity = (process.pid, process.start_ticks, process.boot_id)
-    executor.pid, executor.start_ticks, executor.boot_id = identity
-    return FindProcess(state.agent_id, executor.key.process_key, executor.fence, *identity)
+    executor.pid = process.pid
+    executor.start_ticks = process.start_ticks
+    executor.boot_id = process.boot_id
+    return FindProcess(
+        agent_id=state.agent_id,
+        key=executor.key.process_key,
+        fence=executor.fence,
+        pid=process.pid,
+        start_ticks=process.start_ticks,
+        boot_id=process.boot_id,
+    )
 
 
 def _rejoin(state: AgentState, task: Task, executor_id: ExecutorId) -> None:

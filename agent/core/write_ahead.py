@@ -49,13 +49,27 @@ def records_of(state: AgentState) -> list[rec.Record]:
     for executor in state.executors.values():
         records.append(rec.ExecutorAccepted(executor.key, executor.fence, executor.metadata))
         if executor.pid:
-            spawned = (executor.pid, executor.start_ticks, executor.boot_id)
-            records.append(rec.ProcessSpawned(executor.key.process_key, executor.fence, *spawned))
+            records.append(
+                rec.ProcessSpawned(
+                    key=executor.key.process_key,
+                    fence=executor.fence,
+                    pid=executor.pid,
+                    start_ticks=executor.start_ticks,
+                    boot_id=executor.boot_id,
+                )
+            )
     for task in state.tasks.values():
         records.append(rec.TaskAccepted(task.key, task.fence, task.stream.settled, task.metadata))
         if task.is_live and task.pid:
-            process = (task.pid, task.start_ticks, task.boot_id)
-            records.append(rec.ProcessSpawned(task.key, task.fence, *process))
+            records.append(
+                rec.ProcessSpawned(
+                    key=task.key,
+                    fence=task.fence,
+                    pid=task.pid,
+                    start_ticks=task.start_ticks,
+                    boot_id=task.boot_id,
+                )
+            )
         if task.acknowledged:
             records.append(rec.StatusesAcknowledged(task.key, task.fence, tuple(task.acknowledged)))
         records.extend(rec.StatusReported(update) for update in task.stream.unacknowledged)

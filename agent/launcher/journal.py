@@ -69,10 +69,17 @@ RECORDS: Final = Decoder[list[Record]](list[Record])
 
 
 def started_record(launch: Launch) -> Record:
-    process = (launch.pid, launch.start_ticks, launch.boot_id)
-    place = (launch.directory, launch.cgroup)
-    flags = (launch.has_new_cgroup, launch.survives_oom)
-    return LaunchStarted(launch.name, *process, *place, launch.launcher, *flags)
+    return LaunchStarted(
+        launch=launch.name,
+        pid=launch.pid,
+        start_ticks=launch.start_ticks,
+        boot_id=launch.boot_id,
+        directory=launch.directory,
+        cgroup=launch.cgroup,
+        launcher=launch.launcher,
+        has_new_cgroup=launch.has_new_cgroup,
+        survives_oom=launch.survives_oom,
+    )
 
 
 def starting_record(
@@ -100,8 +107,15 @@ def marked_record(launch: Launch) -> Record:
 
 
 def ended_record(launch: Launch) -> Record:
-    status = (launch.exit_code, launch.signal, launch.reason)
-    return LaunchEnded(launch.name, launch.phase, *status, launch.memory, launch.totals)
+    return LaunchEnded(
+        launch=launch.name,
+        phase=launch.phase,
+        exit_code=launch.exit_code,
+        signal=launch.signal,
+        reason=launch.reason,
+        memory=launch.memory,
+        totals=launch.totals,
+    )
 
 
 class Journal:

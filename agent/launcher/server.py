@@ -234,9 +234,15 @@ class Launcher:
         self._agent.is_greeted = True
         self._outbox = Outbox()  # The agent expects the greeting first, then queries its tasks.
         damage = tuple(self._journal.damage)
-        isolation = (self._cgroups.kind, self._cgroups.reason)
         self._send(
-            msg.Greeting(msg.VERSION, os.getpid(), damage, *isolation, self._can_close_devices)
+            msg.Greeting(
+                version=msg.VERSION,
+                pid=os.getpid(),
+                damage=damage,
+                isolation=self._cgroups.kind,
+                isolation_reason=self._cgroups.reason,
+                can_close_devices=self._can_close_devices,
+            )
         )
 
     def _accept_start(self, order: msg.StartTask) -> None:
@@ -305,8 +311,15 @@ class Launcher:
         """Report the state of a launch, adopting a process that only the agent has recorded."""
         launch = self._supervisor.launches.get(order.launch)
         if launch is None and order.pid:
-            identity = (order.pid, order.start_ticks, order.boot_id, order.directory)
-            launch = Launch(order.launch, msg.LaunchPhase.VANISHED, *identity, cgroup=order.cgroup)
+            launch = Launch(
+                name=order.launch,
+                phase=msg.LaunchPhase.VANISHED,
+                pid=order.pid,
+                start_ticks=order.start_ticks,
+                boot_id=order.boot_id,
+                directory=order.directory,
+                cgroup=order.cgroup,
+            )
             self._supervisor.adopt(launch)
             if launch.is_live:
                 self._send(report_of(launch))

@@ -45,9 +45,16 @@ class Starter:
             can_own_shm=not own_shm.error,
             can_hide=not hide_error,
         )
-        vfork = (self._boot_id, self._spawner.limits, cgroups.enter, cgroups.leave)
-        notes = (self._record_starting, self._record_started)
-        self._vforker = Vforker(*vfork, self._limit_cpu, own_shm, *notes)
+        self._vforker = Vforker(
+            boot_id=self._boot_id,
+            limits=self._spawner.limits,
+            enter=cgroups.enter,
+            leave=cgroups.leave,
+            on_left=self._limit_cpu,
+            own_shm=own_shm,
+            on_start=self._record_starting,
+            on_started=self._record_started,
+        )
 
     def start_all(self, orders: list[StartTask]) -> list[Launch]:
         """Return a launch for each order, in phase FAILED if no process was started."""

@@ -145,8 +145,16 @@ def _link(state: AgentState, executor: Executor, task: Task) -> list[AgentEffect
     assert state.agent_id is not None
     assert task.info is not None
     volumes = tuple(volumes_in(task.info.resources))
-    target = (executor.key, executor.fence)
-    return [LinkVolumes(state.agent_id, task.key, task.fence, *target, volumes)]
+    return [
+        LinkVolumes(
+            agent_id=state.agent_id,
+            key=task.key,
+            fence=task.fence,
+            executor=executor.key,
+            executor_fence=executor.fence,
+            volumes=volumes,
+        )
+    ]
 
 
 def _mark_delivered(task: Task) -> TaskInfo:
@@ -179,14 +187,17 @@ def _start(state: AgentState, executor: Executor) -> list[AgentEffect]:
         command,
         limits=limits_of(state, executor),
     )
-    order = (
-        state.agent_id,
-        executor.key.process_key,
-        executor.fence,
-        task_info,
-        executor.metadata.user,
-    )
-    return [StartProcess(*order, gpus=executor.metadata.gpus, is_executor=True)]
+    return [
+        StartProcess(
+            agent_id=state.agent_id,
+            key=executor.key.process_key,
+            fence=executor.fence,
+            task=task_info,
+            user=executor.metadata.user,
+            gpus=executor.metadata.gpus,
+            is_executor=True,
+        )
+    ]
 
 
 def on_executor_started(
@@ -201,9 +212,19 @@ def on_executor_started(
     transition = "found" if is_recovered else "started"
     effects: list[AgentEffect] = [LogExecutorEvent(executor.key, executor.fence, transition)]
     if is_new:
-        process = (event.pid, event.start_ticks, executor.boot_id)
         effects.append(
-            write(state, [ProcessSpawned(executor.key.process_key, executor.fence, *process)])
+            write(
+                state,
+                [
+                    ProcessSpawned(
+                        key=executor.key.process_key,
+                        fence=executor.fence,
+                        pid=event.pid,
+                        start_ticks=event.start_ticks,
+                        boot_id=executor.boot_id,
+                    )
+                ],
+            )
         )
     if executor.stream_id is None:
         if is_recovered:
