@@ -146,6 +146,8 @@ def _replay(state: AgentState, record: rec.Record, spawned: _Spawned) -> None:
 
 
 def _replay_accepted(state: AgentState, record: rec.TaskAccepted) -> None:
+    # Fences are log indexes, so a later launch has a higher one. A repeated record must neither
+    # revive a forgotten task nor reset the reports of a known one.
     if state.ended.get(record.key, 0) >= record.fence:
         return
     held = state.tasks.get(record.key)

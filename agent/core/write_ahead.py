@@ -59,6 +59,8 @@ def records_of(state: AgentState) -> list[rec.Record]:
                 )
             )
     for task in state.tasks.values():
+        # Acknowledged reports are left out, so `settled` preserves their count. If the numbering
+        # began again after a restart, the masters would discard new reports as duplicates.
         records.append(rec.TaskAccepted(task.key, task.fence, task.stream.settled, task.metadata))
         if task.is_live and task.pid:
             records.append(

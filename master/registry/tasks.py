@@ -43,6 +43,8 @@ class UpdateTaskStatus(Command):
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
         newest = self.update
         known = state.tasks.get(TaskKey(newest.framework_id, newest.task_id))
+        # A task id can be reused. The fence keeps a late report about an earlier launch from
+        # changing the current one.
         if known is None or known.fence != newest.fence:
             return refused(RefusalReason.TASK_UNKNOWN, newest.task_id)
         task_state = known.state
@@ -56,6 +58,8 @@ class UpdateTaskStatus(Command):
                     RefusalReason.NOTHING_TO_DO, f"{update.task_id}: report received already"
                 )
                 continue
+            # Accepting a report after a gap would lose the missing ones: when the agent resends
+            # them, they would count as duplicates.
             if update.sequence != sequence + 1 and not may_lack:
                 detail = f"{update.task_id}: report {update.sequence} came before {sequence + 1}"
                 refusal = refused(RefusalReason.OUT_OF_ORDER, detail)
@@ -205,6 +209,8 @@ def _earlier_updates(task: TaskRecord, updates: list[StatusUpdate]) -> tuple[Sta
 
 def _store_task(state: RegistryState, task: TaskRecord) -> Resources:
     """Store the task and return the resources that it released by terminating."""
+    # A terminated task stays until its reports are acknowledged, so that any later leader can still
+    # deliver them.
     if task.state.is_terminal and not task.reports:
         return state.complete_task(task)
     return state.replace_task(task)
@@ -323,6 +329,8 @@ def _validate_launch(state: RegistryState, command: LaunchTask | LaunchGroup) ->
     others: dict[TaskKey, None] = {}
     if executor is not None:
         others = state.tasks_of_executor.get(executor, {})
+    # The leader set `command.takes` aside when it proposed the launch. That amount includes the
+    # executor only for its first task, so it is wrong if this has changed since.
     if command.shares_executor != bool(others):
         detail = "Executor terminated: its last task has just ended"
         return refused(RefusalReason.EXECUTOR_GONE, detail)

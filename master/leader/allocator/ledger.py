@@ -248,6 +248,7 @@ class OfferLedger:
             held: The scalar resources of those tasks, by participant.
         """
         account = self.accounts[agent_id]
+        # A repeated call must not subtract the same tasks from the shares twice.
         if account.lost is None:
             account.lost = held
             self.resized[agent_id] = None
@@ -265,6 +266,8 @@ class OfferLedger:
 
     def renew(self, offer_id: OfferId, expires_ms: int) -> None:
         """Extend an offer, which must then expire after all others."""
+        # Reinserting moves the offer to the end. `expired_offers` relies on that order, because it
+        # stops at the first offer that has not expired.
         opened = self.open_offers.pop(offer_id)
         self.open_offers[offer_id] = replace(opened, expires_ms=expires_ms)
 

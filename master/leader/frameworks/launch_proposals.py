@@ -32,6 +32,8 @@ def propose_launch(
     error = _validate_launch(state, stream, launch, agent_id)
     if error is None:
         shortage = _validate_size(state, stream, tasks_of(launch), accept.left)
+        # The task may have fitted the offer that has closed, so it is not invalid. DROPPED, unlike
+        # ERROR, tells the framework that it can try again.
         if shortage is not None and accept.closed_offer is not None:
             message = (
                 f"Task launched with invalid offers: Offer {accept.closed_offer} is no longer"
@@ -73,6 +75,8 @@ def propose_launch(
     stream.launched_ms = now_ms
     reset_backoff(state, stream, now_ms)
     holder = Participant(stream.framework_id, command.role)
+    # The registry learns of the launch only at its commit. Until then, the promise keeps the
+    # resources out of other offers, and `launching` keeps the task ids from being reused.
     state.ledger.promise(agent_id, holder, command.takes)
     for task in command.tasks:
         state.launching[TaskKey(stream.framework_id, task.task_id)] = command

@@ -19,6 +19,8 @@ from trimast.model.task_lifecycle import TaskState
 def deliver(state: LeaderState, update: StatusUpdate, now_ms: int) -> list[LeaderEffect]:
     """Send a committed status update. A disconnected framework receives it on its return."""
     stream = state.frameworks.stream_of.get(update.framework_id)
+    # If `deliver_all` has yet to reach this task, it will send this update too. Sending it now
+    # would let it overtake the older ones.
     if stream is None or update.task_id in stream.undelivered:
         return []
     return [_send(state, stream, update, now_ms)]
@@ -57,6 +59,8 @@ def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     for delivery in due:
         report = _waiting_report(state, delivery)
         stream = state.frameworks.stream_of.get(delivery.key[0])
+        # Dropping the retry loses nothing: `deliver_all` sends the reports that are still in the
+        # registry when the framework subscribes again.
         if report is None or stream is None:
             continue
         retry_at_ms = now_ms + state.settings.report_retry_ms(delivery.attempts)
