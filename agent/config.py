@@ -1,5 +1,6 @@
 """The settings of an agent. Their docstrings are the help texts of its command line."""
 
+import math
 import re
 import shlex
 from collections.abc import Callable
@@ -330,7 +331,7 @@ class AgentConfig:
         if not self.resources:
             return 0
         milli = resources_from_text(self.resources).scalar_milli("gpus")
-        return -(-milli // 1_000)
+        return math.ceil(milli / 1_000)
 
     @property
     def client_uids(self) -> range:

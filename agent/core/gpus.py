@@ -3,6 +3,7 @@
 A task keeps its GPUs until it finishes, even across agent restarts.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -46,7 +47,7 @@ def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
 
     The result is empty if the agent only counts `gpus` and manages no devices.
     """
-    number = -(-needed.amounts.scalar_milli("gpus") // 1_000)
+    number = math.ceil(needed.amounts.scalar_milli("gpus") / 1_000)
     if not number or not state.rules.gpus:
         return ()
     unavailable = gpus_in_use(state).union(broken.gpu for broken in state.broken_gpus)

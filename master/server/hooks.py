@@ -1,6 +1,7 @@
 """Runs the hooks of pools. docs/pools.md has the contract."""
 
 import asyncio
+import math
 import os
 import signal
 import sys
@@ -84,9 +85,9 @@ class HookRunner:
             "TRIMAST_ATTRIBUTES": format_attributes(machine.shape.attributes),
             "POOL_NAME": pool.name,
             "POOL_PYTHON": sys.executable,
-            "POOL_CPUS": str(-(-machine.shape.resources.scalar_milli("cpus") // 1000)),
-            "POOL_MEM_MIB": str(-(-machine.shape.resources.scalar_milli("mem") // 1000)),
-            "POOL_GPUS": str(-(-machine.shape.resources.scalar_milli("gpus") // 1000)),
+            "POOL_CPUS": str(math.ceil(machine.shape.resources.scalar_milli("cpus") / 1000)),
+            "POOL_MEM_MIB": str(math.ceil(machine.shape.resources.scalar_milli("mem") / 1000)),
+            "POOL_GPUS": str(math.ceil(machine.shape.resources.scalar_milli("gpus") / 1000)),
         }
         program = [pool.hook]
         if pool.hook in BUILT_IN_HOOKS:

@@ -226,7 +226,7 @@ def report_job(
         yield
     totals = _Totals()
     failures = FailureCounter(records)
-    stride = -(-max(1, job.done) // SAMPLES_MAX)
+    stride = math.ceil(max(1, job.done) / SAMPLES_MAX)
     if earlier := list(map(span_of, records.earlier)):
         totals.add(earlier, (), stride)
     for span in earlier:
@@ -283,7 +283,7 @@ def _describe_durations(
     median, p95 = (sample[math.ceil(share * len(sample)) - 1] for share in (0.5, 0.95))
     shortest = round(totals.shortest_ms)
     longest = round(max(totals.slowest)[0])
-    width = max(1, -(-(longest + 1 - shortest) // BINS))
+    width = max(1, math.ceil((longest + 1 - shortest) / BINS))
     bounds = list(range(shortest, longest + width + 1, width))
     # Count the sampled times that round to less than each bound, and scale up to all instances.
     ranks = [
@@ -443,7 +443,7 @@ def _round_up_mib(mib: float) -> str:
 
 
 def _build_grid(letters: str) -> Grid:
-    per_cell = max(1, -(-len(letters) // CELLS_MAX))
+    per_cell = max(1, math.ceil(len(letters) / CELLS_MAX))
     if per_cell == 1:
         return Grid(1, letters)
     parts = (letters[begin : begin + per_cell] for begin in range(0, len(letters), per_cell))

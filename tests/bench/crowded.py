@@ -1,5 +1,6 @@
 """Creates a registry with many tasks, like that of a large cluster after a long time."""
 
+import math
 from typing import Final
 
 from trimast.master.registry.records import (
@@ -43,7 +44,7 @@ def crowded_registry(
             _MADE_AT_MS,
         )
         state.frameworks[framework.framework_id] = framework
-    for number in range(-(-tasks // tasks_an_agent)):
+    for number in range(math.ceil(tasks / tasks_an_agent)):
         agent_id = agent_id_of(number)
         state.agents[agent_id] = AgentRecord(
             agent_id, agent_info(number), AgentState.ACTIVE, _MADE_AT_MS, _MADE_AT_MS

@@ -1,5 +1,6 @@
 """Deletes whole sandboxes, so that none is ever found half deleted. All functions block."""
 
+import math
 import os
 import subprocess
 from collections.abc import Sequence
@@ -75,7 +76,7 @@ def _try_move(path: Path, target: str) -> bool:
 
 def remove_trees(paths: list[str]) -> None:
     """Delete in parallel, since a disk may wait for a discard after each directory."""
-    count = min(PROCESSES_MAX, -(-len(paths) // PATHS_PER_PROCESS))
+    count = min(PROCESSES_MAX, math.ceil(len(paths) / PATHS_PER_PROCESS))
     with ThreadPoolExecutor(count, thread_name_prefix="rm") as pool:
         list(pool.map(_run_rm, (paths[number::count] for number in range(count))))
 

@@ -3,6 +3,7 @@
 The hypothesis is that all requested machines have arrived. Every rule comes from `feasibility.py`.
 """
 
+import math
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -163,7 +164,7 @@ def _place_job(
         info = pool.info
         if now_ms - since_ms < info.delay_ms or wall_ms < pool.retry_at_ms:
             continue
-        for _ in range(min(trial.spare[info.name], -(-left // per_machine))):
+        for _ in range(min(trial.spare[info.name], math.ceil(left / per_machine))):
             room = _imagine(state, _NEW, info.name, info.shape_of(_NEW))
             new.append((info.name, room))
             placed.append((room, min(per_machine, left)))

@@ -5,6 +5,7 @@ failed. It is a fixed-size row in a page of bytes, so that a million instances n
 Only the most recent of the attempts before it are kept. See docs/decisions/0057-attempt-records.md.
 """
 
+import math
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -217,7 +218,7 @@ class JobAttempts(Value):
 
     def locations(self, start: int, end: int) -> Iterator[tuple[int, Whereabouts]]:
         """Yield the number and the latest attempt of each instance in a range that has one."""
-        for page in range(start // ROWS_PER_PAGE, -(-end // ROWS_PER_PAGE)):
+        for page in range(start // ROWS_PER_PAGE, math.ceil(end / ROWS_PER_PAGE)):
             rows = enumerate(_HEAD.iter_unpack(self.pages.get(page, b"")), page * ROWS_PER_PAGE)
             for number, (reason, attempt, agent, flags) in rows:
                 if reason and start <= number < end:

@@ -1,5 +1,6 @@
 """Journals that were cut or damaged at any byte."""
 
+import math
 import os
 import subprocess
 import zlib
@@ -53,7 +54,7 @@ def test_a_last_write_with_missing_sectors_is_dropped(bytes_missing: int) -> Non
     """The file has its new length, but the end of it never reached the disk."""
     last = frame(b"y" * 1500)
     journal = JOURNAL + last
-    first_missing = -(-(len(journal) - bytes_missing) // SECTOR_BYTES) * SECTOR_BYTES
+    first_missing = math.ceil((len(journal) - bytes_missing) / SECTOR_BYTES) * SECTOR_BYTES
     if first_missing >= len(journal):
         first_missing -= SECTOR_BYTES
     torn = journal[:first_missing].ljust(len(journal), b"\0")

@@ -6,6 +6,7 @@ Without tasks to launch they decline every offer. Otherwise each launches its sh
 
 import argparse
 import asyncio
+import math
 import os
 import time
 from collections import Counter, deque
@@ -195,7 +196,7 @@ def new_scheduler(options: argparse.Namespace, number: int, totals: Totals) -> S
     share = range(number, options.tasks, options.frameworks)
     tasks = [command_task(f"t-{n}", "sleep 60", cpus=0.01, mem_mib=16) for n in share]
     window = len(tasks) if options.burst else max(TASKS_AN_OFFER, options.window)
-    offers_min = -(-len(tasks) // TASKS_AN_OFFER) if options.burst else 0
+    offers_min = math.ceil(len(tasks) / TASKS_AN_OFFER) if options.burst else 0
     return LaunchingScheduler(totals, options.refuse_ms, tasks, window, offers_min)
 
 

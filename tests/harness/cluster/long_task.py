@@ -1,6 +1,7 @@
 """A framework with long tasks, which record their own process when they start."""
 
 import asyncio
+import math
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -61,7 +62,7 @@ class TaskHolder(Scheduler):
 
     def offers(self, driver: SchedulerDriver, offers: Sequence[Offer]) -> None:
         # Spread tasks evenly, so that every agent has tasks to lose.
-        share = -(-len(self._waiting) // len(offers))
+        share = math.ceil(len(self._waiting) / len(offers))
         for offer in offers:
             left, tasks = offer.resources, list[TaskInfo]()
             while self._waiting and len(tasks) < share:

@@ -1,5 +1,6 @@
 """Calls a function with many items on the cluster, like the built-in `map`."""
 
+import math
 import os
 import reprlib
 import sys
@@ -143,7 +144,7 @@ def _submit(
         raise BadDescription(f"cpus: must be a positive number, not {cpus!r}")
     if not isinstance(retries, int):
         raise BadDescription(f"retries: must be a number, not {retries!r}")
-    fewest = -(-len(items) // CALLERS_MAX)
+    fewest = math.ceil(len(items) / CALLERS_MAX)
     if chunk is not None and not (isinstance(chunk, int) and chunk >= fewest):
         raise BadDescription(f"chunk: must be a whole number of at least {fewest}, not {chunk!r}")
     fields |= {"command": [python, "-c", START], "cpus": cpus, "oom_policy": "continue"}
@@ -155,7 +156,7 @@ def _submit(
     if chunk is None:
         count = min(len(items), CALLERS_MAX, WAVES * max(1, int(cluster.cpus() / cpus)))
     else:
-        count = -(-len(items) // chunk)
+        count = math.ceil(len(items) / chunk)
     time_limit_s: float | None = None
     if time_limit is not None:
         time_limit_s = parse_duration(time_limit) / 1000

@@ -7,6 +7,7 @@ This module is shipped in an executable zip file, so agents need cloudpickle but
 """
 
 import faulthandler
+import math
 import os
 import pickle
 import select
@@ -49,7 +50,7 @@ def indexes_of(total: int, count: int, number: int) -> range:
     Instances start in order, so each wave of them takes the next range of items. Within a wave the
     items are dealt round-robin, since adjacent items often take similarly long.
     """
-    width = -(-count // WAVES)
+    width = math.ceil(count / WAVES)
     first = number - number % width
     last = min(first + width, count)
     return range(total * first // count + number - first, total * last // count, last - first)

@@ -1,5 +1,6 @@
 """A function travels to a worker process, and the outcome of each call travels back."""
 
+import math
 import os
 import random
 import signal
@@ -178,7 +179,7 @@ def test_a_module_beside_the_script_is_sent(tmp_path: Path) -> None:
 def test_each_item_belongs_to_one_instance(total: int, count: int) -> None:
     parts = [indexes_of(total, count, number) for number in range(count)]
     assert sorted(index for part in parts for index in part) == list(range(total))
-    assert 1 <= min(map(len, parts)) <= max(map(len, parts)) <= -(-total // count)
+    assert 1 <= min(map(len, parts)) <= max(map(len, parts)) <= math.ceil(total / count)
 
 
 def test_large_functions_are_refused_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
