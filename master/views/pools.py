@@ -4,7 +4,6 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from trimast.master.leader.jobs.explanations import format_clock
 from trimast.master.leader.jobs.feasibility import count_possible
 from trimast.master.leader.pools.demand import find_pools
 from trimast.master.leader.pools.machines import list_jobs
@@ -13,7 +12,7 @@ from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.model.attributes import format_attributes
 from trimast.model.jobs.info import JobInfo
 from trimast.model.strings import pluralize
-from trimast.model.units import duration_text
+from trimast.model.units import duration_text, format_clock
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,6 @@
 
 from collections import Counter
 
-from trimast.master.leader.jobs.explanations import format_clock
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.ownership import owner_of_framework, owner_of_job
 from trimast.master.registry.state import RegistryState
@@ -10,6 +9,7 @@ from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo
+from trimast.model.units import format_clock
 
 
 def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:

@@ -107,3 +107,9 @@ def parse_size_mib(text: str) -> float:
     if not 1 <= size <= AMOUNT_MAX:
         raise ValueError(f"must be from 1 to {AMOUNT_MAX} MiB, not {text!r}")
     return size
+
+
+def format_clock(wall_ms: int) -> str:
+    """Return the time of day, rounded up to a second."""
+    seconds = (wall_ms + 999) // 1000
+    return f"{datetime.fromtimestamp(seconds, UTC):%H:%M:%S} UTC"

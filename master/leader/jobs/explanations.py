@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from itertools import islice
 
 from trimast.master.leader.jobs.feasibility import (
@@ -21,7 +20,7 @@ from trimast.model.resource_kind import kinds_in
 from trimast.model.resources import Resources, milli_text
 from trimast.model.status import BRAKE_REMEDY
 from trimast.model.strings import pluralize
-from trimast.model.units import duration_text
+from trimast.model.units import duration_text, format_clock
 
 NAMED_MAX = 3
 HolderOf = Callable[[AgentId, str], str]
@@ -208,12 +207,6 @@ def _group_by_reason(
 def _are_permanent(reasons: Iterable[UnschedulableReason | None]) -> bool:
     found = [*reasons]
     return bool(found) and all(reason is not None and reason.is_permanent for reason in found)
-
-
-def format_clock(wall_ms: int) -> str:
-    """Return the time of day, rounded up to a second."""
-    seconds = (wall_ms + 999) // 1000
-    return f"{datetime.fromtimestamp(seconds, UTC):%H:%M:%S} UTC"
 
 
 def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
