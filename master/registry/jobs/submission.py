@@ -95,11 +95,11 @@ class SubmitJob(JobCommand):
             if other is None:
                 # The result of an evicted job can still satisfy the dependency.
                 past = state.jobs.past.get(dependency.job)
-                is_met = past is not None and (
-                    dependency.may_fail or state.jobs.state_of(past) is JobState.DONE
-                )
-                if not is_met:
+                if past is None:
                     detail = f"after: there is no job {dependency.job}"
+                    return refused(RefusalReason.INVALID, detail)
+                if not dependency.may_fail and state.jobs.state_of(past) is not JobState.DONE:
+                    detail = f"after: {dependency.job} did not succeed; submit it again first"
                     return refused(RefusalReason.INVALID, detail)
                 met.append(dependency.job)
             elif other.schedule is not None:

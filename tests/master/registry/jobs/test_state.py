@@ -8,6 +8,7 @@ from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import RefusalReason, Refused
 
 
 @pytest.fixture(autouse=True)
@@ -62,3 +63,10 @@ def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for() -> None:
     cluster.decide(ControlJob(name, JobAction.CANCEL), "carl")
     cluster.state.jobs.retire(name)
     assert cluster.state.jobs.past[name].met == ()
+
+
+def test_a_dependency_on_an_evicted_job_without_success_is_refused_with_that_reason() -> None:
+    cluster = kept_after_many_others()
+    info = job_from_fields({"name": "next", "command": "x", "after": ["dora-6"]})
+    detail = "after: dora-6 did not succeed; submit it again first"
+    assert cluster.decide(SubmitJob(info), "dora") == Refused(RefusalReason.INVALID, detail)
