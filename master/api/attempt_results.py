@@ -53,7 +53,7 @@ class StoredAttempt:
 
     @classmethod
     def of(cls, job: JobRecord, number: int, attempt: int) -> "StoredAttempt":
-        return cls(job.info.name, job.info.store, f"{job.store_prefix}/{number}/{attempt}")
+        return cls(job.info.name, job.info.run.store, f"{job.store_prefix}/{number}/{attempt}")
 
     async def read_manifest(self) -> Manifest:
         return await self._run(self._read_manifest)

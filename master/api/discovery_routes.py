@@ -194,7 +194,7 @@ def marathon_app(job: JobRecord, addresses: Iterable[InstanceAddress]) -> Docume
     ]
     return {
         "id": f"/{job.info.name}",
-        "labels": dict(job.info.template.labels),
+        "labels": dict(job.info.run.template.labels),
         "tasksRunning": len(tasks),
         "tasks": tasks,
         "portDefinitions": [
@@ -206,4 +206,4 @@ def marathon_app(job: JobRecord, addresses: Iterable[InstanceAddress]) -> Docume
 
 def _tags(job: JobRecord) -> list[str]:
     """Return the job's labels as tags, such as `traefik.http.routers.web.rule=Host(...)`."""
-    return [f"{key}={value}" for key, value in job.info.template.labels]
+    return [f"{key}={value}" for key, value in job.info.run.template.labels]

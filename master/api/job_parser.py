@@ -46,6 +46,6 @@ def check_launchable(job: JobInfo) -> None:
 
 
 def _largest_instance(job: JobInfo) -> int:
-    if job.items:
-        return job.items.index(max(job.items, key=len))
+    if job.run.items:
+        return job.run.items.index(max(job.items, key=len))
     return max(0, job.count - 1)

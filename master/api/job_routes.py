@@ -8,7 +8,6 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 import structlog
-from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.framework_routes import Explanation
@@ -247,8 +246,8 @@ class JobRoutes:
         except ValueError as error:
             raise ApiError(400, str(error)) from None
         principal = current_principal()
-        if job.role == DEFAULT_ROLE and principal.grant is not None:
-            job = replace(job, role=principal.grant.default_role(principal.name))
+        if job.policy.role == DEFAULT_ROLE and principal.grant is not None:
+            job = job.with_policy(role=principal.grant.default_role(principal.name))
         job = bind_stored_files(call.registry, job, principal.uploader)
         state = call.leader.state
         response = await call.commit(SubmitJob(job, request_id))
@@ -472,7 +471,7 @@ class JobRoutes:
         job = find_job(call, name)
         name = job.info.name
         index = parse_number(job, number)
-        if job.info.is_service or job.info.is_gang or job.schedule is not None:
+        if job.info.policy.is_service or job.info.policy.is_gang or job.schedule is not None:
             raise ApiError(
                 409,
                 "a service, gang or cron job cannot continue without one of its instances; "
@@ -574,8 +573,8 @@ def find_with_attempts(call: Call, name: str) -> JobRecord:
         raise ApiError(409, f"{name} is a cron job, so name one of its runs; {latest}")
     if name not in jobs.records and name not in jobs.attempts.pages and job.next:
         stored = ""
-        if job.info.store:
-            stored = f"its files are in {job.info.store}/{job.store_prefix}; or "
+        if job.info.run.store:
+            stored = f"its files are in {job.info.run.store}/{job.store_prefix}; or "
         raise ApiError(
             404,
             f"{name} was evicted from the list of jobs, so the masters no longer know where its "
@@ -596,7 +595,7 @@ def _suggest_name(call: Call, name: str) -> str | None:
     stem, _, index = name.rpartition("_")
     array = call.registry.jobs.find(_resolve_name(call, stem))
     if array is not None and index.isdecimal():
-        items = array.info.items
+        items = array.info.run.items
         if not items or index in items:
             number = items.index(index) if items else index
             return f"the instance with the index {index:.20} is {array.info.name}.{number}"

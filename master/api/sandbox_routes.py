@@ -453,7 +453,7 @@ class SandboxRoutes:
             attempt: The number of an attempt. By default, the deciding one, which must exist.
         """
         found = find_instance(call, name, number, attempt)
-        if attempt is None and not (found.is_deciding or found.job.info.is_service):
+        if attempt is None and not (found.is_deciding or found.job.info.policy.is_service):
             raise ApiError(
                 409,
                 f"the instance has no result, since it is {found.location.state}; for what it has "
@@ -494,7 +494,7 @@ class SandboxRoutes:
         if not location.has_output and location.state != "running":
             raise ApiError(404, f"{found.task_id} never started; see: trimast job attempts")
         remedy = ""
-        if location.state == "done" and not (location.is_stored or job.info.is_service):
+        if location.state == "done" and not (location.is_stored or job.info.policy.is_service):
             remedy = f"; to compute it again: trimast job retry --lost {job.info.name}"
         if location.agent_state == "removed":
             raise ApiError(404, f"agent {agent_id} was removed{remedy}")

@@ -153,12 +153,12 @@ async def _find_jobs(registry: RegistryState, key: SecretKey) -> list[str]:
     for number, job in enumerate(list(registry.jobs.records.values()), 1):
         if number % JOBS_PER_BATCH == 0:
             await asyncio.sleep(0)
-        uses = list(job.info.secrets)
+        uses = list(job.info.run.secrets)
         if job.good:
-            uses.extend(job.good.info.secrets)
+            uses.extend(job.good.info.run.secrets)
         is_unfinished = job.ended_at_ms is None and not job.cancelled
         if is_unfinished and any(use.name == key.name for use in uses):
-            secret = find_secret(registry, job.owner, job.info.role, key.name)
+            secret = find_secret(registry, job.owner, job.info.policy.role, key.name)
             if secret is not None and secret.key == key:
                 found.append(job.info.name)
     return found[:JOBS_NAMED_MAX]

@@ -133,7 +133,7 @@ class TaskRoutes:
             )
 
         def is_wanted(job: JobRecord) -> bool:
-            return owner in ("", job.owner) and has_labels(job.info.template.labels, label)
+            return owner in ("", job.owner) and has_labels(job.info.run.template.labels, label)
 
         def seek(page: PageRequest) -> Iterator[FinishedTask]:
             if not completed or framework_id not in ("", JOBS):
@@ -218,7 +218,7 @@ class TaskRoutes:
             recorded = attempt_row(registry, job, record, is_deciding=is_deciding)
             [attempt] = without_output(job, [recorded])
             row = finished.to_row()
-            command = job.info.template.command
+            command = job.info.run.template.command
             owner = job.owner
         elif events:
             # A revoked attempt has no record. Without its job, only the agent knows the owner.

@@ -67,7 +67,7 @@ def validate_event_access(
             grant = principal.grant
             error = validate_access(registry, event.command, name, grant)
             if error is None and grant is not None and isinstance(event.command, SubmitJob):
-                return grant.validate_priority(event.command.info.priority)
+                return grant.validate_priority(event.command.info.policy.priority)
             job = _job_killed_in(event.command, registry)
             if error is None and job is not None:
                 return validate_start(name, grant, job)

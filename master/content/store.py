@@ -104,7 +104,7 @@ def content_of(job: JobRecord) -> Iterator[str]:
 
 def files_of(job: JobInfo) -> Iterator[str]:
     """Yield the name of each stored file of a job."""
-    return (uri.content_name for uri in job.template.command.uris if uri.is_stored)
+    return (uri.content_name for uri in job.run.template.command.uris if uri.is_stored)
 
 
 UNUSED_MAX_S: Final = 3600.0

@@ -32,7 +32,7 @@ def must_postpone_loss(state: LeaderState, task: TaskRecord) -> bool:
     if task.framework_id != JOBS:
         return True
     job = state.registry.jobs.records.get(task.instance_id.job)
-    return job is not None and job.info.is_gang
+    return job is not None and job.info.policy.is_gang
 
 
 def may_run_unknown(state: LeaderState, key: TaskKey, agent_id: AgentId | None) -> bool:

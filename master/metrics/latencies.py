@@ -142,7 +142,7 @@ class TaskStartMetrics:
         if not is_first_launch:
             return
         record = self._state.jobs.records.get(instance_id.job)
-        if record is not None and not record.info.after:
+        if record is not None and not record.info.policy.after:
             self._queue.observe(max(0, task.launched_at_ms - record.submitted_at_ms) / 1000)
 
     def _started(self, outcome: Applied) -> Iterator[TaskRecord]:

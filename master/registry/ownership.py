@@ -48,7 +48,7 @@ def validate_access(
     match command:
         case SubmitJob(info=info):
             error = validate_permission(user, grant, Verb.RUN) or validate_run(
-                user, grant, info.role, (info.template.command.user,)
+                user, grant, info.policy.role, (info.run.template.command.user,)
             )
             if error is None and info.name in state.jobs.records:  # It changes that job.
                 error = validate_permission(
@@ -80,7 +80,7 @@ def bind_stored_files(state: RegistryState, info: JobInfo, uploader: str) -> Job
     A file that the job already has stays as it is, so that an operator can update or repeat the job
     of somebody else. `validate_access` decides whether the user may change that job.
     """
-    command = info.template.command
+    command = info.run.template.command
     if not any(uri.is_stored for uri in command.uris):
         return info
     uploaders = {uri.checksum: uri.uploader for uri in _stored_uris_of(state, info.name)}
@@ -91,13 +91,13 @@ def bind_stored_files(state: RegistryState, info: JobInfo, uploader: str) -> Job
         else:
             uris.append(uri)
     command = replace(command, uris=tuple(uris))
-    return replace(info, template=replace(info.template, command=command))
+    return info.with_run(template=replace(info.run.template, command=command))
 
 
 def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str | None:
     """Return an error if a job would get a file that another user has uploaded, or None."""
     kept = {uri.content_name for uri in _stored_uris_of(state, info.name)}
-    for uri in info.template.command.uris:
+    for uri in info.run.template.command.uris:
         if uri.is_stored and uri.uploader not in ("", user) and uri.content_name not in kept:
             return f"uris: {user} may not use files of {uri.uploader}; send your own with --file"
     return None

@@ -36,7 +36,14 @@ from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
 from trimast.master.registry.usage import UsageKey
-from trimast.master.server.compat.routes import add_routes, add_routes_to_versions
+from trimast.master.server.compat.stored_jobs import (
+    FlatJobRecord,
+    FlatSubmitJob,
+    flatten_record,
+    flatten_submission,
+    restore_record,
+    restore_submission,
+)
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, TokenRecord
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord
@@ -59,7 +66,7 @@ _encode: Final = msgpack.Encoder(order="deterministic").encode
 if TYPE_CHECKING:
     _AnyCommand = Command
 else:
-    _AnyCommand = reduce(or_, COMMANDS)
+    _AnyCommand = reduce(or_, (kind for kind in COMMANDS if kind is not SubmitJob), FlatSubmitJob)
 
 
 class _StoredEntry(Entry):
@@ -78,6 +85,8 @@ def command_to_bytes(entry: Entry) -> bytes:
         OverflowError: An integer does not fit into 64 bits.
         UnicodeEncodeError: A string has a lone surrogate.
     """
+    if isinstance(entry.command, SubmitJob):
+        entry = replace(entry, command=flatten_submission(entry.command))
     return _encode(entry)
 
 
@@ -92,8 +101,8 @@ def command_from_bytes(data: bytes) -> Entry:
     except ValueError as error:
         raise BadMessage(f"not a registry command: {error}") from error
     _deduplicate_command(entry.command)
-    if isinstance(entry.command, SubmitJob):
-        add_routes(entry.command.info)
+    if isinstance(entry.command, FlatSubmitJob):
+        return replace(entry, command=restore_submission(entry.command))
     return entry
 
 
@@ -113,7 +122,7 @@ class _Header(Value):
 class _StoredJob(Value):
     """A job with its bit sets as bytes, because MessagePack integers have only 64 bits."""
 
-    record: JobRecord
+    record: FlatJobRecord
     failed: bytes
     again: bytes
     withdrawn: bytes
@@ -121,12 +130,13 @@ class _StoredJob(Value):
     @classmethod
     def from_record(cls, job: JobRecord) -> "_StoredJob":
         bit_sets = map(_to_bytes, (job.failed, job.again, job.withdrawn))
-        return cls(replace(job, failed=0, again=0, withdrawn=0), *bit_sets)
+        return cls(replace(flatten_record(job), failed=0, again=0, withdrawn=0), *bit_sets)
 
-    def to_record(self) -> JobRecord:
+    def to_record(self, *, is_evicted: bool) -> JobRecord:
         stored = (self.failed, self.again, self.withdrawn)
         failed, again, withdrawn = (int.from_bytes(bits, "little") for bits in stored)
-        return replace(self.record, failed=failed, again=again, withdrawn=withdrawn)
+        record = restore_record(self.record, is_evicted=is_evicted)
+        return replace(record, failed=failed, again=again, withdrawn=withdrawn)
 
 
 def _to_bytes(bits: int) -> bytes:
@@ -344,9 +354,9 @@ class SnapshotDecoder:
             case "operations":
                 state.add_operation(record)
             case "jobs":
-                state.jobs.restore(add_routes_to_versions(record.to_record()))
+                state.jobs.restore(record.to_record(is_evicted=False))
             case "past_jobs":
-                state.jobs.put_past(record.to_record())
+                state.jobs.put_past(record.to_record(is_evicted=True))
             case "attempts":
                 state.jobs.attempts.restore(record)
             case "attempt_pages":

@@ -153,8 +153,8 @@ def _group(registry: RegistryState, job: JobRecord, tally: _Tally) -> FailureGro
 
 
 def item_of(job: JobRecord, number: int) -> str:
-    if number < len(job.info.items):
-        return job.info.items[number]
+    if number < len(job.info.run.items):
+        return job.info.run.items[number]
     return ""
 
 

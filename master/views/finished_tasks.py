@@ -41,7 +41,7 @@ class FinishedTask(NamedTuple):
             name=f"{job.info.name}.{attempt.number}",
             framework_id=JOBS,
             agent_id=attempt.agent_id,
-            resources=str(job.info.template.resources),
+            resources=str(job.info.run.template.resources),
             fence=0,
             launched_at_ms=attempt.ended_at_ms - attempt.run_ms,
             exit_code=attempt.shell_status,

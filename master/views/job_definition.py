@@ -5,10 +5,14 @@ from typing import Any, Final
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.parser import OPTION_FIELDS
+from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.units import duration_text
 
 CHARS_MAX: Final = 4_000
 ITEMS_SHOWN: Final = 20
+_PUBLIC_OPTIONS: Final = {"kill_signal"}
+"""The options that cannot contain a secret."""
 
 
 def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
@@ -19,8 +23,8 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
             values of `env` are never included.
     """
     info = job.info
-    task = job.info.template
-    scale = job.info.scale
+    task = job.info.run.template
+    scale = job.info.policy.scale
     amounts = {name: milli / 1000 for name, milli in task.resources.amounts.scalars}
     cpus, memory, gpus = (amounts.pop(name, 0) for name in ("cpus", "mem", "gpus"))
     image = task.container.image if task.container else None
@@ -37,7 +41,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
             suffix = ":ro" if volume.read_only else ""
             volumes.append(f"{volume.host_path}:{volume.container_path}{suffix}")
     dependencies: list[str] = []
-    for dependency in info.after:
+    for dependency in info.policy.after:
         suffix = ":any" if dependency.may_fail else ""
         dependencies.append(dependency.job + suffix)
     # False and empty values are dropped below, so `condition and value` is an optional field.
@@ -45,67 +49,76 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         **command_fields,
         "image": image and image.name,
         "user": task.command.user,
-        "role": info.role,
+        "role": info.policy.role,
         "cpus": cpus,
         "memory": memory,
         "memory_limit": (dict(task.limits).get("mem") or 0) / 1000,
-        "oom_policy": info.oom_policy is not OomPolicy.KILL and info.oom_policy,
+        "oom_policy": info.run.options.survives_oom and OomPolicy.CONTINUE,
         "gpus": round(gpus),
         "resources": amounts,
-        "ports": info.ports - sum(1 for mapping in mappings if not mapping.host_port),
+        "ports": info.run.ports - sum(1 for mapping in mappings if not mapping.host_port),
         "publish": [
             f"{mapping.host_port or ''}:{mapping.container_port}".lstrip(":")
             for mapping in mappings
         ],
         "volumes": volumes,
         "count": info.count,
-        "calls": info.calls,
-        "max_parallel": info.max_parallel < info.count and info.max_parallel,
-        "max_per_agent": info.max_per_agent,
-        "gang": info.is_gang,
-        "service": info.is_service,
-        "cron": info.cron and {"schedule": info.cron.schedule, "time_zone": info.cron.time_zone},
-        "retries": "always" if info.retries is None else info.retries,
-        "final_exit_codes": info.final_exit_codes,
+        "calls": info.run.calls,
+        "max_parallel": info.policy.max_parallel < info.count and info.max_parallel,
+        "max_per_agent": info.policy.max_per_agent,
+        "gang": info.policy.is_gang,
+        "service": info.policy.is_service,
+        "cron": info.policy.cron
+        and {"schedule": info.cron.schedule, "time_zone": info.cron.time_zone},
+        "retries": "always" if info.policy.retries is None else info.retries,
+        "final_exit_codes": info.policy.final_exit_codes,
         "scale": scale and {"min": scale.min, "max": scale.max, "cpu": scale.cpu_milli / 1000},
-        "at_most_once": info.is_at_most_once,
+        "at_most_once": info.policy.is_at_most_once,
         "time_limit": task.max_completion_ms and duration_text(task.max_completion_ms),
-        "kill_signal": info.kill_signal != "SIGTERM" and info.kill_signal,
+        **_describe_options(info.run.options, may_read_output=may_read_output),
         "kill_grace": grace_ms is not None and duration_text(grace_ms),
-        "priority": info.priority,
-        "strategy": info.strategy,
-        "constraints": list(map(str, info.constraints)),
+        "priority": info.policy.priority,
+        "strategy": info.policy.strategy,
+        "constraints": list(map(str, info.policy.constraints)),
         "after": dependencies,
-        "input_from": info.input_from,
-        "outputs": may_read_output and info.outputs,
-        "results": info.store,
+        "input_from": info.policy.input_from,
+        "outputs": may_read_output and info.run.outputs,
+        "results": info.run.store,
         "labels": dict(task.labels),
     }
     definition: dict[str, Any] = {name: value for name, value in fields.items() if value}
     # This field bypasses the filter above, because 0 is a limit too.
-    if info.max_failed < COUNT_MAX:
-        definition["max_failed"] = info.max_failed
+    if info.policy.max_failed < COUNT_MAX:
+        definition["max_failed"] = info.policy.max_failed
     return definition
 
 
+def _describe_options(options: ProcessOptions, *, may_read_output: bool) -> dict[str, Any]:
+    described: dict[str, Any] = {}
+    for name in OPTION_FIELDS:
+        value = getattr(options, name)
+        is_visible = may_read_output or name in _PUBLIC_OPTIONS
+        if is_visible and value != getattr(DEFAULT_OPTIONS, name):
+            described[name] = value
+    return described
+
+
 def _describe_command(info: JobInfo) -> dict[str, Any]:
-    command = info.template.command
-    check = info.template.health_check
+    command = info.run.template.command
+    check = info.run.template.health_check
     probe = check and check.check.probe
     health = probe and {"http": probe.path, "command": probe.command and probe.command.value}
     command_key = "command" if command.value else "args"
     command_line = command.value if command.shell else list(command.arguments)
     return {
         command_key: command_line,
-        "cwd": info.cwd,
-        "output": info.output,
-        "error": info.error,
-        "stdin": info.has_stdin,
+        "cwd": info.run.cwd,
+        "stdin": info.run.options.has_stdin,
         "env": sorted(name for name, _ in command.environment),
         "secrets": [
             {"name": use.name, "env": use.variable or None, "file": use.file or None}
-            for use in info.secrets
+            for use in info.run.secrets
         ],
-        "items": [item[:CHARS_MAX] for item in info.items[:ITEMS_SHOWN]],
+        "items": [item[:CHARS_MAX] for item in info.run.items[:ITEMS_SHOWN]],
         "health": health and ({key: value for key, value in health.items() if value} or "tcp"),
     }

@@ -40,7 +40,7 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
             continue
         states[jobs.state_of(job)] += 1
         waited_ms = max(0, now_ms - job.submitted_at_ms)
-        could_start = not (job.next or job.held or job.info.after)
+        could_start = not (job.next or job.held or job.info.policy.after)
         if could_start and (longest is None or waited_ms > longest.waited_ms):
             longest = WaitingJob(name, waited_ms)
         job_unreachable = registry.number_unreachable(name)

@@ -244,7 +244,7 @@ def report_job(
     groups = failures.groups(registry, job)
     ages = [max(0, now_ms - started_at_ms(task)) for task in running]
     yield
-    if job.info.is_service:
+    if job.info.policy.is_service:
         grid_letters = letters[: job.info.count]
     else:
         grid_letters = letters
@@ -336,11 +336,11 @@ def _describe_timing(
             rate = finished / max(1, end_ms - first_ms)
         else:
             rate = None
-        left_ms = rate and max(0, job.info.calls - finished) / rate
+        left_ms = rate and max(0, job.info.run.calls - finished) / rate
     elif rate is not None:
         left_ms = _estimate_left_ms(totals, rate, ages_ms, waiting, now_ms)
     is_stalled = not ages_ms and now_ms - totals.last_end_ms > 5_000
-    if job.ended_at_ms or job.cancelled or job.held or job.info.is_service or is_stalled:
+    if job.ended_at_ms or job.cancelled or job.held or job.info.policy.is_service or is_stalled:
         left_ms = None
     return Timing(
         queued_ms=max(0, round(first_ms) - job.submitted_at_ms),
@@ -389,7 +389,7 @@ def _estimate_left_ms(
 
 
 def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGroup]) -> Sizing:
-    amounts = job.info.template.resources.amounts
+    amounts = job.info.run.template.resources.amounts
     cpus = amounts.scalar_milli("cpus") / 1000
     memory_mib = amounts.scalar_milli("mem") / 1000
     used: float | None = None

@@ -207,27 +207,27 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         done=job.done,
         failed=job.number_failed,
         cancelled=idle - waiting + job.withdrawn.bit_count(),
-        priority=info.priority,
-        role=info.role,
+        priority=info.policy.priority,
+        role=info.policy.role,
         reason=_describe_state(registry, job),
         index=job.index,
         owner=job.owner,
         submitted_at_ms=job.submitted_at_ms,
         ended_at_ms=job.ended_at_ms,
-        is_service=info.is_service,
+        is_service=info.policy.is_service,
         version=job.version,
         outdated=_number_outdated(registry, job) if job.is_updating else 0,
         is_held=bool(job.held) and not job.cancelled,
-        results=f"{info.store}/{job.store_prefix}" if info.store else "",
+        results=f"{info.run.store}/{job.store_prefix}" if info.store else "",
         is_cron=job.schedule is not None,
-        healthy=_number_healthy(registry, job) if info.is_service else None,
+        healthy=_number_healthy(registry, job) if info.policy.is_service else None,
         calls=count_calls(state, job),
     )
 
 
 def _describe_state(registry: RegistryState, job: JobRecord) -> str:
     failure = find_failure(registry, job, now_ms=None)
-    cron = job.info.cron
+    cron = job.info.policy.cron
     reasons: list[str] = []
     if cron is not None:
         reasons.append(f"runs at {cron.schedule} ({cron.time_zone})")
@@ -302,7 +302,7 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
 
 
 def count_calls(state: LeaderState | None, job: JobRecord) -> Calls | None:
-    if not job.info.calls:
+    if not job.info.run.calls:
         return None
     counts = [job.calls]
     if state is not None:
@@ -311,7 +311,7 @@ def count_calls(state: LeaderState | None, job: JobRecord) -> Calls | None:
         )
     done = sum(calls.done for calls in counts)
     failed = sum(calls.failed for calls in counts)
-    return Calls(job.info.calls, done, failed)
+    return Calls(job.info.run.calls, done, failed)
 
 
 @dataclass(frozen=True, slots=True)
@@ -422,10 +422,12 @@ def brief_details(state: LeaderState, job: JobRecord, now_ms: int) -> JobDetails
         successes=[],
         attempts=[],
         addresses=[],
-        labels=dict(job.info.template.labels),
+        labels=dict(job.info.run.template.labels),
         request_id=job.request_id,
         schedule=_describe_schedule(state, job),
-        rollout=describe_rollout(state.registry, job, now_ms) if job.info.is_service else None,
+        rollout=describe_rollout(state.registry, job, now_ms)
+        if job.info.policy.is_service
+        else None,
     )
 
 
@@ -457,7 +459,7 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
         lines.append(
             f"  {surging} of the old instances keep running until their replacements are up"
         )
-    if (scale := job.info.scale) and (history := state.jobs.scaling.get(name)):
+    if (scale := job.info.policy.scale) and (history := state.jobs.scaling.get(name)):
         bounds = f"it scales between {scale.min} and {scale.max} instances"
         lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))
     failure = find_failure(state.registry, job, now_ms=None)
@@ -489,10 +491,10 @@ def warnings_about(state: LeaderState, name: JobName) -> list[str]:
 
 def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
     """Explain why a service can never run all of its instances at the same time."""
-    if not job.is_service:
+    if not job.policy.is_service:
         return []
     # A gang needs room for all of its instances at once, which is the question here.
-    whole = replace(job, is_gang=True)
+    whole = job.with_policy(is_gang=True)
     obstacle = find_lasting_obstacle(Snapshot(state, whole))
     if obstacle is Obstacle.QUOTA_TOO_SMALL:
         return [f"not all instances can run: {line}" for line in _explain_quotas(state, whole)]
@@ -509,18 +511,22 @@ def _all_rooms(state: LeaderState, job: JobInfo) -> list[Room]:
 def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
     snapshot = Snapshot(state, job)
     count = job.min_started
-    needed = job.template.resources.amounts.times(count)
+    needed = job.run.template.resources.amounts.times(count)
     if find_lasting_obstacle(snapshot) is Obstacle.QUOTA_TOO_SMALL:
         return [
             f"it needs {milli_text(needed.scalar_milli(name))} {name} at a time, but the quota of "
             f"role {role.name} allows only {milli_text(limit)}; see: trimast role list"
-            for role, name, _, limit in state.allocator.order.limits_against(job.role, needed)
+            for role, name, _, limit in state.allocator.order.limits_against(
+                job.policy.role, needed
+            )
             if needed.scalar_milli(name) > limit
         ]
     match assess_limits(snapshot, count).obstacle:
         case Obstacle.QUOTA:
-            reserved = f"the rest of the quota of role {job.role} is reserved for another job"
-            return limits_against(state, job.role, needed) or [reserved]
+            reserved = (
+                f"the rest of the quota of role {job.policy.role} is reserved for another job"
+            )
+            return limits_against(state, job.policy.role, needed) or [reserved]
         case Obstacle.GUARANTEES:
             return ["what is free is not enough, or is set aside for the guarantees of other roles"]
         case _:
@@ -533,8 +539,8 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         other
         for name, other in jobs.records.items()
         if name in state.jobs.queue
-        and other.info.role == job.info.role
-        and (-other.info.priority, other.index) < (-job.info.priority, job.index)
+        and other.info.policy.role == job.info.role
+        and (-other.info.policy.priority, other.index) < (-job.info.priority, job.index)
     ]
     reservation = state.jobs.reservations.by_job.get(job.info.name)
     reserved_agents: tuple[AgentId, ...] = ()
@@ -570,7 +576,7 @@ def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[Agent
     name = job.info.name
     waiting = [jobs.instances[name][n] for n in islice(jobs.waiting.get(name, ()), WAITING_CHECKED)]
     until_ms = min((avoids_until_ms(state, job.info, instance) for instance in waiting), default=0)
-    if job.unstarted or job.info.is_gang or not until_ms:
+    if job.unstarted or job.info.policy.is_gang or not until_ms:
         return frozenset(), 0
     avoided = frozenset(waiting[0].avoid).intersection(*(instance.avoid for instance in waiting))
     return avoided, until_ms
@@ -578,7 +584,7 @@ def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[Agent
 
 def _is_braked(state: LeaderState, job: JobRecord) -> bool:
     """Return whether the brake is all that keeps instances on missing agents from replacement."""
-    if job.info.lost_after_ms is None or not brake.is_engaged(state):
+    if job.info.policy.lost_after_ms is None or not brake.is_engaged(state):
         return False
     hosts = state.registry.jobs.running_on(job.info.name)
     missing = (agent_id for agent_id in hosts if not state.agents.is_working(agent_id))
@@ -599,7 +605,7 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
             if task.framework_id == JOBS
         )
     ]
-    patience_ms = job.info.lost_after_ms
+    patience_ms = job.info.policy.lost_after_ms
     if not since_ms or patience_ms is None:
         return None
     # `lost_since_ms` is on the clock of `listening_ms`, which is behind by `uncounted_ms`.

@@ -108,10 +108,12 @@ def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> Ho
     """
     name = job.info.name
     info = job.info
-    if info.cron is not None:
-        detail = f"continues at its next time ({info.cron.schedule}); missed runs are skipped"
+    if info.policy.cron is not None:
+        detail = (
+            f"continues at its next time ({info.policy.cron.schedule}); missed runs are skipped"
+        )
         return HoldRow(HoldAction.RESUME, "cron job", name, detail)
-    if info.is_service:
+    if info.policy.is_service:
         kind = "service"
     elif job.is_run:
         kind = "cron run"
@@ -124,7 +126,7 @@ def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> Ho
     if job.is_updating:
         detail = f"continues its rolling update to version {job.version}; {instances} will start"
         return HoldRow(HoldAction.RESUME, kind, name, detail)
-    if info.is_service and (starts or newer):
+    if info.policy.is_service and (starts or newer):
         detail = f"{instances} will start with version {job.version}; any later update is lost"
         return HoldRow(HoldAction.ROLL_BACK, kind, name, detail)
     if starts:

@@ -135,7 +135,7 @@ def _offered(leader: LeaderState | None) -> Mapping[str, list[Resources]]:
 
 def _waiting_jobs(jobs: JobsState) -> Mapping[str, int]:
     return Counter(
-        job.info.role
+        job.info.policy.role
         for name, job in jobs.records.items()
         if name not in jobs.finished and (name in jobs.waiting or job.unstarted)
     )

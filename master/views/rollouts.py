@@ -36,7 +36,7 @@ def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Ro
     if reason := _find_failure(registry, job):
         return Rollout("failed", reason, *update)
     name = job.info.name
-    started_by_ms = now_ms - job.info.update.healthy_ms
+    started_by_ms = now_ms - job.info.policy.update.healthy_ms
     instances = registry.jobs.instances.get(name, {})
     tasks = (serving_task(registry, name, number) for number in range(job.info.count))
     is_complete = (
@@ -73,6 +73,10 @@ def _find_failure(registry: RegistryState, job: JobRecord) -> str:
         last = registry.jobs.attempts.latest(name, number)
         if last is None or last.attempt != registry.jobs.instances[name][number].attempt:
             continue
-        if last.is_success and last.run_ms < job.info.update.healthy_ms and number < job.info.count:
+        if (
+            last.is_success
+            and last.run_ms < job.info.policy.update.healthy_ms
+            and number < job.info.count
+        ):
             return f"instance {number}: it has exited with code 0 before `min_healthy_time`"
     return ""

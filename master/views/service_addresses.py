@@ -86,5 +86,5 @@ def services_of(registry: RegistryState) -> list[JobRecord]:
     return [
         job
         for job in records
-        if job.info.is_service and job.info.port_count and job.ended_at_ms is None
+        if job.info.policy.is_service and job.info.port_count and job.ended_at_ms is None
     ]

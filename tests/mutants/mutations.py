@@ -47,9 +47,8 @@ class Mutant:
 
     def compile(self) -> CodeType:
         """Return the code of the mutated module. This changes `module`, which mutants share."""
-        mutated = _Replacer(self).visit(self.module)
-        code: CodeType = compile(mutated, self.path, "exec")
-        return code
+        _Replacer(self).visit(self.module)
+        return compile(self.module, self.path, "exec")
 
 
 class _Replacer(ast.NodeTransformer):
@@ -99,3 +98,5 @@ def _mutate(node: ast.AST) -> Iterator[tuple[ast.expr, ast.expr]]:
                     yield node, ast.BoolOp(node.op, operands)
         case ast.Expr(value=ast.Call() as call):
             yield call, ast.Constant(None)
+        case _:
+            pass

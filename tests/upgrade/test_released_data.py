@@ -65,4 +65,4 @@ def test_every_record_of_a_snapshot_is_read() -> None:
     for line in (RECORDED / "snapshot-1.0.0").read_text(encoding="ascii").splitlines():
         section, digits = line.split()
         decoder.take(msgpack.encode((section, [Raw(bytes.fromhex(digits))])))
-    assert decoder.state.jobs.records[JobName("web")].info.routes is not None
+    assert decoder.state.jobs.records[JobName("web")].info.run.routes is not None

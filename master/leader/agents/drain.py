@@ -100,7 +100,7 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
             if is_overdue:
                 overdue.append(instance_id)
                 limit -= 1
-            elif jobs.records[instance_id.job].info.is_service and not jobs.is_outgoing(
+            elif jobs.records[instance_id.job].info.policy.is_service and not jobs.is_outgoing(
                 instance_id
             ):
                 moving.setdefault(instance_id.job, []).append(instance_id.number)
@@ -134,7 +134,7 @@ def _move(
     # An instance that is both here and in `moved` has not been stopped yet, or has come back.
     down = moved.keys() | _down_for_update(state, job)
     down.update(state.registry.jobs.surging.get(name, ()))
-    limit = job.info.update.max_parallel - len(down - set(numbers))
+    limit = job.info.policy.update.max_parallel - len(down - set(numbers))
     if limit <= 0 or job.held or job.cancelled:
         return []
     numbers = sorted((n for n in numbers if n < job.info.count), key=lambda n: n not in moved)

@@ -65,7 +65,7 @@ def _order_for_framework(state: LeaderState, task: TaskRecord) -> RunTask:
 
 def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, ...]:
     """Return the addresses of a gang. Its tasks share a fence, so the result is cached by fence."""
-    if not job.info.is_gang:
+    if not job.info.policy.is_gang:
         return ()
     if state.jobs.peers[0] != task.fence:
         attempt = task.instance_id.attempt
@@ -101,11 +101,11 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
         task_info,
         task.fence,
         user="",
-        role=job.info.role,
+        role=job.info.policy.role,
         owner=job.owner,
         predecessor=task.behind,
         results=_plan_results(job, version, number, instance_id.attempt),
-        inputs=tuple(_locate_input(state, job, name) for name in job.info.input_from),
+        inputs=tuple(_locate_input(state, job, name) for name in job.info.policy.input_from),
         secrets=_select_secrets(state.registry, job, version, task.info),
         options=options_of(version, number, task_info, peers),
     )
@@ -123,16 +123,16 @@ def _select_secrets(
     registry: RegistryState, job: JobRecord, info: JobInfo, task: TaskInfo
 ) -> tuple[TaskSecret, ...]:
     """Return the encrypted secrets of a task, or for each of them why the task cannot have it."""
-    if not info.secrets:
+    if not info.run.secrets:
         return ()
     # The task may be of a replaced version, which another user has submitted without secrets.
-    is_current = _program_of(task) == _program_of(info.template)
+    is_current = _program_of(task) == _program_of(info.run.template)
     secrets: list[TaskSecret] = []
-    for use in info.secrets:
-        error = validate_use(registry, job.owner, info.role, use)
+    for use in info.run.secrets:
+        error = validate_use(registry, job.owner, info.policy.role, use)
         if not is_current:
             error = "the job has been updated since the task was created"
-        record = None if error else find_secret(registry, job.owner, info.role, use.name)
+        record = None if error else find_secret(registry, job.owner, info.policy.role, use.name)
         sealed = b"" if record is None else record.sealed
         secrets.append(TaskSecret(use.name, use.variable, use.file, sealed, error or ""))
     return tuple(secrets)
@@ -144,11 +144,13 @@ def _program_of(task: TaskInfo) -> tuple[object, ...]:
 
 
 def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> ResultPlan | None:
-    if not (info.outputs or info.store):
+    if not (info.run.outputs or info.run.store):
         return None
-    prefix = f"{job.store_prefix}/{number}/{attempt}" if info.store else ""
+    prefix = f"{job.store_prefix}/{number}/{attempt}" if info.run.store else ""
     outputs = outputs_of(info, number)
-    return ResultPlan(outputs, info.store, prefix, info.is_default_store, has_image(info.template))
+    return ResultPlan(
+        outputs, info.run.store, prefix, info.run.is_default_store, has_image(info.run.template)
+    )
 
 
 def _locate_input(state: LeaderState, job: JobRecord, name: JobName) -> JobInput:

@@ -43,11 +43,11 @@ def scale_services(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     histories[name] = history  # Move the service to the end of the order.
     history.due_ms = now_ms + INTERVAL_MS
     job = state.registry.jobs.records.get(name)
-    if job is None or job.info.scale is None or job.held or job.cancelled:
+    if job is None or job.info.policy.scale is None or job.held or job.cancelled:
         history.summary = ""
         return []
     samples = samples_of(state.registry, state.agents, name)
-    count = _choose_count(samples, job, job.info.scale, history, now_ms)
+    count = _choose_count(samples, job, job.info.policy.scale, history, now_ms)
     if count == job.info.count or state.registry.restore.is_held:
         return []
     return [propose(state, ScaleJob(name, count, history.summary), now_ms)]
@@ -61,7 +61,7 @@ def _choose_count(
     now_ms: int,
 ) -> int:
     count = job.info.count
-    request = job.info.template.resources.scalar_milli("cpus")
+    request = job.info.run.template.resources.scalar_milli("cpus")
     if history.count != count:
         if history.count is not None:
             # The change is dated to the previous examination, which usually proposed it.

@@ -55,7 +55,7 @@ def on_cron_run_decided(state: LeaderState, command: RunCronJob, now_ms: int) ->
 
 def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | None]:
     """Return the run that is due now, if any, and the time of the next one."""
-    cron = job.info.cron
+    cron = job.info.policy.cron
     schedule = job.schedule
     if cron is None or schedule is None or job.held or job.cancelled:
         return None, None

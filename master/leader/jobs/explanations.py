@@ -81,12 +81,12 @@ def explain(
     name = job.info.name
     info = job.info
     waiting = 0 if job.cancelled else job.unstarted + retrying
-    ports = f" and {pluralize(info.ports, 'port')}" if info.ports else ""
+    ports = f" and {pluralize(info.run.ports, 'port')}" if info.ports else ""
     away = f"{queue.unreachable} unreachable, " if queue.unreachable else ""
     yield (
         f"{name}: {running - queue.unreachable} of {pluralize(info.count, 'instance')} "
         f"running, {away}{waiting + queue.prefetched} waiting; each needs "
-        f"{info.template.resources}{ports}"
+        f"{info.run.template.resources}{ports}"
     )
     if queue.is_braked:
         yield "  the brake holds the replacement of instances, because most agents are unresponsive"
@@ -117,8 +117,8 @@ def explain(
         yield "  the waiting instances are prefetched on agents and start when others finish"
     elif not waiting:
         yield "  no instances are waiting"
-    elif running >= info.max_parallel:
-        yield f"  `max_parallel` allows only {pluralize(info.max_parallel, 'instance')} at a time"
+    elif running >= info.policy.max_parallel:
+        yield f"  `max_parallel` allows only {pluralize(info.policy.max_parallel, 'instance')} at a time"
     elif queue.next_try_ms is not None:
         at = format_clock(queue.next_try_ms)
         yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
@@ -146,11 +146,11 @@ def _explain_obstacles(
     info = job.info
     yield from (f"  {limit}" for limit in queue.limits)
     yield from (f"  {line}" for line in queue.pools)
-    if (info.is_gang or info.is_service) and not queue.can_grow:
+    if (info.policy.is_gang or info.policy.is_service) and not queue.can_grow:
         yield from (f"  {line}" for line in explain_too_few_agents(info, rooms))
     if job.is_updating and running:
         yield "  waiting instances count as down, so the update may pause until they run"
-    if info.is_gang:
+    if info.policy.is_gang:
         yield _explain_gang(info, running, rooms)
     elif retrying:
         # Nobody knows which of the instances that a lost agent had prefetched have started.
@@ -177,7 +177,7 @@ def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
     """Explain why no agent can ever run the job. Return [] if one can or there are none."""
     if _are_permanent(_group_by_reason(job, rooms)):
         return [line.strip() for line in _explain_agents(job, rooms)]
-    if job.is_gang:
+    if job.policy.is_gang:
         return list(explain_too_few_agents(job, rooms))
     return []
 
@@ -185,9 +185,11 @@ def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
 def explain_too_few_agents(job: JobInfo, rooms: list[Room]) -> Iterator[str]:
     """Yield a line if the agents that can run a gang or service are too few for all instances."""
     able = [room for room in rooms if not _are_permanent([unschedulable_reason(job, room)])]
-    most = sum(count_fitting(job, room.total, job.max_per_agent or job.count) for room in able)
+    most = sum(
+        count_fitting(job, room.total, job.policy.max_per_agent or job.count) for room in able
+    )
     if able and most < job.count:
-        blocked = "it" if job.is_gang else "the others"
+        blocked = "it" if job.policy.is_gang else "the others"
         yield (
             f"the agents can run only {most} of its {job.count} instances at a time, so "
             f"{blocked} cannot start unless more are added"
@@ -213,10 +215,10 @@ def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
     if job.update_error:
         yield f"  {job.update_error}"
     if job.is_updating:
-        yield f"  rolling update to version {job.version}: {_pace_text(job.info.update)}"
+        yield f"  rolling update to version {job.version}: {_pace_text(job.info.policy.update)}"
     elif to_restart:
         instances = pluralize(to_restart, "instance")
-        yield f"  {instances} left to restart: {_pace_text(job.info.update)}"
+        yield f"  {instances} left to restart: {_pace_text(job.info.policy.update)}"
 
 
 def _pace_text(pace: UpdatePace) -> str:
@@ -249,7 +251,7 @@ def _explain_agents(
     if _are_permanent(reasons) and not can_grow:
         yield "  no agent can ever run it, unless a larger or matching one is added"
     able = reasons.pop(None, None)
-    if able is not None and not job.is_gang and starts_soon:
+    if able is not None and not job.policy.is_gang and starts_soon:
         yield f"  {_agents(len(able), _HAVE)} room: instances will start shortly"
     for reason, found in sorted(reasons.items(), key=lambda item: str(item[0])):
         assert reason is not None
@@ -314,7 +316,7 @@ def _listed(names: Sequence[str]) -> str:
 
 def _detail(job: JobInfo, reason: UnschedulableReason, room: Room, holder_of: HolderOf) -> str:
     if reason is UnschedulableReason.BUSY:
-        needed = job.template.resources.scalars
+        needed = job.run.template.resources.scalars
         short = (name for name, milli in needed if room.free.scalar_milli(name) < milli)
         holder = holder_of(room.agent_id, next(short, ""))
         missing = _missing(job, room.free, "free")
@@ -339,15 +341,15 @@ def _detail(job: JobInfo, reason: UnschedulableReason, room: Room, holder_of: Ho
 
 def _missing(job: JobInfo, found: Resources, which: str) -> str:
     """Describe the resources that are insufficient for one instance."""
-    needed = job.template.resources.scalars
+    needed = job.run.template.resources.scalars
     amounts = ((name, found.scalar_milli(name), milli) for name, milli in needed)
     short = [f"{name}:{milli_text(has)}" for name, has, milli in amounts if has < milli]
-    static = {name: spans for name, spans in job.template.resources.ranges if name == PORTS}
+    static = {name: spans for name, spans in job.run.template.resources.ranges if name == PORTS}
     if not found.covers(Resources.of(ranges=static)):
         if which == "total":
             return "a static port is not among its ports; add it to the agent's --ports"
         return f"a static port is not {which}"
-    if number_of_ports(found) < job.ports:
+    if number_of_ports(found) < job.run.ports:
         short.append(f"{PORTS}:{number_of_ports(found)}")
     return f"{', '.join(short) or 'ranges or sets'} {which}"
 
@@ -359,7 +361,7 @@ def explain_cron_job(job: JobRecord, schedule: CronState, next_run_ms: int | Non
         next_run_ms: The time of the next run, None if there is none, or 0 if not yet known.
     """
     name = job.info.name
-    cron = job.info.cron
+    cron = job.info.policy.cron
     assert cron is not None
     yield f"{name}: cron job with schedule {cron.schedule} ({cron.time_zone})"
     if job.cancelled:

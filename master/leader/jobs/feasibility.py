@@ -229,7 +229,7 @@ def assess(snapshot: Snapshot, wanted: int) -> Verdict:
         if fitting >= allowed:
             break
         fitting += count_placeable(job, room, allowed - fitting)
-    least = wanted if job.is_gang else 1
+    least = wanted if job.policy.is_gang else 1
     if fitting >= least:
         return Verdict(fitting)
     # A lasting obstacle comes first, because removing any other would not help.
@@ -240,11 +240,11 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     """Return the part of `assess` that needs no agents: `max_parallel` and quotas."""
     cluster = snapshot.cluster
     job = snapshot.job
-    needed = job.template.resources
-    least = wanted if job.is_gang else 1
+    needed = job.run.template.resources
+    least = wanted if job.policy.is_gang else 1
     # Proposed starts count, or two turns before a commit could both use the last slot.
     active = number_active(cluster.registry, job) + cluster.jobs.starts.count(job.name)
-    count = min(wanted, job.max_parallel - active + snapshot.stopped)
+    count = min(wanted, job.policy.max_parallel - active + snapshot.stopped)
     if count < least:
         return Verdict(0, Obstacle.MAX_PARALLEL)
     order = cluster.allocator.order
@@ -253,12 +253,12 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     cluster.update_shares()
     with order.assuming(released=snapshot.released):
         reserved = [*cluster.jobs.reservations.quota_against(job), *snapshot.planned.items()]
-        count = times_within(needed, order.headroom(job.role, reserved), count)
+        count = times_within(needed, order.headroom(job.policy.role, reserved), count)
         if count < least:
             return Verdict(0, Obstacle.QUOTA)
         if snapshot.may_grow:
             return Verdict(count)
-        unguaranteed = times_within(needed, order.unguaranteed(jobs_of(job.role)), count)
+        unguaranteed = times_within(needed, order.unguaranteed(jobs_of(job.policy.role)), count)
     reservation = cluster.jobs.reservations.by_job.get(job.name)
     replacements = 0
     if reservation is not None and reservation.purpose is Purpose.REPLACEMENT:
@@ -275,15 +275,15 @@ def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     cluster = snapshot.cluster
     job = snapshot.job
     least = job.min_started
-    most = job.max_per_agent or _UNLIMITED
-    limits = cluster.allocator.order.limits_of(job.role)
-    if times_within(job.template.resources, limits, least) < least:
+    most = job.policy.max_per_agent or _UNLIMITED
+    limits = cluster.allocator.order.limits_of(job.policy.role)
+    if times_within(job.run.template.resources, limits, least) < least:
         return Obstacle.QUOTA_TOO_SMALL
     eligible = _eligible_agents(cluster, job)
     if sum(min(per_agent, most) * len(agent_ids) for per_agent, agent_ids in eligible) < least:
         return Obstacle.NO_AGENT
     # Running instances are no obstacle if they stop first, as those of a gang always do.
-    if job.max_per_agent is None or job.is_gang or snapshot.stopped:
+    if job.policy.max_per_agent is None or job.policy.is_gang or snapshot.stopped:
         return None
     is_below = (snapshot.running_on(agent_id) < most for agent_id in eligible_agents(cluster, job))
     if any(is_below):
@@ -296,7 +296,7 @@ def count_possible(cluster: Cluster, job: JobInfo, without: Container[AgentId]) 
     possible = 0
     for per_agent, agent_ids in _eligible_agents(cluster, job):
         remaining = sum(1 for agent_id in agent_ids if agent_id not in without)
-        possible += min(per_agent, job.max_per_agent or per_agent) * remaining
+        possible += min(per_agent, job.policy.max_per_agent or per_agent) * remaining
     return possible
 
 
@@ -319,16 +319,22 @@ def candidate_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
             return job.accepts(agents[agent_id].info.attributes)
         return False
 
-    return index.search((job.template.resources, job.ports, job.constraints), fits)
+    return index.search((job.run.template.resources, job.run.ports, job.policy.constraints), fits)
 
 
 def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
     """Return groups of agents, each with the number of instances that one of them could run."""
     update_agent_index(cluster)
     index = cluster.jobs.agents
-    volumes = tuple(host_volumes_of(job.template))
+    volumes = tuple(host_volumes_of(job.run.template))
     # The key must have everything that the loop below reads from the job.
-    key = job.template.resources, job.ports, job.constraints, needs_bridge(job), volumes
+    key = (
+        job.run.template.resources,
+        job.run.ports,
+        job.policy.constraints,
+        needs_bridge(job),
+        volumes,
+    )
     found = index.eligible.get(key)
     unseen: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = {}
     if found is None:
@@ -366,7 +372,7 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return UnschedulableReason.DRAINING
     if room.is_short_of_space:
         return UnschedulableReason.SHORT_OF_SPACE
-    if job.max_per_agent is not None and room.running >= job.max_per_agent:
+    if job.policy.max_per_agent is not None and room.running >= job.max_per_agent:
         return UnschedulableReason.MAX_PER_AGENT
     if room.is_failing:
         return UnschedulableReason.FAILING
@@ -382,15 +388,15 @@ def count_placeable(job: JobInfo, room: Room, limit: int) -> int:
     """Return how many instances the agent can run now, up to `limit`."""
     if unschedulable_reason(job, room) is not None:
         return 0
-    if job.max_per_agent is not None:
-        limit = min(limit, job.max_per_agent - room.running)
+    if job.policy.max_per_agent is not None:
+        limit = min(limit, job.policy.max_per_agent - room.running)
     return count_fitting(job, room.free, limit)
 
 
 def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason | None:
     if not capacity.can_bridge and needs_bridge(job):
         return UnschedulableReason.NO_BRIDGE
-    for volume in host_volumes_of(job.template):
+    for volume in host_volumes_of(job.run.template):
         roots = (f"{root.rstrip('/')}/" for root in capacity.volume_roots)
         if not f"{volume.host_path}/".startswith(tuple(roots)):
             return UnschedulableReason.NO_VOLUME
@@ -401,18 +407,18 @@ def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason 
 
 def needs_bridge(job: JobInfo) -> bool:
     """Return whether the job needs the agent's bridge. Images use podman's own bridge."""
-    container = job.template.container
+    container = job.run.template.container
     return container is not None and container.network is Network.BRIDGE
 
 
 def is_enough(job: JobInfo, resources: Resources) -> bool:
     """Return whether the resources suffice for one instance."""
-    has_ports = not job.ports or number_of_ports(resources) >= job.port_count
-    return has_ports and resources.covers(job.template.resources)
+    has_ports = not job.run.ports or number_of_ports(resources) >= job.port_count
+    return has_ports and resources.covers(job.run.template.resources)
 
 
 def count_fitting(job: JobInfo, resources: Resources, limit: int) -> int:
     """Return how many instances fit into the resources, up to `limit`."""
-    if job.ports:
-        limit = min(limit, number_of_ports(resources) // job.ports)
-    return resources.times_covered(job.template.resources, limit)
+    if job.run.ports:
+        limit = min(limit, number_of_ports(resources) // job.run.ports)
+    return resources.times_covered(job.run.template.resources, limit)

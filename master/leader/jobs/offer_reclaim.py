@@ -64,7 +64,7 @@ def _choose_offers(
     """Return the offers to rescind for a job, and how many instances it should then start."""
     info = job.info
     agent_ids = [offer.agent_id for offer in offers]
-    if info.is_gang:
+    if info.policy.is_gang:
         agent_ids += candidate_agents(state, info)  # It may need offered and free room together.
     snapshot = Snapshot(state, info, dict.fromkeys(agent_ids))
     for offer in offers:

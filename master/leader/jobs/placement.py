@@ -30,7 +30,7 @@ class Placer:
         self._fitting: list[tuple[Score, Room]] = []
         for room in rooms:
             if unschedulable_reason(job, room) is None:
-                self._fitting.append((score(job.strategy, room), room))
+                self._fitting.append((score(job.policy.strategy, room), room))
         heapify(self._fitting)
 
     def place(self, count: int) -> dict[AgentId, int]:
@@ -40,7 +40,7 @@ class Placer:
             The number of instances for each chosen agent.
         """
         placed: dict[AgentId, int] = {}
-        is_packing = self._job.strategy is Strategy.PACK
+        is_packing = self._job.policy.strategy is Strategy.PACK
         while count > 0 and self._fitting:
             _, room = heappop(self._fitting)
             # The best agent to pack stays the best until it is full.
@@ -84,14 +84,14 @@ class Placer:
         return best.agent_id
 
     def _take(self, room: Room, count: int) -> None:
-        room.free -= self._job.template.resources.times(count)
-        if self._job.ports:
-            picked = self._ports.pick(room.agent.info, room.free, count * self._job.ports)
+        room.free -= self._job.run.template.resources.times(count)
+        if self._job.run.ports:
+            picked = self._ports.pick(room.agent.info, room.free, count * self._job.run.ports)
             room.free -= as_resources(picked)
             room.ports += picked
         room.running += count
         if unschedulable_reason(self._job, room) is None:
-            heappush(self._fitting, (score(self._job.strategy, room), room))
+            heappush(self._fitting, (score(self._job.policy.strategy, room), room))
 
 
 def find_home(registry: RegistryState, job: JobInfo, number: int) -> AgentId | None:
@@ -99,7 +99,7 @@ def find_home(registry: RegistryState, job: JobInfo, number: int) -> AgentId | N
 
     The instance returns there if there is room, unless a user has moved it.
     """
-    if not has_writable_volume(job.template):
+    if not has_writable_volume(job.run.template):
         return None
     instance = registry.jobs.instance(job.name, number)
     latest = registry.jobs.attempts.latest(job.name, number)
@@ -137,7 +137,7 @@ def missing_share(job: JobInfo, room: Room) -> int:
     total = dict(room.total.scalars)
     shortfalls = (
         _WHOLE * (milli - free.get(name, 0)) // total.get(name, 1)
-        for name, milli in job.template.resources.scalars
+        for name, milli in job.run.template.resources.scalars
     )
     return max(shortfalls, default=0)
 

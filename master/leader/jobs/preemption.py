@@ -74,14 +74,16 @@ def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
         return
     lowest: dict[str, int] = {}
     for job in filter(None, map(jobs.records.get, jobs.running)):
-        lowest[job.info.role] = min(job.info.priority, lowest.get(job.info.role, job.info.priority))
+        lowest[job.info.policy.role] = min(
+            job.info.policy.priority, lowest.get(job.info.role, job.info.priority)
+        )
     since_ms = state.wall_ms(now_ms) - OWED_AFTER_MS
     for role in scheduler.queue.roles:
         is_short = order.is_below_guarantee(role)
         # This bounds the work. A job further back cannot preempt until it has moved up.
         names = islice(scheduler.queue.of(role), JOBS_PER_ROLE_MAX)
         for job in filter(None, map(jobs.records.get, names)):
-            priority = job.info.priority
+            priority = job.info.policy.priority
             if not is_short and priority - lowest.get(role, priority) < PRIORITY_DISTANCE:
                 break  # The queue is ordered by priority, so later jobs have no victims either.
             if scheduler.waiting.since_ms[job.info.name] <= since_ms:
@@ -101,13 +103,13 @@ def _preempt_for(
     waiting = len(scheduler.startable(job, PREEMPTED_FOR_MAX, wall_ms))
     state.update_shares()
     order = state.allocator.order
-    owed = order.times_owed(info.role, info.template.resources, waiting)
+    owed = order.times_owed(info.policy.role, info.run.template.resources, waiting)
     # Otherwise several jobs of the role would each preempt for the same unmet guarantee.
     owed -= _number_promised(order, scheduler.reservations, info, waiting)
     has_waited = wall_ms - scheduler.waiting.since_ms[info.name] >= PREEMPT_AFTER_MS
     # Until the longer delay has passed, only the guarantee justifies a victim.
     wanted = waiting if has_waited else owed
-    least = waiting if info.is_gang else 1
+    least = waiting if info.policy.is_gang else 1
     if not waiting or wanted < least:
         return []
     plan = _Plan(Snapshot(state, info), owed, has_waited=has_waited)
@@ -119,8 +121,8 @@ def _preempt_for(
     count = plan.agents.total()
     reservation = Reservation(
         purpose=Purpose.PREEMPTION,
-        role=info.role,
-        per_instance=info.template.resources.amounts,
+        role=info.policy.role,
+        per_instance=info.run.template.resources.amounts,
         instances=count,
         agents=plan.agents,
         made_ms=now_ms,
@@ -142,14 +144,14 @@ def _number_promised(order: RoleTree, reservations: Reservations, job: JobInfo, 
     amounts = [
         reservation.per_instance.times(reservation.instances)
         for reservation in reservations.with_purpose(Purpose.PREEMPTION).values()
-        if reservation.role == job.role
+        if reservation.role == job.policy.role
     ]
     if not amounts:
         return 0
-    needed = job.template.resources
-    with order.assuming(used={jobs_of(job.role): sum(amounts, NOTHING)}):
-        left = order.times_owed(job.role, needed, limit)
-    return order.times_owed(job.role, needed, limit) - left
+    needed = job.run.template.resources
+    with order.assuming(used={jobs_of(job.policy.role): sum(amounts, NOTHING)}):
+        left = order.times_owed(job.policy.role, needed, limit)
+    return order.times_owed(job.policy.role, needed, limit) - left
 
 
 class _Plan:
@@ -211,7 +213,9 @@ class _Plan:
                     self.snapshot.release(task)
             self._candidates[agent_id] = sorted(filter(self._may_stop, tasks), key=self._rank)
         found = (task for tasks in self._candidates.values() for task in tasks)
-        self._own_role = sorted((task for task in found if task.role == job.role), key=self._rank)
+        self._own_role = sorted(
+            (task for task in found if task.role == job.policy.role), key=self._rank
+        )
 
     def _may_stop(self, task: TaskRecord) -> bool:
         registry = self.snapshot.cluster.registry
@@ -223,17 +227,19 @@ class _Plan:
         other = registry.jobs.records.get(task.instance_id.job)
         if other is None:
             return False
-        if task.role != job.role:
+        if task.role != job.policy.role:
             return self._owed > 0  # Priorities give no right to the resources of another role.
-        return self._has_waited and other.info.priority <= job.priority - PRIORITY_DISTANCE
+        return self._has_waited and other.info.policy.priority <= job.priority - PRIORITY_DISTANCE
 
     def _priority_of(self, task: TaskRecord) -> int:
-        return self.snapshot.cluster.registry.jobs.records[task.instance_id.job].info.priority
+        return self.snapshot.cluster.registry.jobs.records[
+            task.instance_id.job
+        ].info.policy.priority
 
     def _rank(self, task: TaskRecord) -> tuple[int, bool, int, str]:
         """Order victims. An `at_most_once` instance cannot run again, and a new one loses least."""
         other = self.snapshot.cluster.registry.jobs.records[task.instance_id.job].info
-        return other.priority, other.is_at_most_once, -task.fence, task.info.task_id
+        return other.policy.priority, other.policy.is_at_most_once, -task.fence, task.info.task_id
 
     def _agents_by_victim(self) -> list[AgentId]:
         """Return the agents without candidates, then the others by their cheapest victim."""
@@ -288,7 +294,7 @@ class _Plan:
     ) -> Iterator[TaskRecord]:
         """Yield the tasks that may still be stopped. Every other role keeps its guarantee."""
         order = self.snapshot.cluster.allocator.order
-        role = self.snapshot.job.role
+        role = self.snapshot.job.policy.role
         for task in tasks:
             if priority is None or self._priority_of(task) > priority:
                 return

@@ -138,7 +138,7 @@ def _plan_prefetch(
         return None
     placed = tuple(PrefetchQueue(behind, tuple(queued)) for behind, queued in queues.items())
     command = PrefetchInstances(
-        name, placed, job.info.role, limits_on(state.registry, job.info.role)
+        name, placed, job.info.policy.role, limits_on(state.registry, job.info.role)
     )
     state.jobs.prefetches.begin(command)
     return command
@@ -194,9 +194,9 @@ def _is_next(state: PlanContext, job: JobRecord, task: TaskRecord, now_ms: int) 
         holder_of(offer): offer.resources.amounts for offer in state.ledger.offers_of(agent_id)
     }
     return state.allocator.is_next(
-        jobs_of(info.role),
+        jobs_of(info.policy.role),
         agent_id,
-        info.template.resources,
+        info.run.template.resources,
         has_fitting_job=has_fitting_job,
         now_ms=now_ms,
         offered=offered,

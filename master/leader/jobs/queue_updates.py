@@ -44,7 +44,7 @@ def update_jobs(state: QueueContext, names: Iterable[JobName], now_ms: int) -> N
         requeue(state, name, now_ms)
         job = jobs.records.get(name)
         if job is not None and name in scheduler.queue:
-            wake(state, job.info.role, now_ms)
+            wake(state, job.info.policy.role, now_ms)
             if not was_queued:
                 scheduler.uncompared.append(name)
                 due_ms = now_ms + RECLAIM_OFFERS_AFTER_MS
@@ -121,7 +121,7 @@ def _needs_reservation(jobs: JobsState, scheduler: PlanMemory, job: JobRecord | 
         return False
     name = job.info.name
     reservation = scheduler.reservations.by_job[name]
-    if reservation.per_instance != job.info.template.resources.amounts:
+    if reservation.per_instance != job.info.run.template.resources.amounts:
         return False  # The room was planned for another version of the job.
     if name in scheduler.queue:
         return True

@@ -92,7 +92,7 @@ def replace_instances(
 
 def _list_options(registry: RegistryState, job: JobRecord, numbers: Sequence[int]) -> list[_Option]:
     """Return the ways to replace instances, those that cost the least availability first."""
-    if not job.info.update.surges:
+    if not job.info.policy.update.surges:
         return [_Option(numbers, surges=False)]
     name = job.info.name
     healthy: list[int] = []
@@ -133,14 +133,14 @@ def find_replaceable(
     instances = registry.jobs.instances.get(info.name, {})
     # Instances that are down already have the first claim on any room.
     pending = {number: None for number in _numbers_down(cluster, job) if number not in numbers}
-    if info.is_gang:
+    if info.policy.is_gang:
         # Stopping one instance stops the whole gang, so all others count as down.
         pending = dict.fromkeys(number for number in instances if number not in numbers[:1])
         numbers = numbers[:1]
         limit = 1
     snapshot = Snapshot(cluster, info, eligible_agents(cluster, info))
     for agent_id, room in snapshot.rooms.items():
-        if info.is_gang:
+        if info.policy.is_gang:
             room.is_failing = False  # A gang uses failing agents as a last resort.
         if takes_offers:
             for offer in cluster.ledger.offers_of(agent_id):
@@ -162,12 +162,12 @@ def find_replaceable(
             trial.release(task)
         # A stop changes only one agent, so the others need not be counted again.
         gained = _count_on(trial, task.agent_id) - _count_on(snapshot, task.agent_id)
-        wanted = info.count if info.is_gang else len(pending) + len(chosen) + 1
+        wanted = info.count if info.policy.is_gang else len(pending) + len(chosen) + 1
         if fitting + gained >= wanted and assess_limits(trial, wanted).instances == wanted:
             snapshot = trial
             fitting += gained
             chosen.append(number)
-    wanted = info.count if info.is_gang else len(pending) + len(chosen)
+    wanted = info.count if info.policy.is_gang else len(pending) + len(chosen)
     count = assess(snapshot, wanted).instances
     placer = Placer(info, snapshot.rooms.values(), PortPicker())
     # A start prefers the agent with the data, so the reservation must prefer it too.
@@ -184,9 +184,9 @@ def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
     task = cluster.registry.task_of_instance(job.info.name, number)
     others = [agent_id for agent_id in eligible_agents(cluster, info) if agent_id != task.agent_id]
     snapshot = Snapshot(cluster, info, others)
-    if info.is_gang:
+    if info.policy.is_gang:
         has_room = bool(others)
-    elif info.is_service:
+    elif info.policy.is_service:
         for agent_id in others:
             for offer in cluster.ledger.offers_of(agent_id):
                 snapshot.rescind(offer)
@@ -198,7 +198,7 @@ def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
         has_room = bool(reasons - {UnschedulableReason.MAX_PER_AGENT})
     if not has_room:
         return False
-    if not info.is_service:
+    if not info.policy.is_service:
         return True
     # Instances of the service that are down already may need the same room.
     chosen, _ = find_replaceable(cluster, job, [number], 1, takes_offers=True)
@@ -212,14 +212,14 @@ def reserve_replacements(
     info = job.info
     instances = cluster.registry.jobs.instances[job.info.name]
     # This replaces the job's earlier reservation, so it must cover those instances too.
-    if info.is_gang:
+    if info.policy.is_gang:
         stopped = list(instances)
     else:
         stopped = [*_numbers_down(cluster, job), *numbers]
     reservation = Reservation(
         purpose=Purpose.REPLACEMENT,
-        role=info.role,
-        per_instance=info.template.resources.amounts,
+        role=info.policy.role,
+        per_instance=info.run.template.resources.amounts,
         instances=agents.total(),
         agents=agents,
         made_ms=now_ms,
@@ -235,7 +235,7 @@ def keep_room_for_replacements(state: PlanContext, name: JobName, now_ms: int) -
     """
     job = state.registry.jobs.records.get(name)
     jobs = state.registry.jobs
-    if job is None or not job.info.is_service or job.held or job.cancelled:
+    if job is None or not job.info.policy.is_service or job.held or job.cancelled:
         return
     down = _numbers_down(state, job)
     reasons = {jobs.instances[name][number].stopping for number in down}

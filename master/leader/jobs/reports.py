@@ -91,7 +91,7 @@ def on_instance_reports_decided(
 
 def _on_services_exited(state: QueueContext, names: Iterable[JobName], now_ms: int) -> None:
     for job in filter(None, map(state.registry.jobs.records.get, names)):
-        if job.info.is_service:
+        if job.info.policy.is_service:
             on_services_changed(state, now_ms)
             if state.jobs.is_down_in_update(job.info.name):
                 keep_room_for_replacements(state, job.info.name, now_ms)
@@ -148,7 +148,7 @@ def _record_work_done(
     job = jobs.records[name]
     if update.fence < job.restart_before:
         return  # It was stopped for a restart.
-    if update.task_id in rollout.healthy_since_ms or job.info.template.health_check is None:
+    if update.task_id in rollout.healthy_since_ms or job.info.run.template.health_check is None:
         rollout.proven.add((number, instance.version))
 
 

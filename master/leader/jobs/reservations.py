@@ -88,7 +88,7 @@ def _reserve_for_starving(
         job = state.registry.jobs.records.get(name)
         if job is None:
             continue
-        if holder_of_role.get(job.info.role, name) != name:
+        if holder_of_role.get(job.info.policy.role, name) != name:
             continue  # Another job has the role's only reservation.
         current = reservations.by_job.get(name)
         if current is not None and current.agents:
@@ -110,7 +110,7 @@ def _reserve_for_starving(
             waiting.restart_wait(name, state.wall_ms(now_ms))
             continue
         reservations.put(name, planned)
-        holder_of_role[job.info.role] = name
+        holder_of_role[job.info.policy.role] = name
         if not waits_for_quota:
             may_take_agents = False
         update_jobs(state, (name,), now_ms)
@@ -171,12 +171,12 @@ def _plan(
         agents = _fill_agents(best_case, count)
     return Reservation(
         purpose=Purpose.STARVATION,
-        role=info.role,
-        per_instance=info.template.resources.amounts,
+        role=info.policy.role,
+        per_instance=info.run.template.resources.amounts,
         instances=count,
         agents=agents,
         made_ms=now_ms,
-        priority=info.priority,
+        priority=info.policy.priority,
     )
 
 
@@ -193,7 +193,7 @@ def _fill_agents(snapshot: Snapshot, count: int) -> Counter[AgentId]:
 
 def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:
     """Return how many more instances fit into an equal share, but at least one if none runs."""
-    instance_share = max(1, dominant_share(job.template.resources.scalars, order.cluster))
+    instance_share = max(1, dominant_share(job.run.template.resources.scalars, order.cluster))
     # A starving job has a rival, even if both are in the only role.
     equal_share = WHOLE_CLUSTER // max(2, len(order))
     fair_count = max(1, equal_share // instance_share)
@@ -262,7 +262,7 @@ def _service_usage(registry: RegistryState) -> _ServiceUsage:
     usage = _ServiceUsage()
     for name in registry.jobs.running:
         job = registry.jobs.records.get(name)
-        if job is None or not job.info.is_service or job.cancelled:
+        if job is None or not job.info.policy.is_service or job.cancelled:
             continue
         for number, instance in registry.jobs.instances.get(name, {}).items():
             if instance.is_running and instance.stopping is None:

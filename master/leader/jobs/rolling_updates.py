@@ -87,7 +87,7 @@ def _next_step(
             is_up = True
             since_ms = rollout.healthy_since_ms.get(task_id, now_ms)
             healthy_since_ms[task_id] = since_ms
-            if now_ms - since_ms >= job.info.update.healthy_ms:
+            if now_ms - since_ms >= job.info.policy.update.healthy_ms:
                 rollout.proven.add((number, instance.version))
         # An instance counts against `max_parallel` until it is proven and its surge is over, so
         # that a version which fails late does not replace all instances first.
@@ -103,7 +103,7 @@ def _next_step(
             return [propose(state, FinishUpdate(name, job.version), now_ms)]
         rollouts.end(name)  # The end of a restart needs no command.
         return []
-    limit = job.info.update.max_parallel - down
+    limit = job.info.policy.update.max_parallel - down
     if limit <= 0:
         return []
     # Replace unhealthy instances first, since that costs no availability.

@@ -112,7 +112,7 @@ class JobScheduler:
             self._forget(name)
             return
         self.rollouts.track(job)
-        if job.info.scale is None:
+        if job.info.policy.scale is None:
             self.scaling.pop(name, None)
         elif name not in self.scaling:
             self.scaling[name] = ScalingHistory()
@@ -137,9 +137,9 @@ class JobScheduler:
         """
         if job.held or job.cancelled or job.ended_at_ms is not None:
             return []
-        if job.info.is_gang:
+        if job.info.policy.is_gang:
             return self._startable_gang(job, wall_ms)
-        limit = min(limit, job.info.max_parallel - self.number_running(job.info.name))
+        limit = min(limit, job.info.policy.max_parallel - self.number_running(job.info.name))
         return self.next_numbers(job, limit, wall_ms)
 
     def next_numbers(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]:
@@ -178,7 +178,7 @@ class JobScheduler:
         if not is_preempting:
             self.preemption.unfinished.discard(name)
             self.waiting.end_wait(name)
-        counts = self.starts.begin(start, job.template.resources)
+        counts = self.starts.begin(start, job.run.template.resources)
         self.reservations.consume(name, counts)
 
     def wake_for_retry(self, job: JobRecord) -> None:
@@ -188,7 +188,7 @@ class JobScheduler:
         due = [self.jobs.instances[name][number].not_before_ms for number in waiting]
         if not due or job.held or job.cancelled:
             self.waiting.retry_at_ms.pop(name, None)
-        elif job.info.is_gang:
+        elif job.info.policy.is_gang:
             self.waiting.retry_at_ms[name] = max(due)  # A gang waits for its last instance.
         else:
             self.waiting.retry_at_ms[name] = min(due)

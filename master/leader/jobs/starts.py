@@ -127,7 +127,7 @@ def _quantum(order: RoleTree, job: JobInfo) -> int:
     if len(order) == 1:
         # No other participant competes, so a shorter turn would be no fairer.
         return STARTED_MAX
-    share = max(1, dominant_share(job.template.resources.scalars, order.cluster))
+    share = max(1, dominant_share(job.run.template.resources.scalars, order.cluster))
     return min(STARTED_MAX, max(1, WHOLE_CLUSTER // TURNS_PER_CLUSTER // share))
 
 
@@ -139,7 +139,7 @@ def try_to_start(
     numbers = state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms))
     if not numbers:
         return Obstacle.MAX_PARALLEL
-    wanted = len(numbers) if info.is_gang else min(limit, len(numbers))
+    wanted = len(numbers) if info.policy.is_gang else min(limit, len(numbers))
     # Limits need no agents, so a job that they block costs no search.
     allowed, obstacle = assess_limits(snapshot, wanted)
     if obstacle is not None:
@@ -154,7 +154,7 @@ def try_to_start(
         snapshot.add(home)
     if not snapshot.rooms:
         return Obstacle.BUSY
-    if info.is_gang:
+    if info.policy.is_gang:
         placed = _place_gang(snapshot, numbers, state.jobs.ports)
     else:
         if len(numbers) < STARTED_MAX and info.name in state.registry.jobs.waiting:
@@ -175,7 +175,7 @@ def _search(snapshot: Snapshot, count: int) -> None:
     for agent_id in candidate_agents(snapshot.cluster, job):
         room = snapshot.add(agent_id)
         # A job that spreads keeps searching for agents that run none of its instances.
-        is_crowded = job.strategy is Strategy.SPREAD and room.running > 0
+        is_crowded = job.policy.strategy is Strategy.SPREAD and room.running > 0
         if not is_crowded and unschedulable_reason(job, room) is None:
             missing -= 1
         if not missing:
@@ -222,7 +222,7 @@ def avoids_until_ms(cluster: Cluster, job: JobInfo, instance: Instance) -> int:
     """Return the wall-clock time from which an instance may run on an agent that it avoids."""
     has_others = any(agent_id not in instance.avoid for agent_id in eligible_agents(cluster, job))
     # Waiting is pointless without another agent, and would cost a service its availability.
-    if not instance.avoid or not has_others or job.is_service:
+    if not instance.avoid or not has_others or job.policy.is_service:
         return 0
     return instance.not_before_ms + AVOID_MS
 
@@ -279,13 +279,13 @@ def _promise(
         assignment = AgentAssignment(
             agent_id, tuple(started), tuple(snapshot.rooms[agent_id].ports)
         )
-        needed = _times(info.template.resources, len(started), assignment.ports)
-        state.ledger.promise(agent_id, jobs_of(info.role), needed)
+        needed = _times(info.run.template.resources, len(started), assignment.ports)
+        state.ledger.promise(agent_id, jobs_of(info.policy.role), needed)
         starts.append(assignment)
     # The command carries the version and the limits that it was planned with, so that it is refused
     # if they change before it is applied.
-    limits = limits_on(state.registry, info.role)
-    start = StartInstances(info.name, tuple(starts), job.version, info.role, limits)
+    limits = limits_on(state.registry, info.policy.role)
+    start = StartInstances(info.name, tuple(starts), job.version, info.policy.role, limits)
     state.jobs.begin_start(info, start)
     # The next turn must see this start in the shares, although it is not committed yet.
     state.update_shares()

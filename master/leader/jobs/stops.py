@@ -236,7 +236,7 @@ def _overdue(
     for task in registry.tasks_of_agent(agent_id):
         if task.framework_id != JOBS or not is_awaited(registry, task):
             continue
-        patience_ms = registry.jobs.records[task.instance_id.job].info.lost_after_ms
+        patience_ms = registry.jobs.records[task.instance_id.job].info.policy.lost_after_ms
         if patience_ms is None or registry.restore.protects(task):
             continue
         if lost_for_ms >= patience_ms:
@@ -259,7 +259,7 @@ def _should_stop(registry: RegistryState, job: JobRecord, number: int) -> bool:
 
 def _uses_rolling_restart(job: JobRecord) -> bool:
     # The instances of a gang can only start together.
-    return job.info.is_service and not job.info.is_gang
+    return job.info.policy.is_service and not job.info.policy.is_gang
 
 
 def needs_restart(registry: RegistryState, job: JobRecord, number: int, instance: Instance) -> bool:

@@ -67,7 +67,7 @@ def _choose_step(
         if not agents.is_working(registry.task_of_instance(name, number).agent_id):
             return None  # Its health is unknown.
         # Meanwhile, load balancers learn the new address, and the old one finishes its requests.
-        if for_ms < job.info.update.healthy_ms:
+        if for_ms < job.info.policy.update.healthy_ms:
             return None
         return SurgeStep.RETIRE
     is_stuck = not (instance.is_running or instance.failures) and for_ms >= NO_ROOM_MS

@@ -129,7 +129,7 @@ def _place_job(
     wanted = assess_limits(snapshot, waiting).instances
     if not wanted:
         return
-    if job.is_gang:  # If guarantees leave it too little, one more machine may be enough.
+    if job.policy.is_gang:  # If guarantees leave it too little, one more machine may be enough.
         startable = max(startable, wanted - 1)
     since_ms = state.pools.demand.since_ms.get(name, now_ms)
     demand.since_ms[name] = since_ms
@@ -170,12 +170,14 @@ def _place_job(
             placed.append((room, min(per_machine, left)))
             left -= min(per_machine, left)
             yield 1
-    if job.is_gang and left:
+    if job.policy.is_gang and left:
         return  # Machines for a part of a gang would only idle.
 
     # Record the placements, so that later jobs of this round do not count on the same room.
-    needed = job.template.resources.amounts
-    trial.planned[job.role] = trial.planned.get(job.role, NOTHING) + needed.times(wanted - left)
+    needed = job.run.template.resources.amounts
+    trial.planned[job.policy.role] = trial.planned.get(job.role, NOTHING) + needed.times(
+        wanted - left
+    )
     for room, count in placed:
         used = room.free.common(needed.times(count))
         room.free -= used

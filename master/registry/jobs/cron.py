@@ -58,7 +58,7 @@ class RunCronJob(JobCommand):
         runs = [name for name in schedule.runs if name in state.jobs.records]
         active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
         name = run_name(self.job, self.due_ms)
-        overlap = job.info.cron.overlap if job.info.cron is not None else Overlap.SKIP
+        overlap = job.info.policy.cron.overlap if job.info.cron is not None else Overlap.SKIP
         error = None
         if (active and overlap is Overlap.SKIP) or len(active) >= ACTIVE_MAX:
             error = EARLIER_RUN
@@ -76,7 +76,7 @@ class RunCronJob(JobCommand):
                 replaced = earlier.cancelled or f"{name} takes its place"
                 state.jobs.put(replace(earlier, cancelled=replaced), commit.at_ms)
         if name not in state.jobs.records:
-            info = replace(job.info, name=name, cron=None)
+            info = replace(job.info, name=name).with_policy(cron=None)
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
             run = run.starting_at(state.restore.first_attempt)
             state.jobs.put(replace(run, is_run=True), commit.at_ms)

@@ -32,15 +32,15 @@ def validate_dependencies(jobs: JobsState, job: JobRecord) -> str | None:
 def validate_inputs(jobs: JobsState, info: JobInfo, owner: str) -> str | None:
     """Return why a new job cannot get the results of the jobs in its `input_from`, or None."""
     instances = 0
-    for name in info.input_from:
+    for name in info.policy.input_from:
         other = jobs.find(name)
         if other is None:
             return f"there is no job {name}"
         if other.owner != owner:
             return f"{name} belongs to another user"
-        if other.info.is_service or other.schedule is not None:
+        if other.info.policy.is_service or other.schedule is not None:
             return f"{name} is a service or cron job, which never finishes"
-        if not other.info.store:
+        if not other.info.run.store:
             return f"{name} has no result store; submit it with --results URL"
         if name not in jobs.records and name not in jobs.attempts.pages:
             return f"{name} was evicted from the list of jobs; submit it again"
@@ -64,13 +64,14 @@ def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:
     attempts = tuple(attempt or 0 for _, (attempt, _, is_stored, _) in located if is_stored)
     if len(attempts) != count:
         return JobInput(name, error="the masters no longer know its attempts; submit it again")
-    return JobInput(name, other.info.store, other.store_prefix, attempts)
+    return JobInput(name, other.info.run.store, other.store_prefix, attempts)
 
 
 def is_blocked(jobs: JobsState, job: JobRecord) -> bool:
     """Return whether dependencies keep the job from starting."""
     return bool(
-        job.info.after and (pending_dependencies(jobs, job) or validate_dependencies(jobs, job))
+        job.info.policy.after
+        and (pending_dependencies(jobs, job) or validate_dependencies(jobs, job))
     )
 
 
@@ -93,7 +94,7 @@ def _dependencies(
     """Yield each dependency with its record, which is None if it was removed."""
     if job.next:  # The job has started.
         return
-    for dependency in job.info.after:
+    for dependency in job.info.policy.after:
         if only_required and dependency.may_fail:
             continue
         other = jobs.records.get(dependency.job)

@@ -90,11 +90,11 @@ def next_step(
     job: JobInfo, number: int, instance: Instance, finished: FinishedAttempt
 ) -> Instance | Result:
     """Return the instance's result, or the instance waiting for its next attempt."""
-    is_done = finished.outcome is AttemptOutcome.SUCCEEDED and not job.is_service
+    is_done = finished.outcome is AttemptOutcome.SUCCEEDED and not job.policy.is_service
     # A gang restarts as a whole, so a success does not count once the instance is being stopped.
-    if is_done and not (job.is_gang and instance.stopping is not None):
+    if is_done and not (job.policy.is_gang and instance.stopping is not None):
         return Result.DONE
-    if job.is_at_most_once and finished.outcome not in NEVER_STARTED:
+    if job.policy.is_at_most_once and finished.outcome not in NEVER_STARTED:
         return Result.FAILED
     waiting = replace(
         instance,
@@ -124,7 +124,7 @@ def next_step(
         waiting = _avoid(replace(waiting, losses=instance.losses + 1), finished.agent_id)
         if waiting.losses < LOSSES_MAX:
             return waiting
-    if job.is_service and finished.outcome in _NO_FAILURES:
+    if job.policy.is_service and finished.outcome in _NO_FAILURES:
         retry_at_ms = finished.at_ms + FIRST_DELAY_MS
         return replace(waiting, failures=0, forgiven=0, not_before_ms=retry_at_ms)
 
@@ -133,7 +133,7 @@ def next_step(
     forgiven = instance.forgiven
     if finished.ran_ms >= HEALTHY_MS:
         forgiven = instance.failures
-    if not job.is_service and _is_final(job, finished.outcome, failures):
+    if not job.policy.is_service and _is_final(job, finished.outcome, failures):
         return Result.FAILED
     if finished.outcome is AttemptOutcome.FAILED:
         waiting = _avoid(waiting, finished.agent_id)
@@ -159,7 +159,7 @@ def backoff_ms(instance: str, failures: int) -> int:
 
 def _is_final(job: JobInfo, outcome: AttemptOutcome, failures: int) -> bool:
     return outcome in {AttemptOutcome.KILLED, AttemptOutcome.INVALID} or (
-        job.retries is not None and failures > job.retries
+        job.policy.retries is not None and failures > job.retries
     )
 
 

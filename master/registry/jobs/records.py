@@ -194,9 +194,9 @@ class JobRecord(Value):
     @property
     def result(self) -> "JobRecord":
         """The record of a finished job, without its large fields."""
-        program = CommandInfo(self.info.template.command.value[:_SHOWN_CHARS])
+        program = CommandInfo(self.info.run.template.command.value[:_SHOWN_CHARS])
         template = replace(
-            self.info.template,
+            self.info.run.template,
             command=program,
             labels=(),
             data=b"",
@@ -205,9 +205,8 @@ class JobRecord(Value):
             check=None,
             health_check=None,
         )
-        info = replace(
-            self.info, template=template, items=(), after=(), constraints=(), routes=None
-        )
+        info = self.info.with_run(template=template, items=(), routes=None)
+        info = info.with_policy(after=(), constraints=())
         counts = self.call_counts and _CALLS.pack(*astuple(self.calls))
         small = replace(self, info=info, failures=self.failures[-1:], call_counts=counts)
         return replace(small, good=None, rejected=None, met=())
@@ -216,11 +215,11 @@ class JobRecord(Value):
     def calls(self) -> CallCounts:
         """The calls of all instances that are done, have failed or were cancelled."""
         sums = map(sum, zip(*_CALLS.iter_unpack(self.call_counts), strict=True))
-        return CallCounts(*(min(total, self.info.calls) for total in sums))
+        return CallCounts(*(min(total, self.info.run.calls) for total in sums))
 
     def counting_calls(self, number: int, calls: CallCounts) -> "JobRecord":
         """Return the job with the counts of an instance's last attempt."""
-        if not self.info.calls:
+        if not self.info.run.calls:
             return self
         before = self.call_counts
         begin = number * _CALLS.size
@@ -251,12 +250,12 @@ class JobRecord(Value):
 
     @property
     def route_claims(self) -> set[str]:
-        return {claim for info in self.versions if info.routes for claim in info.routes.claims}
+        return {claim for info in self.versions if info.run.routes for claim in info.routes.claims}
 
     @property
     def stored_uris(self) -> list[Uri]:
         """The files on the masters that the job may need, also for a rollback or a retry."""
-        uris = (uri for info in self.versions for uri in info.template.command.uris)
+        uris = (uri for info in self.versions for uri in info.run.template.command.uris)
         return [uri for uri in uris if uri.is_stored]
 
     @property
@@ -350,7 +349,7 @@ def size_of_info(info: JobInfo) -> int:
     The result affects `apply`, so a new job field may add to it only when the field is set.
     """
     instance_bytes = BYTES_PER_INSTANCE
-    if info.calls:
+    if info.run.calls:
         instance_bytes += _CALLS.size
     return size_of_strings(info) + instance_bytes * info.count
 

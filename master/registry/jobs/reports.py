@@ -151,11 +151,17 @@ def _finish_attempt(
         )
 
     # This is the current attempt, so it decides what happens to the instance.
-    if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
+    if (
+        finished.outcome is AttemptOutcome.INVALID
+        and job.info.policy.is_service
+        and not job.is_updating
+    ):
         job = replace(job, held=update.message or "its task is invalid")
     step = next_step(job.info, number, instance, finished)
     # A rolling update rolls back instead, and a surge keeps the attempt that still serves.
-    is_final = record.reason is EndReason.EXITED and record.exit_code in job.info.final_exit_codes
+    is_final = (
+        record.reason is EndReason.EXITED and record.exit_code in job.info.policy.final_exit_codes
+    )
     if is_final and not job.is_updating and instance.outgoing is None:
         step = Result.FAILED
     if outcome not in NEVER_STARTED:
@@ -173,7 +179,7 @@ def _finish_attempt(
         job = job.counting_calls(number, calls).withdrawing(number)
     elif job.cancelled or number >= job.info.count or step is Result.FAILED:
         job = job.counting_calls(number, calls).without_result(number)
-    elif job.info.is_service and step.failures > instance.failures:
+    elif job.info.policy.is_service and step.failures > instance.failures:
         step = replace(step, last_failure=record.message)
 
     # The instance stays open only if it gets another attempt.
@@ -185,7 +191,7 @@ def _finish_attempt(
     else:
         stopped = abandon_outgoing(state, name, number)
     state.jobs.set_instance(name, number, waiting)
-    if job.info.is_gang and waiting is not None and instance.stopping is None:
+    if job.info.policy.is_gang and waiting is not None and instance.stopping is None:
         job = reset_gang(state.jobs, job)
         stopped = stop_all(state, job, StopReason.GANG)
     state.jobs.put(job, at_ms)
@@ -195,7 +201,7 @@ def _finish_attempt(
 def _keeps_failure(job: JobRecord, number: int, instance: Instance) -> bool:
     """Return whether a failure is the result. A cancelled instance usually ends without one."""
     is_cancelled = bool(job.cancelled) or instance.stopping is StopReason.WITHDRAWN
-    return job.info.is_at_most_once or not (is_cancelled or number >= job.info.count)
+    return job.info.policy.is_at_most_once or not (is_cancelled or number >= job.info.count)
 
 
 def _finish_replaced_attempt(
@@ -205,7 +211,7 @@ def _finish_replaced_attempt(
 
     If it succeeded after all, the instance is done and the replacement is stopped.
     """
-    if not record.is_success or job.info.is_service or job.info.is_gang:
+    if not record.is_success or job.info.policy.is_service or job.info.policy.is_gang:
         return []
     replacement = task_id_of(job.info.name, record.number, instance.attempt)
     stopped: list[TaskRecord] = []
@@ -227,7 +233,7 @@ def fail(job: JobRecord, failure: Attempt, *, is_invalid: bool) -> JobRecord:
         return job
     if is_invalid:
         return replace(job, cancelled=failure.message)
-    if job.number_failed > job.info.max_failed:
+    if job.number_failed > job.info.policy.max_failed:
         return replace(job, cancelled=f"{job.number_failed} instances have failed")
     return job
 
@@ -245,9 +251,9 @@ class StopInstances(JobCommand):
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         stopped: list[TaskRecord] = []
         is_withdrawn = self.reason is StopReason.WITHDRAWN
-        if is_withdrawn and (job.info.is_service or job.info.is_gang or job.schedule):
+        if is_withdrawn and (job.info.policy.is_service or job.info.policy.is_gang or job.schedule):
             return refused(RefusalReason.INVALID, f"{self.job} can be cancelled only as a whole")
-        if self.reason is StopReason.MOVED and job.info.is_at_most_once:
+        if self.reason is StopReason.MOVED and job.info.policy.is_at_most_once:
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
         gives_up = is_withdrawn or self.reason is StopReason.LOST
         for number in self.numbers:
@@ -277,7 +283,7 @@ class StopInstances(JobCommand):
             else:
                 stopping = replace(instance, stopping=self.reason)
                 state.jobs.set_instance(self.job, number, stopping)
-        if job.info.is_gang and stopped and not job.cancelled:
+        if job.info.policy.is_gang and stopped and not job.cancelled:
             job = reset_gang(state.jobs, job)
             stopped += stop_all(state, job, StopReason.GANG)
         state.jobs.put(job, commit.at_ms)

@@ -15,12 +15,12 @@ from trimast.model.jobs.info import JobInfo
 def validate_routes(state: RegistryState, info: JobInfo, commit: Commit) -> str | None:
     """Return an error if the user may not publish the routes of a service, or None."""
     error = validate_route_labels(state, info, commit.by, is_enrolled=commit.is_enrolled)
-    if error is not None or info.routes is None or not commit.by:
+    if error is not None or info.run.routes is None or not commit.by:
         return error
     known = state.jobs.records.get(info.name)
     owner = commit.by if known is None else known.owner
     first_claim_of: dict[JobName, str] = {}
-    for claim in info.routes.claims:
+    for claim in info.run.routes.claims:
         for claimant, names in state.jobs.route_claims.get(claim, {}).items():
             if claimant != owner:
                 for name in names:
@@ -39,7 +39,7 @@ def validate_route_labels(
     state: RegistryState, info: JobInfo, user: str, *, is_enrolled: bool
 ) -> str | None:
     """Return an error if the labels are malformed or need an operator, or None."""
-    routes = info.routes
+    routes = info.run.routes
     if routes is None:
         return None
     if routes.syntax_error:

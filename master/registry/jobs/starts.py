@@ -62,12 +62,12 @@ class StartInstances(JobCommand):
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         if job.version != self.version or not _may_start(state, job, self.limits):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot start instances now")
-        if job.info.is_gang and not _starts_whole_gang(state, job, self):
+        if job.info.policy.is_gang and not _starts_whole_gang(state, job, self):
             detail = f"{self.job} starts all of its instances together, or none"
             return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
         started: list[TaskRecord] = []
         job, waiting = open_instances(state, job, sorted(self.numbers))
-        slots = max(0, job.info.max_parallel - number_active(state, job.info))
+        slots = max(0, job.info.policy.max_parallel - number_active(state, job.info))
         for assignment in self.starts:
             due = [number for number in assignment.numbers if number in waiting]
             del due[slots - len(started) :]
@@ -119,14 +119,14 @@ def number_active(state: RegistryState, job: JobInfo) -> int:
     running = state.jobs.number_running(job.name)
     prefetched = state.jobs.prefetched.get(job.name, ())
     running += len(state.jobs.surging.get(job.name, ()))
-    if job.max_parallel >= job.count:
+    if job.policy.max_parallel >= job.count:
         return running
     return running + sum(state.task_of_instance(job.name, n).holds_resources for n in prefetched)
 
 
 def _may_start(state: RegistryState, job: JobRecord, limits: tuple[Quantities, ...]) -> bool:
     is_stopped = job.held or job.cancelled or job.schedule or is_blocked(state.jobs, job)
-    return not is_stopped and limits == limits_on(state, job.info.role)
+    return not is_stopped and limits == limits_on(state, job.info.policy.role)
 
 
 def _spare_slots(state: RegistryState, job: JobInfo, agent_id: AgentId) -> int:
@@ -136,9 +136,9 @@ def _spare_slots(state: RegistryState, job: JobInfo, agent_id: AgentId) -> int:
         return -1
     if not job.accepts(agent.info.attributes):
         return -1
-    if job.max_per_agent is None:
+    if job.policy.max_per_agent is None:
         return job.count
-    return job.max_per_agent - state.jobs.running_on(job.name)[agent_id]
+    return job.policy.max_per_agent - state.jobs.running_on(job.name)[agent_id]
 
 
 def _starts_whole_gang(state: RegistryState, job: JobRecord, command: StartInstances) -> bool:
@@ -228,11 +228,11 @@ def _ports_with_room(
     if count <= 0:
         return
     free = state.total_on(assignment.agent_id) - state.used_on(assignment.agent_id)
-    if not job.ports:
-        yield from repeat((), free.times_covered(job.template.resources, count))
+    if not job.run.ports:
+        yield from repeat((), free.times_covered(job.run.template.resources, count))
         return
     for position in range(count):
-        ports = assignment.ports[position * job.ports :][: job.ports]
+        ports = assignment.ports[position * job.run.ports :][: job.ports]
         needed = resources_of(job, ports)
         if number_of_ports(needed) < job.port_count or not free.covers(needed):
             return
@@ -276,7 +276,7 @@ class PrefetchInstances(JobCommand):
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
-        is_too_many = number_active(state, job.info) > job.info.max_parallel
+        is_too_many = number_active(state, job.info) > job.info.policy.max_parallel
         if is_too_many or not (can_prefetch(job.info) and _may_start(state, job, self.limits)):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot prefetch instances now")
         prefetched: list[TaskRecord] = []
@@ -319,10 +319,18 @@ def can_prefetch(job: JobInfo) -> bool:
     slowly to benefit. If an agent is lost, nobody knows which prefetched instances had started.
     A prefetched instance would miss a change of its secrets.
     """
-    container = job.template.container
+    container = job.run.template.container
     has_image = container is not None and container.image is not None
-    has_own = bool(job.port_count or job.secrets or job.template.resources.scalar_milli("gpus"))
-    return not (job.is_service or job.is_gang or job.is_at_most_once or has_own or has_image)
+    has_own = bool(
+        job.port_count or job.run.secrets or job.run.template.resources.scalar_milli("gpus")
+    )
+    return not (
+        job.policy.is_service
+        or job.policy.is_gang
+        or job.policy.is_at_most_once
+        or has_own
+        or has_image
+    )
 
 
 def _is_queue_tail(state: RegistryState, job: JobRecord, task: TaskRecord) -> bool:

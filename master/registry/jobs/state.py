@@ -67,7 +67,7 @@ class JobsState:
             job is not None
             and job.index < fence
             and job.ended_at_ms is None
-            and not job.info.is_service
+            and not job.info.policy.is_service
         )
 
     def find(self, job: JobName) -> JobRecord | None:
@@ -78,7 +78,7 @@ class JobsState:
         """Return how many results of each job only this agent has, unless it has deleted them."""
         unstored = self.attempts.unstored.items()
         found = ((self.find(name), on[agent_id]) for name, on in unstored if agent_id in on)
-        return {job.info.name: n for job, n in found if job and not job.info.is_service}
+        return {job.info.name: n for job, n in found if job and not job.info.policy.is_service}
 
     def instance(self, job: JobName, number: int) -> Instance | None:
         return self.instances.get(job, {}).get(number)
@@ -163,7 +163,7 @@ class JobsState:
         record = self.records.pop(job)
         self.finished.pop(job, None)
         self.attempts.forget(job)
-        for dependency in record.info.after:
+        for dependency in record.info.policy.after:
             drop_key(self.dependents, dependency.job, job)
         if self.state_of(record) is not JobState.DONE:
             return
@@ -214,7 +214,7 @@ class JobsState:
         return min((name for name in self.finished if numbers[owners[name]] == most), key=self._age)
 
     def _record_dependencies(self, record: JobRecord) -> None:
-        for dependency in record.info.after:
+        for dependency in record.info.policy.after:
             self.dependents.setdefault(dependency.job, {})[record.info.name] = None
 
     def finished_by_age(self, owner: str | None = None) -> list[JobName]:

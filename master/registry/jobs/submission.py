@@ -31,6 +31,7 @@ from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.secrets import validate_secrets
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
+from trimast.model.jobs.additions import find_required_version
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.refusal import RefusalReason
 
@@ -77,8 +78,8 @@ class SubmitJob(JobCommand):
         if known is None:
             return self._add_job(state, commit)
         info = self.info
-        if info.scale is not None:  # The count of the job file is only the initial one.
-            info = replace(info, count=info.scale.clamp(known.info.count))
+        if info.policy.scale is not None:  # The count of the job file is only the initial one.
+            info = replace(info, count=info.policy.scale.clamp(known.info.count))
         if known.info == info:
             return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
         known = replace(known, request_id=self.request_id)
@@ -90,7 +91,7 @@ class SubmitJob(JobCommand):
         if error := validate_inputs(state.jobs, self.info, commit.by):
             return refused(RefusalReason.INVALID, f"input_from: {error}")
         met: list[JobName] = []
-        for dependency in self.info.after:
+        for dependency in self.info.policy.after:
             other = state.jobs.records.get(dependency.job)
             if other is None:
                 # The result of an evicted job can still satisfy the dependency.
@@ -105,7 +106,7 @@ class SubmitJob(JobCommand):
             elif other.schedule is not None:
                 detail = f"after: {dependency.job} is a cron job, which never finishes"
                 return refused(RefusalReason.INVALID, detail)
-        schedule = None if self.info.cron is None else CronState(commit.at_ms)
+        schedule = None if self.info.policy.cron is None else CronState(commit.at_ms)
         job = JobRecord(
             self.info,
             commit.index,
@@ -123,7 +124,7 @@ class SubmitJob(JobCommand):
             job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
         if commit.budget is not None:
             size = size_of_info(self.info)
-            needed = {dependency.job for dependency in self.info.after}
+            needed = {dependency.job for dependency in self.info.policy.after}
             make_room(state.jobs, job.owner, commit.budget, size, needed)
         state.jobs.put(job, commit.at_ms)
         return APPLIED
@@ -150,16 +151,20 @@ class SubmitJob(JobCommand):
     def __str__(self) -> str:
         return f"submit job {self.info.name}"
 
+    @property
+    def since(self) -> int:
+        return find_required_version(self.info)
+
 
 def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | None:
     """Return an error if nothing would run, because the job of this name is over."""
     is_extended = info.count > job.info.count and info.runs_like(job.info)
-    is_corrected = job.info.is_service and not info.runs_like(job.info)
+    is_corrected = job.info.policy.is_service and not info.runs_like(job.info)
     if not job.cancelled and (job.ended_at_ms is None or is_extended or is_corrected):
         return None
     name = info.name
     is_done = jobs.state_of(job) is JobState.DONE
-    can_retry = not is_done and bool(job.unstarted or not job.info.is_at_most_once)
+    can_retry = not is_done and bool(job.unstarted or not job.info.policy.is_at_most_once)
     ending = "was cancelled" if job.cancelled else "has finished"
     error = (
         f"there is a job {name} that {ending}, so "
@@ -207,7 +212,7 @@ class ControlJob(JobCommand):
         changed = _apply_action(state.jobs, job, self, commit.index)
         is_futile_retry = self.action is JobAction.RETRY and job.failed and not changed.unstarted
         is_repetition = self.action is JobAction.RESTART or is_futile_retry or self.lost
-        if job.info.is_at_most_once and is_repetition:
+        if job.info.policy.is_at_most_once and is_repetition:
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
         if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
             changed = _without_missed_runs(changed, commit.at_ms)
@@ -290,15 +295,15 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
             is_for_dependency = command.is_for_dependency
             return replace(job, cancelled=reason, is_cancelled_by_dependency=is_for_dependency)
         case JobAction.RETRY:
-            if command.only and not (job.info.is_gang or job.info.is_at_most_once):
+            if command.only and not (job.info.policy.is_gang or job.info.policy.is_at_most_once):
                 return _retry_some(jobs, job, job.failed & int.from_bytes(command.only, "little"))
             lost = _select_done(jobs, job, command.lost)
             if not (job.failed or job.cancelled or job.withdrawn or lost):
                 return job
             job = replace(job, again=job.again | lost, done=job.done - lost.bit_count())
-            if job.info.is_gang:
+            if job.info.policy.is_gang:
                 job = reset_gang(jobs, job)
-            if not job.info.is_at_most_once:
+            if not job.info.policy.is_at_most_once:
                 job = replace(job, again=job.again | job.failed, failed=0, failures=())
             # Withdrawn instances from `next` on have never started, so they start as new ones.
             job = replace(job, again=job.again | job.withdrawn & ((1 << job.next) - 1))
@@ -341,7 +346,9 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
         return refused(RefusalReason.JOB_EXISTS, error)
     if job.schedule is not None:
         schedule = job.schedule
-        if info.cron != job.info.cron:  # Past times of the new schedule do not count as missed.
+        if (
+            info.policy.cron != job.info.cron
+        ):  # Past times of the new schedule do not count as missed.
             schedule = replace(schedule, last_due_ms=max(schedule.last_due_ms, at_ms))
         state.jobs.put(replace(job, info=info, schedule=schedule), at_ms)
         return APPLIED
@@ -362,7 +369,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
 def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
     """Retry the specification whose rolling update failed."""
     assert job.rejected is not None
-    info = job.info.with_tasks_of(job.rejected)
+    info = replace(job.info, run=job.rejected.run)
     return change_job(state, replace(job, rejected=None), info, at_ms)
 
 
@@ -390,12 +397,12 @@ class ScaleJob(JobCommand):
 
     def _validate(self, job: JobRecord) -> str | None:
         info = job.info
-        scale = job.info.scale
-        if not info.is_service:
+        scale = job.info.policy.scale
+        if not info.policy.is_service:
             return "it is not a service; to add instances, submit it again with a higher --count"
         if job.cancelled or job.ended_at_ms is not None:
             return f"it has stopped; first run: trimast job retry {self.job}"
-        if info.is_gang or info.items:
+        if info.policy.is_gang or info.run.items:
             return "a gang, or a service with one instance per item, has a fixed count"
         if scale is not None and scale.clamp(self.count) != self.count:
             return f"its `scale` allows {scale.min} to {scale.max}; submit it with other bounds"
@@ -434,7 +441,7 @@ class FinishUpdate(JobCommand):
         else:
             error = f"version {job.version} has failed: {self.error}"
             good = job.good
-            info = job.info.with_tasks_of(good.info)
+            info = replace(job.info, run=good.info.run)
             job = replace(
                 job,
                 info=info,
@@ -460,16 +467,16 @@ def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
     name = info.name
     hint = f"choose a new name, or cancel the job and then run: trimast job forget {name}"
     for attribute, field in _FIXED.items():
-        if getattr(info, attribute) != getattr(job.info, attribute):
+        if getattr(info.policy, attribute) != getattr(job.info.policy, attribute):
             return f"there is a job {name} with another `{field}`; {hint}"
-    if (info.cron is None) != (job.info.cron is None):
-        preposition = "with" if job.info.cron else "without"
+    if (info.policy.cron is None) != (job.info.cron is None):
+        preposition = "with" if job.info.policy.cron else "without"
         return f"there is a job {name} {preposition} `cron`; {hint}"
-    if info.cron is not None:
+    if info.policy.cron is not None:
         return None
-    if info.is_gang and info.count != job.info.count:
+    if info.policy.is_gang and info.count != job.info.count:
         return f"there is a gang job {name} with another `count`; {hint}"
-    if info.is_service:
+    if info.policy.is_service:
         return None
     if not info.runs_like(job.info):
         return f"there is another job {name}, and only services can be updated; {hint}"

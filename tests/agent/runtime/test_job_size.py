@@ -9,7 +9,7 @@ from trimast.model.jobs.parser import job_from_fields
 
 
 def variables_of(**fields: Any) -> dict[str, str]:
-    task = job_from_fields({"command": "true", **fields}).template
+    task = job_from_fields({"command": "true", **fields}).run.template
     return dict(size_of(task.resources, task.limits, 0).apply(task).command.environment)
 
 
@@ -27,7 +27,7 @@ def variables_of(**fields: Any) -> dict[str, str]:
 def test_the_limit_and_the_order_of_victims_follow_from_the_fields(
     fields: dict[str, Any], default_mib: int, limit_mib: int, score: int
 ) -> None:
-    task = job_from_fields({"command": "true", **fields}).template
+    task = job_from_fields({"command": "true", **fields}).run.template
     size = size_of(task.resources, task.limits, default_mib)
     assert (size.rss_bytes >> 20, size.oom_score_adj) == (limit_mib, score)
 

@@ -24,7 +24,7 @@ def a_job(**fields: Any) -> JobInfo:
 
 def order_for(job: JobInfo, number: int = 0) -> RunTask:
     """The order for an instance, without what a leader looks up in its registry."""
-    peers = ("10.0.0.1",) * job.count if job.is_gang else ()
+    peers = ("10.0.0.1",) * job.count if job.policy.is_gang else ()
     ports = tuple(port - number for port in sample_ports(job))
     task = run_info(job, number, 0, task_of(job, number, 0, AGENT, ports), peers)
     return RunTask(JOBS, task, 7, "user", options=options_of(job, number, task, peers))

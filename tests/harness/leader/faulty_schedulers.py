@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from tests.harness.leader.invariants import Violation
 from trimast.master.leader.jobs import feasibility, placement, replacements
@@ -19,7 +18,7 @@ def ignore_max_per_agent(patch: pytest.MonkeyPatch) -> None:
 
 def restart_everything(patch: pytest.MonkeyPatch) -> None:
     def careless(job: Any, *others: Any) -> Any:
-        return lifecycle.next_step(replace(job, is_at_most_once=False), *others)
+        return lifecycle.next_step(job.with_policy(is_at_most_once=False), *others)
 
     patch.setattr(reports, "next_step", careless)
 

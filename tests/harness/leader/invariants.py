@@ -61,8 +61,8 @@ def quota_left(
     """Return how many more instances the limits allow. It is negative if one is exceeded."""
     used, left = list(used), float("inf")
     for name, role in registry.roles.items():
-        for limit in role.limit.each if is_within(job.role, name) else ():
-            if needed := job.template.resources.scalar_milli(limit.name):
+        for limit in role.limit.each if is_within(job.policy.role, name) else ():
+            if needed := job.run.template.resources.scalar_milli(limit.name):
                 taken = sum(r.scalar_milli(limit.name) for at, r in used if is_within(at, name))
                 left = min(left, (limit.milli - taken) // needed)
     return left
@@ -88,9 +88,12 @@ def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: 
         used = total_of(each.info.resources for each in on_agent)
         recent = charged(registry, (each for each in tasks if each.fence > since))
         for holds, limit in (
-            (current(registry, tasks, job) <= job.max_parallel, "max_parallel"),
-            (len(of_job(on_agent, job)) <= (job.max_per_agent or 999), "max_per_agent"),
-            (all(each.accepts(agent.info.attributes) for each in job.constraints), "constraints"),
+            (current(registry, tasks, job) <= job.policy.max_parallel, "max_parallel"),
+            (len(of_job(on_agent, job)) <= (job.policy.max_per_agent or 999), "max_per_agent"),
+            (
+                all(each.accepts(agent.info.attributes) for each in job.policy.constraints),
+                "constraints",
+            ),
             (agent.info.resources.covers(used), "the agent's resources"),
             (quota_left(registry, job, recent) >= 0, "a quota"),
         ):
@@ -106,7 +109,7 @@ def check_results(registry: RegistryState, starts: Counter[tuple[str, int]]) -> 
         require(current(registry, own, job.info) == len(own), "limits", f"{name} has stray tasks")
         for number in range(job.next):
             count, instance = starts[name, number], instances.get(number)
-            if job.info.is_at_most_once:
+            if job.info.policy.is_at_most_once:
                 require(count <= 1, "at most once", f"{name}.{number} has started {count} times")
             elif job.failed >> number & 1 or (instance is not None and instance.failures):
                 require(count, "no false failures", f"{name}.{number} has never started")
@@ -123,18 +126,18 @@ def room_on(
 ) -> int:
     """Return how many more instances an agent allows beside those that are running there."""
     attributes = state.registry.agents[agent_id].info.attributes
-    if not all(each.accepts(attributes) for each in job.constraints):
+    if not all(each.accepts(attributes) for each in job.policy.constraints):
         return 0
     link = state.agents.link_of[agent_id]
-    container = job.template.container
-    if (host_volumes_of(job.template) and not link.volume_roots) or (
+    container = job.run.template.container
+    if (host_volumes_of(job.run.template) and not link.volume_roots) or (
         container is not None and container.network is Network.BRIDGE and not link.can_bridge
     ):
         return 0
-    most = (job.max_per_agent or 999) - running
-    static = job.port_count - job.ports
-    most = min(most, (number_of_ports(free) - static) // job.ports) if job.ports else most
-    return max(0, free.times_covered(job.template.resources, most))
+    most = (job.policy.max_per_agent or 999) - running
+    static = job.port_count - job.run.ports
+    most = min(most, (number_of_ports(free) - static) // job.run.ports) if job.ports else most
+    return max(0, free.times_covered(job.run.template.resources, most))
 
 
 def room_for(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offers: bool) -> float:
@@ -166,7 +169,7 @@ def check_strategy(
     """
     registry = state.registry
     job = registry.jobs.records[start.job].info
-    if has_writable_volume(job.template):
+    if has_writable_volume(job.run.template):
         return  # Its instances return to their data.
     running = Counter(task.agent_id for task in of_job(holding(registry), job))
     for on in (on for each in (*earlier, start) if each.job == job.name for on in each.starts):
@@ -182,10 +185,10 @@ def check_strategy(
     instances = registry.jobs.instances.get(job.name, {})
     avoided = {number: each.avoid for number, each in instances.items() if each.avoid}
     for on in (on for on in start.starts if on.agent_id not in failing):
-        if job.strategy is Strategy.SPREAD and avoided.keys().isdisjoint(start.numbers):
+        if job.policy.strategy is Strategy.SPREAD and avoided.keys().isdisjoint(start.numbers):
             better = [each for each in spare if running[each] < running[on.agent_id] - 1]
             require(not better, "strategy", f"{job.name} crowds {on.agent_id} and not {better}")
-        for number in () if job.is_gang else on.numbers:
+        for number in () if job.policy.is_gang else on.numbers:
             if on.agent_id in avoided.get(number, ()):
                 better = [each for each in spare if each not in avoided[number]]
                 detail = f"{job.name}.{number} returns to {on.agent_id} and not to {better}"
@@ -196,12 +199,12 @@ def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) ->
     """Check a stop that the leader proposes."""
     registry = state.registry
     job = registry.jobs.records[stop.job]
-    if not job.info.is_service or stop.reason not in VOLUNTARY or job.cancelled:
+    if not job.info.policy.is_service or stop.reason not in VOLUNTARY or job.cancelled:
         return
-    if job.info.is_gang and stop.reason is StopReason.RESTARTED:
+    if job.info.policy.is_gang and stop.reason is StopReason.RESTARTED:
         return  # A user has asked to stop all instances at once.
     instances = registry.jobs.instances[stop.job]
-    numbers = list(instances) if job.info.is_gang else stop.numbers
+    numbers = list(instances) if job.info.policy.is_gang else stop.numbers
     ids = [task_id_of(stop.job, number, instances[number].attempt) for number in numbers]
     stopped = [
         registry.tasks[key] for each in ids if (key := TaskKey(JOBS, each)) in registry.tasks
@@ -221,7 +224,7 @@ def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
     jobs, info = registry.jobs, job.info
     if job.held or job.cancelled or job.schedule or job.ended_at_ms is not None:
         return False
-    for dependency in () if job.next else info.after:
+    for dependency in () if job.next else info.policy.after:
         other = jobs.records.get(dependency.job)
         if other is not None and (
             other.ended_at_ms is None
@@ -235,15 +238,15 @@ def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
     ]
     due = [each for each in waiting if each.not_before_ms <= before_ms]
     running = current(registry, holding(registry), info)
-    if info.is_gang:
+    if info.policy.is_gang:
         return not running and len(due) == len(waiting)
-    return running < info.max_parallel and bool(job.unstarted or due)
+    return running < info.policy.max_parallel and bool(job.unstarted or due)
 
 
 def is_choosy(registry: RegistryState, job: JobRecord, before_ms: int, patience_ms: float) -> bool:
     """Return whether all due instances may still be waiting for an agent that they do not avoid."""
     instances = registry.jobs.instances.get(job.info.name, {}).items()
-    return not (job.unstarted or job.info.is_gang) and all(
+    return not (job.unstarted or job.info.policy.is_gang) and all(
         each.not_before_ms + (patience_ms if each.avoid else 0) > before_ms
         for number, each in instances
         if not each.is_running and number < job.info.count
@@ -251,7 +254,7 @@ def is_choosy(registry: RegistryState, job: JobRecord, before_ms: int, patience_
 
 
 def can_start(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offers: bool) -> bool:
-    return room_for(state, job, tasks, offers=offers) >= (job.count if job.is_gang else 1)
+    return room_for(state, job, tasks, offers=offers) >= (job.count if job.policy.is_gang else 1)
 
 
 class Stall(NamedTuple):
@@ -274,7 +277,7 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
     reserving = set(state.jobs.reservations.by_job)
     for name in sorted(reserving):
         job = registry.jobs.records[name]
-        if not (job.info.is_service or job in possible or name in state.jobs.queue):
+        if not (job.info.policy.is_service or job in possible or name in state.jobs.queue):
             yield Stall("work conservation", name, "cannot use its reservation")
     for job in possible:
         info, name = job.info, job.info.name
@@ -295,18 +298,18 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
 
 def _is_lasting(registry: RegistryState, task: TaskRecord, waiting: JobInfo) -> bool:
     job = registry.jobs.records.get(task.instance_id.job) if task.framework_id == JOBS else None
-    return job is None or job.info.is_service or job.info.name == waiting.name
+    return job is None or job.info.policy.is_service or job.info.name == waiting.name
 
 
 def _is_withheld(state: LeaderState, job: JobInfo, possible: list[JobRecord]) -> bool:
     """Return whether another role with a guarantee has a use for resources."""
     registry = state.registry
     retrying = (registry.jobs.records[name].info for name in registry.jobs.waiting)
-    wanting = [each.info.role for each in possible]
-    wanting += [each.role for each in retrying if can_start(state, each, [], offers=False)]
+    wanting = [each.info.policy.role for each in possible]
+    wanting += [each.policy.role for each in retrying if can_start(state, each, [], offers=False)]
     wanting += [role for each in registry.frameworks.values() for role in each.info.roles]
     return any(
-        is_within(role, name) and not is_within(job.role, name)
+        is_within(role, name) and not is_within(job.policy.role, name)
         for name, record in registry.roles.items()
         if record.guarantee.each
         for role in wanting
@@ -329,9 +332,11 @@ def _fits_beside_guarantees(state: LeaderState, job: JobInfo) -> bool:
     """Return whether the CPUs of the idle cluster suffice without those reserved for others."""
     registry = state.registry
     total = sum(registry.agents[a].info.resources.scalar_milli("cpus") for a in ready_agents(state))
-    others = (role for name, role in registry.roles.items() if not is_within(job.role, name))
+    others = (role for name, role in registry.roles.items() if not is_within(job.policy.role, name))
     reserved = sum(q.milli for role in others for q in role.guarantee.each if q.name == "cpus")
-    needed = job.template.resources.scalar_milli("cpus") * (job.count if job.is_gang else 1)
+    needed = job.run.template.resources.scalar_milli("cpus") * (
+        job.count if job.policy.is_gang else 1
+    )
     return needed <= total - reserved
 
 

@@ -115,7 +115,7 @@ class RandomRun:
         for agent_id in self._agents:
             cluster.decide(DrainAgent(agent_id, None))
         for name, job in list(registry.jobs.records.items()):
-            never_ends = job.info.is_service or job.schedule is not None
+            never_ends = job.info.policy.is_service or job.schedule is not None
             cluster.decide(ControlJob(name, JobAction.CANCEL if never_ends else JobAction.RELEASE))
         idle_ms = 0
         while idle_ms < 20_000:
@@ -137,7 +137,7 @@ class RandomRun:
             task = cluster.registry.tasks.get(TaskKey(JOBS, task_id))
             if task is None or task.latest is not None:
                 continue
-            if cluster.job(task.instance_id.job).info.is_service:
+            if cluster.job(task.instance_id.job).info.policy.is_service:
                 cluster.report_from(task.agent_id, cluster.running_report(task, healthy=True))
         if offers := tuple(cluster.leader.state.ledger.open_offers):
             cluster.feed(ev.OffersDeclined(STREAM, offers, refuse_ms=3_000))

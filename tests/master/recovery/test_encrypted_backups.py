@@ -45,8 +45,10 @@ def a_registry() -> RegistryState:
     cluster.submit(env={"PASSWORD": "swordfish"})
     state, job = cluster.registry, cluster.job()
     uri = Uri(f"{STORED_FILE_URI}#sha256={SHA256}")
-    template = replace(job.info.template, command=replace(job.info.template.command, uris=(uri,)))
-    state.jobs.put(replace(job, info=replace(job.info, template=template)), 1)
+    template = replace(
+        job.info.run.template, command=replace(job.info.template.command, uris=(uri,))
+    )
+    state.jobs.put(replace(job, info=job.info.with_run(template=template)), 1)
     authority = Authority.create("prod", now=datetime.now(UTC), days=100)
     state.access.authorities = (AuthorityRecord(*sealed_authority(authority, SEAL)),)
     state.access.put_identity(IdentityRecord(IdentityKind.MASTER, "m1", (b"lost",)))

@@ -122,7 +122,7 @@ class JobStory(Story):
         for command in self.wanted:
             if isinstance(command, SubmitJob):
                 known = jobs.records.get(command.info.name)
-                is_last = command.info.template.command.value == LAST
+                is_last = command.info.run.template.command.value == LAST
                 if known is None or (is_last and not known.info.runs_like(command.info)):
                     self._request(command)
             elif isinstance(command, ControlJob) and not jobs.records[command.job].cancelled:

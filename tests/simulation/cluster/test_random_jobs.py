@@ -99,7 +99,7 @@ class RandomJobs(Story):
         if self.world.now_ms < TROUBLE_MS and self.world.random.random() < 0.15:
             return 1
         job = registry.jobs.records.get(instance_id.job)
-        return None if job is not None and job.info.is_service else 0
+        return None if job is not None and job.info.policy.is_service else 0
 
     def _most_ms_of(self, order: StartProcess) -> int:
         """Return a duration that lets every third job be prefetched."""
@@ -128,7 +128,7 @@ class RandomJobs(Story):
         else:
             commands = [DrainAgent(name, None) for name, a in registry.agents.items() if a.drain]
             for name, job in registry.jobs.records.items():
-                if (job.info.is_service or job.schedule or job.held) and not job.cancelled:
+                if (job.info.policy.is_service or job.schedule or job.held) and not job.cancelled:
                     commands.append(ControlJob(name, JobAction.CANCEL))
         for command in commands if leader is not None else ():
             assert leader is not None

@@ -73,7 +73,7 @@ def assert_one_result_each(story: JobStory) -> None:
     assert states[SERVICE] is JobState.CANCELLED, f"seed {seed}: {story.job(SERVICE)}"
     updated = story.service_at_end
     assert updated is not None
-    assert updated.info.template.command.value == LAST, f"seed {seed}: {updated}"
+    assert updated.info.run.template.command.value == LAST, f"seed {seed}: {updated}"
     assert not updated.is_updating, f"seed {seed}: {updated}"
     assert story.versions_at_end == [updated.version] * 2, f"seed {seed}"
     runs = [name for name in jobs.records if name.startswith(f"{SCHEDULE}@")]

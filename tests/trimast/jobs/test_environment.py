@@ -37,7 +37,7 @@ def test_braces_in_inherited_variables_are_not_placeholders(
 ) -> None:
     monkeypatch.setenv("MINE", "{} {{}}")
     job = job_from_fields(inherit_environment({"command": "run", "count": count}))
-    command = run_info(job, 0, 0, job.template).command
+    command = run_info(job, 0, 0, job.run.template).command
     assert dict(command.environment)["MINE"] == "{} {{}}"
 
 

@@ -140,13 +140,13 @@ def test_a_dependent_job_gets_the_deciding_attempts_or_does_not_start(
     assert "not all" in locate_input(jobs, jobs.records[name], NAME).error
     info = jobs.records[name].info
     assert validate_inputs(jobs, info, "bob") == "job belongs to another user"
-    assert "no result store" in str(validate_inputs(jobs, replace(info, input_from=(name,)), ""))
+    assert "no result store" in str(validate_inputs(jobs, info.with_policy(input_from=(name,)), ""))
 
 
 def test_the_default_store_applies_unless_a_job_opts_out() -> None:
     def store_of(**fields: object) -> tuple[str, bool]:
         job = job_from_fields({"command": "true", **fields}, "s3://default")
-        return job.store, job.is_default_store
+        return job.run.store, job.run.is_default_store
 
     assert store_of() == ("s3://default", True)
     assert store_of(results="gs://own/") == ("gs://own", False)

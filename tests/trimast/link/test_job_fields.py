@@ -108,7 +108,7 @@ def test_a_field_reaches_the_agent(field: str) -> None:
 def test_a_changed_field_updates_a_service_and_is_rolled_back(field: str) -> None:
     plain, changed = jobs_without_and_with(field)
     assert not changed.runs_like(plain)
-    assert order_for(changed.with_tasks_of(plain)) == order_for(plain)
+    assert order_for(replace(changed, run=plain.run)) == order_for(plain)
 
 
 @pytest.mark.parametrize("option", ProcessOptions.__struct_fields__)

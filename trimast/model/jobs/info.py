@@ -16,7 +16,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network, PortMapping, Volume
 from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.jobs.choices import PORTS_MAX, OomPolicy, Strategy
+from trimast.model.jobs.choices import PORTS_MAX, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
 from trimast.model.jobs.process_options import ProcessOptions
@@ -107,111 +107,122 @@ class SecretUse(Value):
     file: str
 
 
-class JobInfo(Value):
-    """A validated job. `JobSpec` defines the fields that users write, and their defaults.
+class JobRun(Value):
+    """What each instance of a job runs. Any change makes a new version of a service.
 
     Attributes:
-        template: the task of each instance, without id and agent.
-        items: one for each instance, in its variable TRIMAST_ITEM; or none.
-        max_parallel: how many instances may run at a time.
-        is_service: instances are restarted whenever they end.
-        retries: how often an instance is started again after a failure; None is without limit.
-        max_failed: with more failed instances than this, the job is cancelled.
-        lost_after_ms: how long an agent may be unreachable before its instances are replaced;
-            None: forever.
-        priority: higher ones are served first.
-        constraints: constraints on agents; all of them must hold.
-        max_per_agent: how many instances may run on one agent; None is without limit.
-        after: jobs that must end before this one starts.
-        ports: how many ports of its agent are allocated to each instance, besides static ones.
-        is_gang: all instances start at the same time, or none does; and if one has to be
-            started again, all are.
-        cron: when to start the job; None: now, and once.
-        update: how a service changes to a new version.
+        template: The task of each instance, without id and agent.
+        options: The options of its process, which `options_of` completes for each instance. Here,
+            `output` and `error` are relative to `cwd`, and may have placeholders.
+        items: One for each instance, in its variable TRIMAST_ITEM; or none.
         is_filled_in: `{}` in the command stands for the item of the instance, or for its number.
-        health_port: index of the port that the health check probes; None: that of the template.
-        cwd: the working directory; "" is the sandbox.
-        output, error: files that receive a copy of the output, relative to `cwd`; "" for none.
-        has_stdin: a client writes to the stdin of the task, through its agent.
-        is_at_most_once: an instance whose process may have started is never started again.
-        outputs: patterns of the files that are results; () for all files that a task writes.
-        store: the URL of the result store, or "".
-        is_default_store: the store was the cluster's default when the job was submitted.
-        input_from: the dependencies whose results each task gets.
-        kill_signal: the name of the signal that asks a task to stop.
-        calls: how many calls the instances make together, or 0 if they count none.
-        final_exit_codes: exit codes after which an instance is not started again.
-        scale: if set, the leader chooses `count`.
-        routes: what the labels of a service mean for Traefik; None for other jobs.
+        cwd: The working directory; "" is the sandbox.
+        ports: How many ports of its agent are allocated to each instance, besides static ones.
+        health_port: The index of the port that the health check probes; None for the template's.
+        outputs: Patterns of the files that are results; () for all files that a task writes.
+        store: The URL of the result store, or "".
+        is_default_store: The store was the cluster's default when the job was submitted.
+        calls: How many calls the instances make together, or 0 if they count none.
+        routes: What the labels of a service mean for Traefik; None for other jobs.
     """
 
-    name: JobName
     template: TaskInfo
-    count: int
+    options: ProcessOptions
     items: tuple[str, ...]
-    max_parallel: int
-    is_service: bool
-    retries: int | None
-    max_failed: int
-    lost_after_ms: int | None
-    priority: int
-    constraints: tuple[Constraint, ...]
-    strategy: Strategy
-    max_per_agent: int | None
-    role: str
-    after: tuple[Dependency, ...]
-    ports: int
-    health_port: int | None
-    is_gang: bool
-    update: UpdatePace
-    cron: Cron | None
     is_filled_in: bool
     cwd: str
-    output: str
-    error: str
-    has_stdin: bool
-    is_at_most_once: bool
+    ports: int
+    health_port: int | None
     outputs: tuple[str, ...]
     store: str
     is_default_store: bool
-    input_from: tuple[JobName, ...]
-    kill_signal: str
-    oom_policy: OomPolicy
     calls: int
-    final_exit_codes: tuple[int, ...]
-    scale: Scale | None
     secrets: tuple[SecretUse, ...]
-    routes: Routes | None = None
+    routes: Routes | None
+
+
+class JobPolicy(Value):
+    """When, where and how often the instances of a job run. A change replaces no instance.
+
+    Attributes:
+        is_service: Instances are restarted whenever they exit.
+        is_gang: All instances start at the same time, or none does; and if one has to be
+            started again, all are.
+        is_at_most_once: An instance whose process may have started is never started again.
+        priority: Higher ones are served first.
+        max_parallel: How many instances may run at a time.
+        constraints: Constraints on agents; all of them must hold.
+        max_per_agent: How many instances may run on one agent; None for no limit.
+        after: The jobs that must finish before this one starts.
+        input_from: The dependencies whose results each task gets.
+        cron: When to start the job; None to start it now, and once.
+        retries: How often an instance is started again after a failure; None for no limit.
+        final_exit_codes: Exit codes after which an instance is not started again.
+        max_failed: With more failed instances than this, the job is cancelled.
+        lost_after_ms: How long an agent may be unreachable before its instances are replaced;
+            None for no limit.
+        update: How a service changes to a new version.
+        scale: If set, the leader chooses the job's `count`.
+    """
+
+    is_service: bool
+    is_gang: bool
+    is_at_most_once: bool
+    role: str
+    priority: int
+    max_parallel: int
+    constraints: tuple[Constraint, ...]
+    strategy: Strategy
+    max_per_agent: int | None
+    after: tuple[Dependency, ...]
+    input_from: tuple[JobName, ...]
+    cron: Cron | None
+    retries: int | None
+    final_exit_codes: tuple[int, ...]
+    max_failed: int
+    lost_after_ms: int | None
+    update: UpdatePace
+    scale: Scale | None
+
+
+class JobInfo(Value):
+    """A validated job. `JobSpec` defines the fields that users write, and their defaults.
+
+    A new field goes into one of the parts, and is marked with `Since`.
+    """
+
+    name: JobName
+    count: int
+    run: JobRun
+    policy: JobPolicy
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
-        return all(constraint.accepts(attributes) for constraint in self.constraints)
+        return all(constraint.accepts(attributes) for constraint in self.policy.constraints)
 
     @property
     def min_started(self) -> int:
         """The fewest instances that can start at a time: all of a gang, and otherwise one."""
-        if self.is_gang:
+        if self.policy.is_gang:
             return self.count
         return 1
 
     @property
     def port_count(self) -> int:
         """The number of allocated and static ports of an instance."""
-        return self.ports + number_of_ports(self.template.resources)
+        return self.run.ports + number_of_ports(self.run.template.resources)
 
     def runs_like(self, other: "JobInfo") -> bool:
         """Return whether both jobs have the same tasks, so that none has to be replaced."""
-        return _task_fields(self) == _task_fields(other)
+        return self.run == other.run
 
-    def with_tasks_of(self, other: "JobInfo") -> "JobInfo":
-        return replace(self, **_task_fields(other))
+    def with_run(self, **changes: Any) -> "JobInfo":
+        """Return a copy in which these fields of `run` are changed."""
+        return replace(self, run=replace(self.run, **changes))
 
-
-def _task_fields(job: JobInfo) -> dict[str, Any]:
-    names = ("template", "items", "is_filled_in", "ports", "health_port", "kill_signal")
-    of_process = ("cwd", "output", "error", "has_stdin", "outputs", "store", "is_default_store")
-    others = ("oom_policy", "calls", "secrets", "routes")
-    return {name: getattr(job, name) for name in (*names, *of_process, *others)}
+    def with_policy(self, **changes: Any) -> "JobInfo":
+        """Return a copy in which these fields of `policy` are changed."""
+        return replace(self, policy=replace(self.policy, **changes))
 
 
 class InstanceId(Value):
@@ -234,7 +245,7 @@ def task_id_of(job: JobName, number: int, attempt: int) -> TaskId:
 
 def resources_of(job: JobInfo, ports: tuple[int, ...]) -> Resources:
     """Return the resources that one instance uses on its agent."""
-    needed = job.template.resources
+    needed = job.run.template.resources
     if ports:
         return needed + as_resources(ports)
     return needed
@@ -245,12 +256,12 @@ def task_of(
 ) -> TaskInfo:
     """Return the task of one attempt, as the registry stores it."""
     return replace(
-        job.template,
+        job.run.template,
         task_id=task_id_of(job.name, number, attempt),
         name=f"{job.name}.{number}",
         agent_id=agent_id,
         resources=resources_of(job, ports),
-        container=_assign_ports(job.template.container, ports),
+        container=_assign_ports(job.run.template.container, ports),
     )
 
 
@@ -310,10 +321,10 @@ def run_info(
         variables = (*command.environment, *gang_variables, (PEERS, ",".join(peers)))
         command = replace(command, environment=variables)
     task = replace(task, command=command, container=_with_ports(task, mapped))
-    if job.health_port is None or task.health_check is None or job.health_port >= len(ports):
+    if job.run.health_port is None or task.health_check is None or job.health_port >= len(ports):
         return task
     check = task.health_check.check
-    probe = replace(check.probe, port=ports[job.health_port])
+    probe = replace(check.probe, port=ports[job.run.health_port])
     health_check = replace(task.health_check, check=replace(check, probe=probe))
     return replace(task, health_check=health_check)
 
@@ -328,16 +339,14 @@ def options_of(
         peers: For a gang, the addresses of all instances, by number.
     """
     runs_entrypoint = not task.command.value
-    return ProcessOptions(
-        has_stdin=job.has_stdin,
-        output=output_path(job, number, job.output),
-        error=output_path(job, number, job.error),
-        workdir=_fill_in(job, number, job.cwd) if runs_entrypoint else None,
-        kill_signal=job.kill_signal,
-        survives_oom=job.oom_policy is OomPolicy.CONTINUE,
-        is_service=job.is_service,
-        counts_calls=bool(job.calls),
-        secret_variables=tuple(use.variable for use in job.secrets if use.variable),
+    return replace(
+        job.run.options,
+        output=output_path(job, number, job.run.options.output),
+        error=output_path(job, number, job.run.options.error),
+        workdir=_fill_in(job, number, job.run.cwd) if runs_entrypoint else None,
+        is_service=job.policy.is_service,
+        counts_calls=bool(job.run.calls),
+        secret_variables=tuple(use.variable for use in job.run.secrets if use.variable),
         peers=peers,
     )
 
@@ -362,34 +371,36 @@ def _command_of(
         ("TRIMAST_TASK_NUMBER", str(number)),
         ("TRIMAST_ATTEMPT", str(attempt)),
     ]
-    if number < len(job.items):
-        variables.append((ITEM, job.items[number]))
-    if job.is_filled_in:
+    if number < len(job.run.items):
+        variables.append((ITEM, job.run.items[number]))
+    if job.run.is_filled_in:
         command = substitute_item(command, _item_of(job, number))
     # The entrypoint of an image gets its directory from `ProcessOptions.workdir`.
-    if command.value and job.cwd:
-        command = _in_directory(job, command, _fill_in(job, number, job.cwd))
+    if command.value and job.run.cwd:
+        command = _in_directory(job, command, _fill_in(job, number, job.run.cwd))
     variables += [(variable_of(position), str(port)) for position, port in enumerate(ports)]
     return replace(command, environment=(*command.environment, *variables))
 
 
 def _item_of(job: JobInfo, number: int) -> str:
-    if job.items:
-        return job.items[number]
+    if job.run.items:
+        return job.run.items[number]
     return str(number)
 
 
 def _fill_in(job: JobInfo, number: int, text: str) -> str:
-    if job.is_filled_in:
+    if job.run.is_filled_in:
         return substitute(text, _item_of(job, number))
     return text
 
 
 def outputs_of(job: JobInfo, number: int) -> tuple[str, ...]:
     """Return the patterns of an instance's outputs. Its item stands for itself in them."""
-    if not job.is_filled_in:
-        return job.outputs
-    return tuple(substitute(pattern, glob.escape(_item_of(job, number))) for pattern in job.outputs)
+    if not job.run.is_filled_in:
+        return job.run.outputs
+    return tuple(
+        substitute(pattern, glob.escape(_item_of(job, number))) for pattern in job.run.outputs
+    )
 
 
 def output_path(job: JobInfo, number: int, path: str) -> str:
@@ -397,7 +408,7 @@ def output_path(job: JobInfo, number: int, path: str) -> str:
     if not path:
         return ""
     path = substitute_slurm_patterns(path, job.name, _item_of(job, number), is_array=job.count > 1)
-    return _fill_in(job, number, posixpath.join(job.cwd, path))
+    return _fill_in(job, number, posixpath.join(job.run.cwd, path))
 
 
 def _in_directory(job: JobInfo, command: CommandInfo, directory: str) -> CommandInfo:
@@ -405,7 +416,7 @@ def _in_directory(job: JobInfo, command: CommandInfo, directory: str) -> Command
     if command.shell:
         return replace(command, value=f"cd -- {quote(directory)} || exit\n{command.value}")
     # The `env` of BusyBox has no -C, and every `env` takes a program with "=" for a variable.
-    if has_image(job.template) or "=" in command.value:
+    if has_image(job.run.template) or "=" in command.value:
         prefix: tuple[str, ...] = ("/bin/sh", "-c", 'cd -- "$0" && exec "$@"', directory)
     else:
         prefix = ("/usr/bin/env", "-C", directory)

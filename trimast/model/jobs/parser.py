@@ -8,13 +8,15 @@ from trimast.model.command import CommandInfo, Uri
 from trimast.model.container import ContainerInfo
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.arrays import parse_array
-from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, Surge
+from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, OomPolicy, Surge
 from trimast.model.jobs.containers import build_container
 from trimast.model.jobs.cron import Cron, check_cron
 from trimast.model.jobs.info import (
     Constraint,
     Dependency,
     JobInfo,
+    JobPolicy,
+    JobRun,
     Scale,
     SecretUse,
     UpdatePace,
@@ -23,6 +25,7 @@ from trimast.model.jobs.info import (
 from trimast.model.jobs.names import ANY_END
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
+from trimast.model.jobs.process_options import ProcessOptions
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.jobs.routes import Routes, check_route_size, parse_routes
 from trimast.model.jobs.secrets import validate_secret_name, validate_variable
@@ -44,6 +47,10 @@ from trimast.model.specs import field_errors, load_spec
 from trimast.model.task import Limits, TaskInfo
 from trimast.model.units import duration_ms, parse_size_mib
 
+OPTION_FIELDS: Final = tuple(
+    name for name in ProcessOptions.__struct_fields__ if name in JobSpec.__struct_fields__
+)
+"""The fields of a job that go into the `ProcessOptions` of the same name."""
 _OWN_PORT: Final = 1
 """Placeholder for the port that an instance will get."""
 _TEMPLATE: Final = TaskId("template")
@@ -67,68 +74,75 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     if spec.health:
         health, health_port = _build_health(spec.health, ports)
     template = _build_template(spec, container, health)
-    allocated = _list_host_ports(container).count(0)
-    with field_errors("constraints"):
-        constraints = tuple(map(constraint_from_text, spec.constraints))
     with field_errors("outputs"):
         outputs = tuple(map(normalize_output, spec.outputs))
     with field_errors("results"):
         store = _choose_store(spec, default_store)
+    items, array_limit = _build_items(spec)
+    policy = _build_policy(spec, template, array_limit)
+    count = _choose_count(spec, items, policy.scale)
+    is_array = bool(items) or count > 1 or policy.scale is not None
+    cwd = spec.cwd or ""
+    paths = (cwd, spec.output, spec.error, *outputs)
+    run = JobRun(
+        template=template,
+        options=_build_options(spec),
+        items=items,
+        # A single command may use `{}` for itself, as `find -exec` does.
+        is_filled_in=is_array and has_placeholder(template.command, *paths),
+        cwd=cwd,
+        ports=spec.ports + _list_host_ports(container).count(0),
+        health_port=health_port,
+        outputs=outputs,
+        store=store,
+        is_default_store=bool(store) and store == default_store,
+        calls=spec.calls or 0,
+        secrets=_build_secrets(spec),
+        routes=_build_routes(spec, template),
+    )
+    job = JobInfo(JobName(spec.name or ""), count, run, policy)
+    check_job(job)
+    return job
+
+
+def _build_options(spec: JobSpec) -> ProcessOptions:
+    values = {name: getattr(spec, name) for name in OPTION_FIELDS}
+    values["kill_signal"] = parse_signal(spec.kill_signal)
+    survives_oom = spec.oom_policy is OomPolicy.CONTINUE
+    return ProcessOptions(**values, has_stdin=spec.stdin, survives_oom=survives_oom)
+
+
+def _build_policy(spec: JobSpec, template: TaskInfo, array_limit: int | None) -> JobPolicy:
+    with field_errors("constraints"):
+        constraints = tuple(map(constraint_from_text, spec.constraints))
     input_from = dict.fromkeys(map(JobName, spec.input_from))
     after = [text for text in spec.after if text.removesuffix(ANY_END) not in input_from]
-    items, array_limit = _build_items(spec)
     scale: Scale | None = None
     if spec.scale is not None:
         scale = Scale(spec.scale.min, spec.scale.max, round(spec.scale.cpu * 1000))
-    count = _choose_count(spec, items, scale)
-    is_array = bool(items) or count > 1 or scale is not None
-    cwd = spec.cwd or ""
-    paths = (cwd, spec.output, spec.error, *outputs)
-    job = JobInfo(
-        name=JobName(spec.name or ""),
-        template=template,
-        count=count,
-        items=items,
-        max_parallel=min(spec.max_parallel or COUNT_MAX, array_limit or COUNT_MAX),
+    return JobPolicy(
         is_service=spec.service,
-        retries=spec.retries if isinstance(spec.retries, int) else None,
-        max_failed=COUNT_MAX if spec.max_failed is None else spec.max_failed,
-        lost_after_ms=parse_duration_or_never(spec.lost_after),
+        is_gang=spec.gang,
+        is_at_most_once=spec.at_most_once,
+        role=spec.role,
         priority=spec.priority,
+        max_parallel=min(spec.max_parallel or COUNT_MAX, array_limit or COUNT_MAX),
         constraints=constraints,
         strategy=spec.strategy,
         max_per_agent=spec.max_per_agent,
-        role=spec.role,
         after=tuple(
             Dependency(JobName(text.removesuffix(ANY_END)), text.endswith(ANY_END))
             for text in (*after, *input_from)
         ),
-        ports=spec.ports + allocated,
-        health_port=health_port,
-        is_gang=spec.gang,
-        is_at_most_once=spec.at_most_once,
-        update=_build_update(spec, template),
-        cron=None if spec.cron is None else build_cron(spec.cron),
-        # A single command may use `{}` for itself, as `find -exec` does.
-        is_filled_in=is_array and has_placeholder(template.command, *paths),
-        cwd=cwd,
-        output=spec.output,
-        error=spec.error,
-        has_stdin=spec.stdin,
-        outputs=outputs,
         input_from=tuple(input_from),
-        store=store,
-        is_default_store=bool(store) and store == default_store,
-        kill_signal=parse_signal(spec.kill_signal),
-        oom_policy=spec.oom_policy,
-        calls=spec.calls or 0,
+        cron=None if spec.cron is None else build_cron(spec.cron),
+        retries=spec.retries if isinstance(spec.retries, int) else None,
         final_exit_codes=tuple(sorted(set(spec.final_exit_codes))),
+        max_failed=COUNT_MAX if spec.max_failed is None else spec.max_failed,
+        lost_after_ms=parse_duration_or_never(spec.lost_after),
+        update=_build_update(spec, template),
         scale=scale,
-        secrets=_build_secrets(spec),
-        routes=_build_routes(spec, template),
     )
-    check_job(job)
-    return job
 
 
 def _build_routes(spec: JobSpec, template: TaskInfo) -> Routes | None:

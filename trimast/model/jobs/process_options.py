@@ -8,7 +8,7 @@ from trimast.model.value import Value
 class ProcessOptions(Value):
     """The settings of an instance that a `TaskInfo` has no field for.
 
-    The leader derives them from the job in `options_of`, and they reach the agent's runtime as one
+    The job stores them, `options_of` completes them, and they reach the agent's runtime as one
     value. The defaults apply to the tasks of frameworks. See "A job field" in docs/checklists.md.
 
     Attributes:

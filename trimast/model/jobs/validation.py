@@ -42,37 +42,39 @@ def check_job(job: JobInfo) -> None:
     """Raise a ValueError that names the invalid field, if there is one."""
     if job.name and (error := validate_job_name(job.name)):
         raise ValueError(f"name: {error}")
-    error = validate_role(job.role)
+    error = validate_role(job.policy.role)
     if error is not None:
         raise ValueError(f"role: {error}")
-    if len(job.role) > ROLE_CHARS_MAX:
+    if len(job.policy.role) > ROLE_CHARS_MAX:
         raise ValueError(f"role: must have at most {ROLE_CHARS_MAX} characters")
-    if job.items and len(job.items) != job.count:
-        raise ValueError(f"count: is {job.count}, but there are {len(job.items)} items")
-    if sum(len(item.encode()) for item in job.items) > ITEMS_BYTES_MAX:
+    if job.run.items and len(job.items) != job.count:
+        raise ValueError(f"count: is {job.count}, but there are {len(job.run.items)} items")
+    if sum(len(item.encode()) for item in job.run.items) > ITEMS_BYTES_MAX:
         raise ValueError(f"items: must have at most {ITEMS_BYTES_MAX} bytes in total")
-    if job.is_service and job.count > SERVICE_COUNT_MAX:
+    if job.policy.is_service and job.count > SERVICE_COUNT_MAX:
         raise ValueError(f"count: a service may have at most {SERVICE_COUNT_MAX} instances")
-    if not job.count and (job.is_gang or not job.is_service):
+    if not job.count and (job.policy.is_gang or not job.policy.is_service):
         raise ValueError(
             "count: only a service without `gang` may have 0 instances; give it at least 1"
         )
     _check_scale(job)
-    if job.cron is not None:
+    if job.policy.cron is not None:
         _check_schedule(job)
-    if job.is_gang and job.count > GANG_MAX:
+    if job.policy.is_gang and job.count > GANG_MAX:
         raise ValueError(f"count: a gang may have at most {GANG_MAX} instances")
-    if job.is_gang and job.max_parallel < job.count:
+    if job.policy.is_gang and job.policy.max_parallel < job.count:
         raise ValueError(f"max_parallel: must be at least `count` ({job.count}) for a gang")
-    if job.is_at_most_once and (job.is_service or job.is_gang or job.retries != 0):
+    if job.policy.is_at_most_once and (
+        job.policy.is_service or job.policy.is_gang or job.policy.retries != 0
+    ):
         raise ValueError("at_most_once: cannot be combined with `service`, `gang` or `retries`")
-    if job.calls and (job.is_service or job.is_gang):
+    if job.run.calls and (job.policy.is_service or job.policy.is_gang):
         raise ValueError("calls: cannot be combined with `service` or `gang`")
-    if job.calls and job.count > CALLERS_MAX:
+    if job.run.calls and job.count > CALLERS_MAX:
         raise ValueError(f"count: a job with `calls` may have at most {CALLERS_MAX} instances")
-    if len(job.after) > AFTER_MAX:
+    if len(job.policy.after) > AFTER_MAX:
         raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
-    if len(job.constraints) > CONSTRAINTS_MAX:
+    if len(job.policy.constraints) > CONSTRAINTS_MAX:
         raise ValueError(f"constraints: at most {CONSTRAINTS_MAX} are allowed")
     _check_resources(job)
     _check_expansion(job)
@@ -87,11 +89,11 @@ def check_job(job: JobInfo) -> None:
 
 
 def _check_scale(job: JobInfo) -> None:
-    scale = job.scale
+    scale = job.policy.scale
     example = "(example: scale = {min = 2, max = 20, cpu = 0.6})"
     if scale is None:
         return
-    if not job.is_service or job.is_gang or job.items:
+    if not job.policy.is_service or job.policy.is_gang or job.run.items:
         raise ValueError("scale: needs `service`, and cannot be combined with `gang` or items")
     if scale.max < scale.min:
         raise ValueError(
@@ -103,12 +105,14 @@ def _check_scale(job: JobInfo) -> None:
 
 def sample_ports(job: JobInfo) -> tuple[int, ...]:
     """Return the highest ports that could be allocated to an instance."""
-    taken = set(ports_in(job.template.resources)) if job.ports else ()
-    return tuple(islice((port for port in range(65_535, 0, -1) if port not in taken), job.ports))
+    taken = set(ports_in(job.run.template.resources)) if job.run.ports else ()
+    return tuple(
+        islice((port for port in range(65_535, 0, -1) if port not in taken), job.run.ports)
+    )
 
 
 def _check_schedule(job: JobInfo) -> None:
-    if job.is_service:
+    if job.policy.is_service:
         raise ValueError("cron: cannot be combined with `service`")
     if len(job.name) > NAME_CHARS_MAX - TIME_CHARS:
         raise ValueError(
@@ -117,7 +121,7 @@ def _check_schedule(job: JobInfo) -> None:
 
 
 def _check_resources(job: JobInfo) -> None:
-    resources = job.template.resources
+    resources = job.run.template.resources
     spans = sum(len(spans) for _, spans in resources.ranges)
     items = sum(len(items) for _, items in resources.sets)
     if len(resources.scalars) + spans + items > RESOURCE_PARTS_MAX:
@@ -137,15 +141,15 @@ def _check_resources(job: JobInfo) -> None:
 
 def _check_expansion(job: JobInfo) -> None:
     """Refuse a small job whose placeholders would expand to a huge task, before they do."""
-    if not job.items:
+    if not job.run.items:
         return
-    paths = (job.output, job.error)
+    paths = (job.run.options.output, job.run.options.error)
     copies = sum(path.count("%") for path in paths)
-    if job.is_filled_in:
+    if job.run.is_filled_in:
         # An item that Slurm's patterns put into a path may have placeholders of its own.
-        copies += copies * max(item.count("{}") for item in job.items)
+        copies += copies * max(item.count("{}") for item in job.run.items)
         copies += _count_placeholders(job)
-    item_chars = max(map(len, job.items))
+    item_chars = max(map(len, job.run.items))
     if copies * item_chars > EXPANSION_CHARS_MAX:
         raise ValueError(
             f"items: {copies} placeholders for an item of {item_chars} characters exceed the limit"
@@ -156,9 +160,9 @@ def _check_expansion(job: JobInfo) -> None:
 def _check_copies(job: JobInfo) -> None:
     """Refuse a job whose start would keep each leader in turn from sending heartbeats."""
     # A service can be scaled without another submission.
-    instances = GANG_MAX if job.is_service else min(job.count, GANG_MAX)
-    command = job.template.command
-    pairs = len(command.environment) + len(job.template.labels)
+    instances = GANG_MAX if job.policy.is_service else min(job.count, GANG_MAX)
+    command = job.run.template.command
+    pairs = len(command.environment) + len(job.run.template.labels)
     for field, parts, count, copied_max in (
         ("env", "variables and labels", pairs, COPIED_PAIRS_MAX),
         ("command", "arguments", len(command.arguments), COPIED_ARGUMENTS_MAX),
@@ -173,36 +177,40 @@ def _check_copies(job: JobInfo) -> None:
 
 def count_copied_parts(job: JobInfo) -> int:
     """Return the number of variables, labels, arguments and placeholders of one instance."""
-    command = job.template.command
-    pairs = len(command.environment) + len(job.template.labels)
+    command = job.run.template.command
+    pairs = len(command.environment) + len(job.run.template.labels)
     return pairs + len(command.arguments) + _count_placeholders(job)
 
 
 def _count_placeholders(job: JobInfo) -> int:
-    if not job.is_filled_in:
+    if not job.run.is_filled_in:
         return 0
-    command = job.template.command
+    command = job.run.template.command
     values = (value for _, value in command.environment)
-    paths = (job.cwd, job.output, job.error, *job.outputs)
+    paths = (job.run.cwd, job.run.options.output, job.run.options.error, *job.run.outputs)
     return sum(text.count("{}") for text in (command.value, *command.arguments, *values, *paths))
 
 
 def _check_ports(job: JobInfo) -> None:
-    if not job.ports:
+    if not job.run.ports:
         return
-    if network_of(job.template) is Network.NONE:
+    if network_of(job.run.template) is Network.NONE:
         raise ValueError("ports: cannot be combined with the network `none`")
-    container = job.template.container
-    if job.port_count > job.ports and not (container and container.port_mappings):
+    container = job.run.template.container
+    if job.port_count > job.run.ports and not (container and container.port_mappings):
         raise ValueError("ports: cannot be combined with fixed ports in `resources`")
 
 
 def _check_paths(job: JobInfo) -> None:
-    for field, path in (("cwd", job.cwd), ("output", job.output), ("error", job.error)):
+    for field, path in (
+        ("cwd", job.run.cwd),
+        ("output", job.run.options.output),
+        ("error", job.run.options.error),
+    ):
         if "\0" in path or len(path.encode()) > PATH_BYTES_MAX:
             raise ValueError(f"{field}: {path[:SHOWN_CHARS]!r} is not a valid path")
-    container = job.template.container
-    for field, path in (("output", job.output), ("error", job.error)):
+    container = job.run.template.container
+    for field, path in (("output", job.run.options.output), ("error", job.run.options.error)):
         if not path:
             continue
         if container is not None and container.image is not None:
@@ -221,9 +229,9 @@ def _check_paths(job: JobInfo) -> None:
 
 
 def _check_command(job: JobInfo) -> None:
-    command = job.template.command
-    if job.is_filled_in and job.items:
-        command = substitute_item(command, max(job.items, key=len))
+    command = job.run.template.command
+    if job.run.is_filled_in and job.run.items:
+        command = substitute_item(command, max(job.run.items, key=len))
     for text in (command.value, *command.arguments):
         if error := validate_argument(text):
             raise ValueError(f"command: {text[:SHOWN_CHARS]!r} {error}")
@@ -234,7 +242,7 @@ def _check_command(job: JobInfo) -> None:
             raise ValueError(f"env: {name} is reserved; use the field `{field}` instead")
         if error := validate_argument(f"{name}={value}"):
             raise ValueError(f"env: {name} {error}")
-    for number, item in enumerate(job.items):
+    for number, item in enumerate(job.run.items):
         is_short = 4 * len(item) < ARGUMENT_BYTES_MAX - len(ITEM) and "\0" not in item
         if not is_short and (error := validate_argument(f"{ITEM}={item}")):
             raise ValueError(f"items: number {number} {error}: {item[:SHOWN_CHARS]!r}")

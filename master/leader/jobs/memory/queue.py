@@ -76,8 +76,8 @@ class JobQueue:
         self.remove(job.name)
         level = self._level_of(job, user)
         place = (self._rank(job, running), index, job.name)
-        insort(self._waiting.setdefault(job.role, {}).setdefault(level, []), place)
-        self._position_of[job.name] = job.role, level, place
+        insort(self._waiting.setdefault(job.policy.role, {}).setdefault(level, []), place)
+        self._position_of[job.name] = job.policy.role, level, place
 
     def remove(self, job: JobName) -> None:
         found = self._position_of.pop(job, None)
@@ -96,7 +96,7 @@ class JobQueue:
         """Update the user's share with the number of running instances of a job."""
         self.forget_use(job.name)
         if share := running * self._share_of_one(job):
-            key = job.role, user
+            key = job.policy.role, user
             self._user_of[job.name] = key
             self._job_shares[job.name] = share
             self._user_shares[key] = self._user_shares.get(key, 0) + share
@@ -129,7 +129,7 @@ class JobQueue:
 
     def is_next(self, job: JobInfo, user: str, index: int) -> bool:
         """Return whether the job would be first in its role with one running instance fewer."""
-        first = next(self.of(job.role), None)
+        first = next(self.of(job.policy.role), None)
         if first in (None, job.name):
             return True
         if self._is_fair:
@@ -145,14 +145,14 @@ class JobQueue:
             return place < rival_place
         priority, level_user = level
         rival_priority, rival_user = rival_level
-        share = self._share_of(job.role, level_user) - freed_share
-        rival_share = self._share_of(job.role, rival_user)
+        share = self._share_of(job.policy.role, level_user) - freed_share
+        rival_share = self._share_of(job.policy.role, rival_user)
         return (priority, share, place) < (rival_priority, rival_share, rival_place)
 
     def _level_of(self, job: JobInfo, user: str) -> _Level:
         if self._is_fair:
-            return -job.priority, user
-        return -job.priority, ""  # The other policies do not tell users apart.
+            return -job.policy.priority, user
+        return -job.policy.priority, ""  # The other policies do not tell users apart.
 
     def _share_of(self, role: str, user: str) -> int:
         key = role, user
@@ -172,4 +172,4 @@ class JobQueue:
                 return 0
 
     def _share_of_one(self, job: JobInfo) -> int:
-        return dominant_share(job.template.resources.scalars, self.cluster)
+        return dominant_share(job.run.template.resources.scalars, self.cluster)

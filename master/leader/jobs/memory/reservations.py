@@ -45,8 +45,8 @@ class Reservation:
 
         A long wait does not put a job ahead of services, or of higher priorities in its role.
         """
-        is_above = job.role == self.role and job.priority > self.priority
-        return self.purpose is Purpose.STARVATION and (job.is_service or is_above)
+        is_above = job.policy.role == self.role and job.policy.priority > self.priority
+        return self.purpose is Purpose.STARVATION and (job.policy.is_service or is_above)
 
 
 @dataclass(slots=True)

@@ -74,7 +74,7 @@ def deal_agents_to_roles(patch: pytest.MonkeyPatch) -> None:
     def dealt(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
         agents = feasibility.candidate_agents(state, job)
         roles = len(state.jobs.queue.roles)
-        return islice(agents, 0, None, roles if job.strategy is Strategy.SPREAD else 1)
+        return islice(agents, 0, None, roles if job.policy.strategy is Strategy.SPREAD else 1)
 
     patch.setattr(starts, "candidate_agents", dealt)
 

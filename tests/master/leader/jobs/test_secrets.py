@@ -39,7 +39,7 @@ def error_of(cluster: Cluster, command: Command, by: str) -> str:
 
 def test_each_form_names_a_variable_or_a_file() -> None:
     given = ["A", "A:env=B", "a.b:file=c", {"name": "A", "env": "D", "file": "e"}, "A"]
-    assert a_job(secrets=given).info.secrets == (
+    assert a_job(secrets=given).info.run.secrets == (
         SecretUse("A", "A", ""),
         SecretUse("A", "B", ""),
         SecretUse("a.b", "", "c"),
@@ -111,7 +111,7 @@ def test_masters_need_the_same_key(tmp_path: Path) -> None:
     first, second = (SecretCipher(None, None, tmp_path) for _ in range(2))
     assert first.find_key() is None
     secret = TaskSecret("PW", "PW", "", first.encrypt(b"hunter2"))
-    order = RunTask(JOBS, a_job().info.template, 1, "", secrets=(secret,))
+    order = RunTask(JOBS, a_job().info.run.template, 1, "", secrets=(secret,))
 
     def decrypt(cipher: SecretCipher) -> TaskSecret:
         sent = cipher.decrypt_order(order)

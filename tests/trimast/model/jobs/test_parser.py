@@ -6,9 +6,10 @@ import msgspec
 import pytest
 
 from trimast.model.attributes import Attribute
+from trimast.model.jobs.additions import list_added_fields
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.cron import Cron
-from trimast.model.jobs.info import Constraint, JobInfo, UpdatePace
+from trimast.model.jobs.info import Constraint, JobInfo, JobPolicy, JobRun, UpdatePace
 from trimast.model.jobs.parser import constraint_from_text, job_from_fields
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.resources import Resources
@@ -18,24 +19,29 @@ LEAST = {"name": "j", "command": ["true"]}
 
 def test_a_command_is_enough() -> None:
     job = job_from_fields(LEAST)
-    assert (job.count, job.retries, job.lost_after_ms) == (1, 0, 28_000)
-    assert job.strategy is Strategy.PACK
-    assert job.template.resources == Resources.of({"cpus": 100, "mem": 128_000})
-    assert (job.template.limits, job.template.kill_grace_ms) == ((("mem", None),), 30_000)
-    assert (job.template.command.value, job.template.command.shell) == ("true", False)
+    assert (job.count, job.policy.retries, job.policy.lost_after_ms) == (1, 0, 28_000)
+    assert job.policy.strategy is Strategy.PACK
+    assert job.run.template.resources == Resources.of({"cpus": 100, "mem": 128_000})
+    assert (job.run.template.limits, job.template.kill_grace_ms) == ((("mem", None),), 30_000)
+    assert (job.run.template.command.value, job.template.command.shell) == ("true", False)
 
 
 def test_services_have_other_defaults() -> None:
     job = job_from_fields({**LEAST, "service": True})
-    assert (job.retries, job.lost_after_ms, job.strategy) == (None, 13_000, Strategy.SPREAD)
+    assert (job.policy.retries, job.policy.lost_after_ms, job.policy.strategy) == (
+        None,
+        13_000,
+        Strategy.SPREAD,
+    )
 
 
 def test_a_stored_job_has_no_defaults_that_could_drift() -> None:
     """`lost_after` once had one default in the parser, and another one in `JobInfo`."""
-    for stored in (JobInfo, UpdatePace, Cron):
-        # Release 1.0 has stored jobs without routes.
+    for stored in (JobInfo, JobRun, JobPolicy, UpdatePace, Cron):
+        # The default of an added field is what earlier jobs mean, and never changes.
+        added = {field.name for field, _ in list_added_fields(stored)}
         fields = msgspec.structs.fields(stored)
-        assert all(field.required for field in fields if field.name != "routes")
+        assert {field.name for field in fields if not field.required} == added
 
 
 def test_null_counts_as_absent() -> None:
@@ -47,7 +53,7 @@ def test_null_counts_as_absent() -> None:
     ("memory", "mib"), [(512, 512), ("512", 512), ("512M", 512), ("2G", 2048), ("1.5GiB", 1536)]
 )
 def test_memory_is_in_mib_unless_it_has_a_unit(memory: int | str, mib: int) -> None:
-    resources = job_from_fields({**LEAST, "memory": memory}).template.resources
+    resources = job_from_fields({**LEAST, "memory": memory}).run.template.resources
     assert resources.amounts.scalar_milli("mem") == mib * 1000
 
 
@@ -77,17 +83,21 @@ def test_all_fields_are_read() -> None:
             "health": {"http": "/ready", "port": 80, "interval": "5s", "failures": 2},
         }
     )
-    assert job.template.resources == Resources.of({"cpus": 2000, "mem": 100_000, "gpus": 1000})
-    assert (job.template.max_completion_ms, job.template.kill_grace_ms) == (7_200_000, 500)
-    assert (job.retries, job.lost_after_ms, job.max_parallel) == (None, None, 2)
-    assert job.constraints == (
+    assert job.run.template.resources == Resources.of({"cpus": 2000, "mem": 100_000, "gpus": 1000})
+    assert (job.run.template.max_completion_ms, job.template.kill_grace_ms) == (7_200_000, 500)
+    assert (job.policy.retries, job.policy.lost_after_ms, job.policy.max_parallel) == (
+        None,
+        None,
+        2,
+    )
+    assert job.policy.constraints == (
         Constraint("rack", "r1"),
         Constraint("os", "old", True),
         Constraint("ssd"),
     )
-    assert job.template.health_check is not None
-    assert job.template.health_check.check.interval_ms == 5_000
-    assert job.template.command.uris[1].cache
+    assert job.run.template.health_check is not None
+    assert job.run.template.health_check.check.interval_ms == 5_000
+    assert job.run.template.command.uris[1].cache
 
 
 @pytest.mark.parametrize(
@@ -194,7 +204,7 @@ def test_constraints_compare_attributes(text: str, is_accepted: bool) -> None:
 def test_a_health_check_probes_a_port_of_the_instance(
     health: dict[str, Any], position: int | None
 ) -> None:
-    assert job_from_fields({**LEAST, "ports": 2, "health": health}).health_port == position
+    assert job_from_fields({**LEAST, "ports": 2, "health": health}).run.health_port == position
 
 
 def test_a_memory_limit_below_the_request_is_refused() -> None:
@@ -203,6 +213,6 @@ def test_a_memory_limit_below_the_request_is_refused() -> None:
 
 
 def test_a_kill_signal_must_be_one_that_a_program_can_handle() -> None:
-    assert job_from_fields({**LEAST, "kill_signal": "USR1"}).kill_signal == "SIGUSR1"
+    assert job_from_fields({**LEAST, "kill_signal": "USR1"}).run.options.kill_signal == "SIGUSR1"
     with pytest.raises(ValueError, match="kill_signal: must be one of SIGTERM, "):
         job_from_fields({**LEAST, "kill_signal": "SIGSTOP"})

@@ -33,7 +33,7 @@ def test_jobs_of_older_logs_keep_their_braces() -> None:
     job = job_from_fields({"name": "job", "command": "echo {}", "items": [1]})
     old = replace(job, is_filled_in=False)
     values = [
-        run_info(each, 0, 0, task_of(each, 0, 0, each.template.agent_id)).command.value
+        run_info(each, 0, 0, task_of(each, 0, 0, each.run.template.agent_id)).command.value
         for each in (job, old)
     ]
     assert values == ["echo 1", "echo {}"]

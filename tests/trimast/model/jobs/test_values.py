@@ -15,7 +15,7 @@ def job_with(**fields: Any) -> JobInfo:
 
 
 def command_of(job: JobInfo, number: int = 0) -> CommandInfo:
-    return run_info(job, number, 0, job.template).command
+    return run_info(job, number, 0, job.run.template).command
 
 
 @pytest.mark.parametrize(
@@ -30,21 +30,25 @@ def command_of(job: JobInfo, number: int = 0) -> CommandInfo:
     ],
 )
 def test_a_time_limit_has_the_forms_of_slurm(text: str, seconds: int) -> None:
-    assert job_with(time_limit=text).template.max_completion_ms == seconds * 1000
+    assert job_with(time_limit=text).run.template.max_completion_ms == seconds * 1000
 
 
 @pytest.mark.parametrize("text", ["16gb", "16G", "16GiB", "16 GB", "16384", "16777216k"])
 def test_memory_has_a_unit_in_any_case(text: str) -> None:
-    assert job_with(memory=text).template.resources == job_with(memory=16_384).template.resources
+    assert (
+        job_with(memory=text).run.template.resources == job_with(memory=16_384).template.resources
+    )
 
 
 def test_gpus_are_a_resource() -> None:
-    assert job_with(gpus=2).template.resources == job_with(resources="gpus:2").template.resources
+    assert (
+        job_with(gpus=2).run.template.resources == job_with(resources="gpus:2").template.resources
+    )
 
 
 def test_each_instance_of_an_array_sees_its_index() -> None:
     job = job_with(array="45,1-5:2,3%2", env={"SEED": "s{}"})
-    assert (job.items, job.count, job.max_parallel) == (("1", "3", "5", "45"), 4, 2)
+    assert (job.run.items, job.count, job.policy.max_parallel) == (("1", "3", "5", "45"), 4, 2)
     command = command_of(job, 3)
     variables = dict(command.environment)
     assert (command.arguments, variables["SEED"], variables[ITEM]) == (("echo", "45"), "s45", "45")
@@ -58,7 +62,7 @@ def test_braces_are_not_special_for_a_count_of_one() -> None:
 def test_output_files_are_relative_to_the_working_directory() -> None:
     job = job_with(array="7-8", cwd="/w/{}", output="%x_%3a.out", error="/e/%j%%")
     command = command_of(job)
-    options = options_of(job, 0, job.template)
+    options = options_of(job, 0, job.run.template)
     assert (options.output, options.error) == ("/w/7/job_007.out", "/e/job_7%")
     assert command.arguments == ("/usr/bin/env", "-C", "/w/7", "echo", "7")
 

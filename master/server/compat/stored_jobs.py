@@ -1,0 +1,165 @@
+"""Translates a `JobInfo` to the flat array in which release 1.0 stores a job, and back.
+
+Masters of both releases share a log during an upgrade, so all of them write that array. Release 1.0
+ignores the elements at its end, which hold the fields that were added later. Those are stored by
+name, so a new field needs no change here.
+"""
+
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct, defstruct
+from msgspec.structs import asdict
+
+from trimast.master.registry.jobs.records import JobRecord, StableVersion
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.model.ids import JobName
+from trimast.model.jobs.additions import list_added_fields
+from trimast.model.jobs.choices import OomPolicy, Strategy
+from trimast.model.jobs.cron import Cron
+from trimast.model.jobs.info import (
+    Constraint,
+    Dependency,
+    JobInfo,
+    JobPolicy,
+    JobRun,
+    Scale,
+    SecretUse,
+    UpdatePace,
+)
+from trimast.model.jobs.process_options import ProcessOptions
+from trimast.model.jobs.routes import Routes, parse_routes
+from trimast.model.task import TaskInfo
+from trimast.model.value import Value
+
+_ADDED_FIELDS: Final = [
+    (field.name, field.type, field.default)
+    for part in (JobRun, ProcessOptions, JobPolicy)
+    for field, _ in list_added_fields(part)
+]
+
+if TYPE_CHECKING:
+    _Additions = Struct
+else:
+    _Additions = defstruct("_Additions", _ADDED_FIELDS, frozen=True, omit_defaults=True)
+
+
+class FlatJob(Value):
+    """The stored form of a job. The fields without a default are those of release 1.0."""
+
+    name: JobName
+    template: TaskInfo
+    count: int
+    items: tuple[str, ...]
+    max_parallel: int
+    is_service: bool
+    retries: int | None
+    max_failed: int
+    lost_after_ms: int | None
+    priority: int
+    constraints: tuple[Constraint, ...]
+    strategy: Strategy
+    max_per_agent: int | None
+    role: str
+    after: tuple[Dependency, ...]
+    ports: int
+    health_port: int | None
+    is_gang: bool
+    update: UpdatePace
+    cron: Cron | None
+    is_filled_in: bool
+    cwd: str
+    output: str
+    error: str
+    has_stdin: bool
+    is_at_most_once: bool
+    outputs: tuple[str, ...]
+    store: str
+    is_default_store: bool
+    input_from: tuple[JobName, ...]
+    kill_signal: str
+    oom_policy: OomPolicy
+    calls: int
+    final_exit_codes: tuple[int, ...]
+    scale: Scale | None
+    secrets: tuple[SecretUse, ...]
+    routes: Routes | None = None
+    additions: _Additions = _Additions()
+
+
+class FlatSubmitJob(SubmitJob, tag="SubmitJob"):
+    info: FlatJob  # type: ignore[assignment]
+
+
+class _FlatVersion(StableVersion):
+    info: FlatJob  # type: ignore[assignment]
+
+
+class FlatJobRecord(JobRecord):
+    info: FlatJob  # type: ignore[assignment]
+    good: _FlatVersion | None = None
+    rejected: FlatJob | None = None  # type: ignore[assignment]
+
+
+def flatten_submission(command: SubmitJob) -> FlatSubmitJob:
+    values = asdict(command)
+    values["info"] = _flatten_job(command.info)
+    return FlatSubmitJob(**values)
+
+
+def restore_submission(command: FlatSubmitJob) -> SubmitJob:
+    values = asdict(command)
+    values["info"] = _restore_job(command.info)
+    return SubmitJob(**values)
+
+
+def flatten_record(job: JobRecord) -> FlatJobRecord:
+    values = asdict(job)
+    values["info"] = _flatten_job(job.info)
+    if job.good is not None:
+        values["good"] = _FlatVersion(job.good.number, _flatten_job(job.good.info))
+    if job.rejected is not None:
+        values["rejected"] = _flatten_job(job.rejected)
+    return FlatJobRecord(**values)
+
+
+def restore_record(job: FlatJobRecord, *, is_evicted: bool) -> JobRecord:
+    """Return the record of a stored job. An evicted job has given up its routes."""
+    values = asdict(job)
+    values["info"] = _restore_job(job.info, needs_routes=not is_evicted)
+    if job.good is not None:
+        values["good"] = StableVersion(job.good.number, _restore_job(job.good.info))
+    if job.rejected is not None:
+        values["rejected"] = _restore_job(job.rejected)
+    return JobRecord(**values)
+
+
+def _flatten_job(job: JobInfo) -> FlatJob:
+    options = job.run.options
+    # The policy comes after the options, whose `is_service` is set only in orders.
+    values = asdict(job) | asdict(job.run) | asdict(options) | asdict(job.policy)
+    values["oom_policy"] = OomPolicy.CONTINUE if options.survives_oom else OomPolicy.KILL
+    values["additions"] = _Additions(**_select_fields(_Additions, values))
+    return FlatJob(**_select_fields(FlatJob, values))
+
+
+def _restore_job(job: FlatJob, *, needs_routes: bool = True) -> JobInfo:
+    additions = asdict(job.additions)
+    values = asdict(job) | additions
+    values["options"] = ProcessOptions(
+        has_stdin=job.has_stdin,
+        output=job.output,
+        error=job.error,
+        kill_signal=job.kill_signal,
+        survives_oom=job.oom_policy is OomPolicy.CONTINUE,
+        **_select_fields(ProcessOptions, additions),
+    )
+    if needs_routes and job.is_service and job.routes is None:
+        # Release 1.0 parsed the labels whenever it applied a submission, with the same outcome.
+        values["routes"] = parse_routes(job.name, job.template.labels)
+    run = JobRun(**_select_fields(JobRun, values))
+    policy = JobPolicy(**_select_fields(JobPolicy, values))
+    return JobInfo(job.name, job.count, run, policy)
+
+
+def _select_fields(kind: type[Struct], values: dict[str, Any]) -> dict[str, Any]:
+    return {name: values[name] for name in kind.__struct_fields__ if name in values}
