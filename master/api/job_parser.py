@@ -47,5 +47,5 @@ def check_launchable(job: JobInfo) -> None:
 
 def _largest_instance(job: JobInfo) -> int:
     if job.run.items:
-        return job.run.items.index(max(job.items, key=len))
+        return job.run.items.index(max(job.run.items, key=len))
     return max(0, job.count - 1)

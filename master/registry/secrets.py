@@ -120,7 +120,7 @@ def validate_use(state: RegistryState, owner: str, role: str, use: SecretUse) ->
 def validate_secrets(state: RegistryState, info: JobInfo, user: str) -> str | None:
     """Return an error if the user may not submit this job with its secrets, or None."""
     known = state.jobs.records.get(info.name)
-    if known is not None and known.owner != user and (info.run.secrets or known.info.secrets):
+    if known is not None and known.owner != user and (info.run.secrets or known.info.run.secrets):
         return (
             f"only its owner {known.owner} may change the job {info.name}, because a changed"
             " job could reveal secrets; you can still scale, restart or cancel it"

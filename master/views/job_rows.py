@@ -218,7 +218,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         version=job.version,
         outdated=_number_outdated(registry, job) if job.is_updating else 0,
         is_held=bool(job.held) and not job.cancelled,
-        results=f"{info.run.store}/{job.store_prefix}" if info.store else "",
+        results=f"{info.run.store}/{job.store_prefix}" if info.run.store else "",
         is_cron=job.schedule is not None,
         healthy=_number_healthy(registry, job) if info.policy.is_service else None,
         calls=count_calls(state, job),
@@ -539,8 +539,8 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         other
         for name, other in jobs.records.items()
         if name in state.jobs.queue
-        and other.info.policy.role == job.info.role
-        and (-other.info.policy.priority, other.index) < (-job.info.priority, job.index)
+        and other.info.policy.role == job.info.policy.role
+        and (-other.info.policy.priority, other.index) < (-job.info.policy.priority, job.index)
     ]
     reservation = state.jobs.reservations.by_job.get(job.info.name)
     reserved_agents: tuple[AgentId, ...] = ()

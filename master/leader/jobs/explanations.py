@@ -81,7 +81,7 @@ def explain(
     name = job.info.name
     info = job.info
     waiting = 0 if job.cancelled else job.unstarted + retrying
-    ports = f" and {pluralize(info.run.ports, 'port')}" if info.ports else ""
+    ports = f" and {pluralize(info.run.ports, 'port')}" if info.run.ports else ""
     away = f"{queue.unreachable} unreachable, " if queue.unreachable else ""
     yield (
         f"{name}: {running - queue.unreachable} of {pluralize(info.count, 'instance')} "

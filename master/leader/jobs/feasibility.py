@@ -372,7 +372,7 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return UnschedulableReason.DRAINING
     if room.is_short_of_space:
         return UnschedulableReason.SHORT_OF_SPACE
-    if job.policy.max_per_agent is not None and room.running >= job.max_per_agent:
+    if job.policy.max_per_agent is not None and room.running >= job.policy.max_per_agent:
         return UnschedulableReason.MAX_PER_AGENT
     if room.is_failing:
         return UnschedulableReason.FAILING

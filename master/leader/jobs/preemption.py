@@ -75,7 +75,7 @@ def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
     lowest: dict[str, int] = {}
     for job in filter(None, map(jobs.records.get, jobs.running)):
         lowest[job.info.policy.role] = min(
-            job.info.policy.priority, lowest.get(job.info.role, job.info.priority)
+            job.info.policy.priority, lowest.get(job.info.policy.role, job.info.policy.priority)
         )
     since_ms = state.wall_ms(now_ms) - OWED_AFTER_MS
     for role in scheduler.queue.roles:
@@ -229,7 +229,10 @@ class _Plan:
             return False
         if task.role != job.policy.role:
             return self._owed > 0  # Priorities give no right to the resources of another role.
-        return self._has_waited and other.info.policy.priority <= job.priority - PRIORITY_DISTANCE
+        return (
+            self._has_waited
+            and other.info.policy.priority <= job.policy.priority - PRIORITY_DISTANCE
+        )
 
     def _priority_of(self, task: TaskRecord) -> int:
         return self.snapshot.cluster.registry.jobs.records[

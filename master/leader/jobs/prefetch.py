@@ -138,7 +138,7 @@ def _plan_prefetch(
         return None
     placed = tuple(PrefetchQueue(behind, tuple(queued)) for behind, queued in queues.items())
     command = PrefetchInstances(
-        name, placed, job.info.policy.role, limits_on(state.registry, job.info.role)
+        name, placed, job.info.policy.role, limits_on(state.registry, job.info.policy.role)
     )
     state.jobs.prefetches.begin(command)
     return command

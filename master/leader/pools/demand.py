@@ -175,7 +175,7 @@ def _place_job(
 
     # Record the placements, so that later jobs of this round do not count on the same room.
     needed = job.run.template.resources.amounts
-    trial.planned[job.policy.role] = trial.planned.get(job.role, NOTHING) + needed.times(
+    trial.planned[job.policy.role] = trial.planned.get(job.policy.role, NOTHING) + needed.times(
         wanted - left
     )
     for room, count in placed:

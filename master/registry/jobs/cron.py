@@ -58,7 +58,7 @@ class RunCronJob(JobCommand):
         runs = [name for name in schedule.runs if name in state.jobs.records]
         active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
         name = run_name(self.job, self.due_ms)
-        overlap = job.info.policy.cron.overlap if job.info.cron is not None else Overlap.SKIP
+        overlap = job.info.policy.cron.overlap if job.info.policy.cron is not None else Overlap.SKIP
         error = None
         if (active and overlap is Overlap.SKIP) or len(active) >= ACTIVE_MAX:
             error = EARLIER_RUN

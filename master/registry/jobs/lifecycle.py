@@ -159,7 +159,7 @@ def backoff_ms(instance: str, failures: int) -> int:
 
 def _is_final(job: JobInfo, outcome: AttemptOutcome, failures: int) -> bool:
     return outcome in {AttemptOutcome.KILLED, AttemptOutcome.INVALID} or (
-        job.policy.retries is not None and failures > job.retries
+        job.policy.retries is not None and failures > job.policy.retries
     )
 
 

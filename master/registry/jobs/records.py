@@ -250,7 +250,9 @@ class JobRecord(Value):
 
     @property
     def route_claims(self) -> set[str]:
-        return {claim for info in self.versions if info.run.routes for claim in info.routes.claims}
+        return {
+            claim for info in self.versions if info.run.routes for claim in info.run.routes.claims
+        }
 
     @property
     def stored_uris(self) -> list[Uri]:

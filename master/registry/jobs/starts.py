@@ -232,7 +232,7 @@ def _ports_with_room(
         yield from repeat((), free.times_covered(job.run.template.resources, count))
         return
     for position in range(count):
-        ports = assignment.ports[position * job.run.ports :][: job.ports]
+        ports = assignment.ports[position * job.run.ports :][: job.run.ports]
         needed = resources_of(job, ports)
         if number_of_ports(needed) < job.port_count or not free.covers(needed):
             return

@@ -347,7 +347,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
     if job.schedule is not None:
         schedule = job.schedule
         if (
-            info.policy.cron != job.info.cron
+            info.policy.cron != job.info.policy.cron
         ):  # Past times of the new schedule do not count as missed.
             schedule = replace(schedule, last_due_ms=max(schedule.last_due_ms, at_ms))
         state.jobs.put(replace(job, info=info, schedule=schedule), at_ms)
@@ -469,7 +469,7 @@ def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
     for attribute, field in _FIXED.items():
         if getattr(info.policy, attribute) != getattr(job.info.policy, attribute):
             return f"there is a job {name} with another `{field}`; {hint}"
-    if (info.policy.cron is None) != (job.info.cron is None):
+    if (info.policy.cron is None) != (job.info.policy.cron is None):
         preposition = "with" if job.info.policy.cron else "without"
         return f"there is a job {name} {preposition} `cron`; {hint}"
     if info.policy.cron is not None:

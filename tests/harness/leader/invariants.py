@@ -136,7 +136,7 @@ def room_on(
         return 0
     most = (job.policy.max_per_agent or 999) - running
     static = job.port_count - job.run.ports
-    most = min(most, (number_of_ports(free) - static) // job.run.ports) if job.ports else most
+    most = min(most, (number_of_ports(free) - static) // job.run.ports) if job.run.ports else most
     return max(0, free.times_covered(job.run.template.resources, most))
 
 

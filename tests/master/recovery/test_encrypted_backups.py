@@ -46,7 +46,7 @@ def a_registry() -> RegistryState:
     state, job = cluster.registry, cluster.job()
     uri = Uri(f"{STORED_FILE_URI}#sha256={SHA256}")
     template = replace(
-        job.info.run.template, command=replace(job.info.template.command, uris=(uri,))
+        job.info.run.template, command=replace(job.info.run.template.command, uris=(uri,))
     )
     state.jobs.put(replace(job, info=job.info.with_run(template=template)), 1)
     authority = Authority.create("prod", now=datetime.now(UTC), days=100)

@@ -321,7 +321,11 @@ def run_info(
         variables = (*command.environment, *gang_variables, (PEERS, ",".join(peers)))
         command = replace(command, environment=variables)
     task = replace(task, command=command, container=_with_ports(task, mapped))
-    if job.run.health_port is None or task.health_check is None or job.health_port >= len(ports):
+    if (
+        job.run.health_port is None
+        or task.health_check is None
+        or job.run.health_port >= len(ports)
+    ):
         return task
     check = task.health_check.check
     probe = replace(check.probe, port=ports[job.run.health_port])

@@ -47,7 +47,7 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(f"role: {error}")
     if len(job.policy.role) > ROLE_CHARS_MAX:
         raise ValueError(f"role: must have at most {ROLE_CHARS_MAX} characters")
-    if job.run.items and len(job.items) != job.count:
+    if job.run.items and len(job.run.items) != job.count:
         raise ValueError(f"count: is {job.count}, but there are {len(job.run.items)} items")
     if sum(len(item.encode()) for item in job.run.items) > ITEMS_BYTES_MAX:
         raise ValueError(f"items: must have at most {ITEMS_BYTES_MAX} bytes in total")

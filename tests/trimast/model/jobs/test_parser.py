@@ -22,8 +22,8 @@ def test_a_command_is_enough() -> None:
     assert (job.count, job.policy.retries, job.policy.lost_after_ms) == (1, 0, 28_000)
     assert job.policy.strategy is Strategy.PACK
     assert job.run.template.resources == Resources.of({"cpus": 100, "mem": 128_000})
-    assert (job.run.template.limits, job.template.kill_grace_ms) == ((("mem", None),), 30_000)
-    assert (job.run.template.command.value, job.template.command.shell) == ("true", False)
+    assert (job.run.template.limits, job.run.template.kill_grace_ms) == ((("mem", None),), 30_000)
+    assert (job.run.template.command.value, job.run.template.command.shell) == ("true", False)
 
 
 def test_services_have_other_defaults() -> None:
@@ -84,7 +84,7 @@ def test_all_fields_are_read() -> None:
         }
     )
     assert job.run.template.resources == Resources.of({"cpus": 2000, "mem": 100_000, "gpus": 1000})
-    assert (job.run.template.max_completion_ms, job.template.kill_grace_ms) == (7_200_000, 500)
+    assert (job.run.template.max_completion_ms, job.run.template.kill_grace_ms) == (7_200_000, 500)
     assert (job.policy.retries, job.policy.lost_after_ms, job.policy.max_parallel) == (
         None,
         None,

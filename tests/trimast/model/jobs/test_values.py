@@ -36,13 +36,15 @@ def test_a_time_limit_has_the_forms_of_slurm(text: str, seconds: int) -> None:
 @pytest.mark.parametrize("text", ["16gb", "16G", "16GiB", "16 GB", "16384", "16777216k"])
 def test_memory_has_a_unit_in_any_case(text: str) -> None:
     assert (
-        job_with(memory=text).run.template.resources == job_with(memory=16_384).template.resources
+        job_with(memory=text).run.template.resources
+        == job_with(memory=16_384).run.template.resources
     )
 
 
 def test_gpus_are_a_resource() -> None:
     assert (
-        job_with(gpus=2).run.template.resources == job_with(resources="gpus:2").template.resources
+        job_with(gpus=2).run.template.resources
+        == job_with(resources="gpus:2").run.template.resources
     )
 
 
