@@ -226,6 +226,8 @@ def can_vfork(order: StartTask) -> bool:
         bool(order.cgroup)
         and not closes_devices
         and order.user is None
+        and not order.own_tmp
+        and not order.passwd
         and order.terminal is None
         and order.streams is None
         and order.bridge is None

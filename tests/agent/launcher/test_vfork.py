@@ -1,10 +1,13 @@
 """Tasks started by vfork have the same environment as forked ones."""
 
+import inspect
 import os
+import re
 import signal
 import threading
 from glob import glob
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import pytest
@@ -20,6 +23,7 @@ from tests.harness.launcher.rig import (
     launch_id,
     order_frame,
 )
+from trimast.agent.launcher import fork, vfork
 from trimast.agent.launcher.cgroups.interface import CGROUP_1, PROCESS
 from trimast.agent.launcher.journal import Journal, LaunchStarted, starting_record
 from trimast.agent.launcher.messages import Order, StartTask
@@ -210,3 +214,10 @@ def test_a_failed_job_raises_in_the_caller_and_the_next_one_runs() -> None:
         thread.run(lambda: done.append(str(1 // 0)))
     thread.run(lambda: done.append("went on"))
     assert done == ["went on"]
+
+
+def test_vfork_obeys_or_declines_every_field_that_fork_obeys() -> None:
+    def list_fields_read_by(module: ModuleType) -> set[str]:
+        return set(re.findall(r"\border\.(\w+)", inspect.getsource(module)))
+
+    assert list_fields_read_by(fork) <= list_fields_read_by(vfork)
