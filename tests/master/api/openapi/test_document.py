@@ -1,29 +1,19 @@
 """The OpenAPI document of all routes is valid and complete."""
 
-import importlib
 import json
-import pkgutil
 from collections.abc import Iterator
 from functools import cache
 from typing import Any
 
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
-import trimast.master.api
-from trimast.master.api.discovery_routes import ServiceRoutes
-from trimast.master.api.join_routes import JoinRoutes
+from trimast.master.api.openapi.client_types import find_route_owners
 from trimast.master.api.openapi.document import OpenApiRoutes
-from trimast.master.api.router import routes_of
 
 
 @cache
 def document() -> Any:
-    modules = pkgutil.iter_modules(trimast.master.api.__path__, "trimast.master.api.")
-    members = (
-        each for found in modules for each in vars(importlib.import_module(found.name)).values()
-    )
-    classes = {each for each in members if isinstance(each, type) and routes_of(each)}
-    owners: Iterator[object] = map(object.__new__, {*classes, JoinRoutes, ServiceRoutes})
+    owners: Iterator[object] = map(object.__new__, find_route_owners())
     return json.loads(json.dumps(OpenApiRoutes(owners).document))
 
 
