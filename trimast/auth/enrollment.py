@@ -21,6 +21,7 @@ from trimast.auth.identity_directory import KEY_FILE, Addresses, write_private
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.identity import MASTER_HOST
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
+from trimast.net.responses import Enrollment
 
 TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 0.25
@@ -241,13 +242,14 @@ async def _request_certificate(
         if status != 200:
             kind = _ERRORS.get(status, EnrollmentRefused)
             raise kind(str(document.get("error", text[:200])))
+        enrollment: Enrollment = document
         return Enrolled(
-            authorities_pem=document["authorities"].encode("ascii"),
-            certificate_pem=document["certificate"].encode("ascii"),
-            masters=document["masters"],
-            registry_key=bytes.fromhex(document.get("registry_key", "")),
-            authority=document.get("authority", "").encode("ascii"),
-            level=document.get("level", ""),
+            authorities_pem=enrollment["authorities"].encode("ascii"),
+            certificate_pem=enrollment["certificate"].encode("ascii"),
+            masters=enrollment["masters"],
+            registry_key=bytes.fromhex(enrollment.get("registry_key", "")),
+            authority=enrollment.get("authority", "").encode("ascii"),
+            level=enrollment.get("level", ""),
         )
     except (ValueError, KeyError, TypeError, AttributeError):
         raise CannotEnroll(f"answered {status}: {text[:200]}") from None

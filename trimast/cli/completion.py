@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 
 from trimast.cli.connection import Target, open_api
+from trimast.net.responses import AgentRow, JobRow, Role, TaskRow
 
 SHELLS: Final = ("bash", "zsh", "fish")
 VARIABLE: Final = "_TRIMAST_COMPLETE"
@@ -34,7 +35,7 @@ def completion(shell: str) -> None:
     print(kind(click.get_current_context().find_root().command, {}, "trimast", VARIABLE).source())
 
 
-def _completer(path: str, field: str, *extra: str, **query: Any) -> Completer:
+def _completer(path: str, name_of: Callable[[Any], str], *extra: str, **query: Any) -> Completer:
     """Return a completer that offers nothing if the cluster fails or responds slowly."""
 
     def complete(ctx: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
@@ -48,7 +49,7 @@ def _completer(path: str, field: str, *extra: str, **query: Any) -> Completer:
 
         def fetch() -> None:
             with contextlib.suppress(click.ClickException), open_api(target) as api:
-                names.extend(row[field] for row in api.list(path, **query))
+                names.extend(name_of(row) for row in api.list(path, **query))
                 names.extend(extra)
 
         thread = Thread(target=fetch, daemon=True)
@@ -59,7 +60,15 @@ def _completer(path: str, field: str, *extra: str, **query: Any) -> Completer:
     return complete
 
 
-complete_job: Final = _completer("/v1/jobs", "name", "last", completed=True, reverse=True)
-complete_task: Final = _completer("/v1/tasks", "id")
-complete_agent: Final = _completer("/v1/agents", "id")
-complete_role: Final = _completer("/v1/roles", "name")
+def _name_of(row: JobRow | Role) -> str:
+    return row["name"]
+
+
+def _id_of(row: AgentRow | TaskRow) -> str:
+    return row["id"]
+
+
+complete_job: Final = _completer("/v1/jobs", _name_of, "last", completed=True, reverse=True)
+complete_task: Final = _completer("/v1/tasks", _id_of)
+complete_agent: Final = _completer("/v1/agents", _id_of)
+complete_role: Final = _completer("/v1/roles", _name_of)

@@ -27,6 +27,7 @@ from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, json_error, new_application
 from trimast.net.origin_checks import CrossSiteGuard, HostNames, allow_cross_origin
 from trimast.net.relay import run_until_first_done, whole_chunks
+from trimast.net.responses import Link
 from trimast.process.logs import set_up_logs
 
 LOOPBACK: Final = "127.0.0.1"
@@ -101,7 +102,7 @@ def open_web(port: int, link: bool, target: Target) -> None:
 def _print_link(masters: Masters) -> None:
     with cli_errors(), masters.api() as api:
         try:
-            link = api.write("POST", "/v1/links")
+            link: Link = api.write("POST", "/v1/links")
         except NotFound:
             raise Failed(
                 "a master runs a release without links; upgrade all masters, or run `trimast web` "

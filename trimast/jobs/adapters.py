@@ -1,12 +1,13 @@
 """Functions for engines whose workers need data from the submitting program, or connect to it."""
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from trimast.jobs.connections import connect
 from trimast.model.addresses import split_host_port
 from trimast.net.errors import ClusterError
+from trimast.net.responses import AgentRow
 
 
 def upload(data: bytes, path: str, *, masters: str | Sequence[str] = "") -> dict[str, Any]:
@@ -43,4 +44,5 @@ def list_draining_agents(masters: str | Sequence[str] = "") -> list[str]:
 
     A drain waits for batch jobs until its deadline, so long-lived workers should leave earlier.
     """
-    return [row["id"] for row in connect(masters).api.list("/v1/agents", state="draining")]
+    draining: Iterator[AgentRow] = connect(masters).api.list("/v1/agents", state="draining")
+    return [row["id"] for row in draining]

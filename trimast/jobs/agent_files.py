@@ -9,9 +9,9 @@ from typing import IO, Final, NamedTuple
 from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
 
-from trimast.jobs.locations import JobRow
 from trimast.model.jobs.choices import DELETED_HEADER
 from trimast.net.http_peer import HttpPeer, detail_of
+from trimast.net.responses import JobRow
 
 INSTANCES_PER_REQUEST: Final = 750
 """This bounds the length of the URL."""
@@ -69,7 +69,7 @@ def read_from_agent(
     Raises:
         ConnectionError: The agent does not respond, or its response is cut off.
     """
-    query = {"pattern": pattern, "since": job["index"]}
+    query: dict[str, str | int] = {"pattern": pattern, "since": job["index"]}
     if attempt is not None:
         query["attempt"] = attempt
     if is_listing:

@@ -20,6 +20,19 @@ from trimast.net.api_client import (
 )
 from trimast.net.errors import NoLeader, NotFound
 from trimast.net.http_peer import HttpPeer
+from trimast.net.responses import (
+    AgentRow,
+    AttemptRow,
+    Explanation,
+    InstanceRow,
+    JobActionResult,
+    JobDetails,
+    JobReport,
+    JobRow,
+    JobStates,
+    OutputLocations,
+    Submission,
+)
 
 ROLLOUT_POLL_MS: Final = 500
 """A rollout can become complete by the passing of time alone."""
@@ -36,7 +49,7 @@ class JobApi:
         self.api: Final = api
         self._is_local = is_local
 
-    def submit(self, fields: Mapping[str, Any]) -> Document:
+    def submit(self, fields: Mapping[str, Any]) -> Submission:
         """Upload the job's files, submit it exactly once, and return the `Submission`.
 
         Raises:
@@ -57,40 +70,47 @@ class JobApi:
             shown = JobApi(api)._find(name)
             if shown is None or shown["request_id"] != request_id:
                 return False
-            is_rolled_back = shown["rollout"] and shown["rollout"]["error"]
-            if is_rolled_back:
-                return _as_submission(shown) | {"version": shown["rollout"]["newest_version"]}
-            return _as_submission(shown)
+            outcome = _as_submission(shown)
+            rollout = shown["rollout"]
+            if rollout is not None and rollout["error"]:  # It was rolled back.
+                outcome["version"] = rollout["newest_version"]
+            return outcome
 
-        return self.api.write(
+        submission: Submission = self.api.write(
             "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id
         )
+        return submission
 
-    def show(self, name: str, number: int | None = None) -> Document:
+    def show(self, name: str, number: int | None = None) -> JobDetails:
         """Return the `JobDetails`, with only one instance if its number is given."""
-        return self.api.get(_path(name), instance=number)
+        shown: JobDetails = self.api.get(_path(name), instance=number)
+        return shown
 
-    def report(self, name: str) -> Document:
+    def report(self, name: str) -> JobReport:
         """Return the `JobReport`: failure groups, durations, timing and sizing."""
-        return self.api.get(f"{_path(name)}/report")
+        report: JobReport = self.api.get(f"{_path(name)}/report")
+        return report
 
-    def instance(self, name: str, number: int) -> Document:
-        return self.api.get(_path(name, number))
+    def instance(self, name: str, number: int) -> InstanceRow:
+        row: InstanceRow = self.api.get(_path(name, number))
+        return row
 
-    def attempts(self, name: str, number: int | None = None) -> list[Document]:
+    def attempts(self, name: str, number: int | None = None) -> list[AttemptRow]:
         """Return the `AttemptRow`s of the job, or of one instance."""
         return list(self.api.list(f"{_path(self._resolve(name))}/attempts", instance=number))
 
-    def locations(self, name: str, start: int, number: int | None) -> Document:
+    def locations(self, name: str, start: int, number: int | None) -> OutputLocations:
         """Return the `OutputLocations` of the instances from `start` on, or of one instance."""
-        return self.api.get(f"{_path(name)}/outputs", start=start, instance=number)
+        page: OutputLocations = self.api.get(f"{_path(name)}/outputs", start=start, instance=number)
+        return page
 
     def explain(self, name: str) -> list[str]:
-        return list(self.api.get(f"{_path(name)}/explanation")["lines"])
+        explanation: Explanation = self.api.get(f"{_path(name)}/explanation")
+        return explanation["lines"]
 
     def control(
         self, name: str, action: str, reason: str = "", *, number: int | None = None, **details: Any
-    ) -> Document:
+    ) -> JobActionResult:
         """Apply an action such as "cancel" to a job or an instance; see `JobActionResult`."""
         name = self._resolve(name)
 
@@ -99,13 +119,14 @@ class JobApi:
                 return None
             shown = JobApi(api)._find(name)
             is_over = shown is None or (action == "cancel" and has_finished(shown["job"]))
-            return is_over and {"name": name, "is_changed": True}
+            return is_over and JobActionResult(name=name, is_changed=True, item="")
 
         body = {"reason": reason, **details} if number is None else None
         path = f"{_path(name, number)}/{action}"
-        return self.api.write("POST", path, body, find_outcome=find_outcome)
+        result: JobActionResult = self.api.write("POST", path, body, find_outcome=find_outcome)
+        return result
 
-    def scale(self, name: str, count: int) -> Document:
+    def scale(self, name: str, count: int) -> Submission:
         """Change the count of a service, and return the `Submission`."""
         name = self._resolve(name)
 
@@ -114,9 +135,12 @@ class JobApi:
             return shown["job"]["count"] == count and _as_submission(shown)
 
         path = f"{_path(name)}/scale"
-        return self.api.write("POST", path, {"count": count}, find_outcome=find_outcome)
+        submission: Submission = self.api.write(
+            "POST", path, {"count": count}, find_outcome=find_outcome
+        )
+        return submission
 
-    def follow_rollout(self, name: str, version: int | None = None) -> Iterator[Document]:
+    def follow_rollout(self, name: str, version: int | None = None) -> Iterator[JobDetails]:
         """Yield the result of `show` after each change, until the rollout of a service is over.
 
         Args:
@@ -128,7 +152,9 @@ class JobApi:
         """
         first: tuple[int, int] | None = None
         had_instances = False
-        for shown in self.api.watch(_path(self._resolve(name)), wait_ms=ROLLOUT_POLL_MS):
+        path = _path(self._resolve(name))
+        changes: Iterator[JobDetails] = self.api.watch(path, wait_ms=ROLLOUT_POLL_MS)
+        for shown in changes:
             job = shown["job"]
             rollout = shown["rollout"]
             if rollout is None:
@@ -138,7 +164,7 @@ class JobApi:
             if not version:
                 version = newest if rollout["error"] else job["version"]
             first = first or (job["index"], newest)
-            had_instances = had_instances or job["count"]
+            had_instances = had_instances or job["count"] > 0
             is_replaced = job["version"] != version and newest != version
             if is_replaced or first != (job["index"], newest):
                 raise JobFailed(f"{job['name']} was submitted again before its rollout was over")
@@ -157,30 +183,29 @@ class JobApi:
     def cancel(self, name: str, reason: str = "") -> None:
         self.control(name, "cancel", reason)
 
-    def states(
-        self, names: Sequence[str], until: str = "all", wait_s: float = 0.0
-    ) -> list[Document]:
+    def states(self, names: Sequence[str], until: str = "all", wait_s: float = 0.0) -> list[JobRow]:
         """Return the row of each job, after waiting until "any" or "all" have finished."""
-        rows: list[Document] = []
+        rows: list[JobRow | None] = []
         for begin in range(0, len(names), PAGE_ITEMS):
             body = {"names": names[begin : begin + PAGE_ITEMS], "until": until}
             wait_ms = 0 if begin else round(wait_s * 1000)
-            rows += self.api.query("/v1/job-states", body, wait_ms=wait_ms)["jobs"]
+            page: JobStates = self.api.query("/v1/job-states", body, wait_ms=wait_ms)
+            rows += page["jobs"]
         if unknown := [name for name, row in zip(names, rows, strict=True) if row is None]:
             others = ""
             if len(unknown) > 1:
                 others = f", nor {len(unknown) - 1} of the others"
             raise NotFound(f"there is no job {unknown[0]}{others}; see: trimast jobs --completed")
-        return rows
+        return [row for row in rows if row is not None]
 
     def wait(
         self, names: Sequence[str], until: str = "all", timeout_s: float | None = None
-    ) -> list[Document]:
+    ) -> list[JobRow]:
         """Return the rows of the jobs once "any" or "all" have finished, or raise TimeoutError."""
         deadline_s = float("inf")
         if timeout_s is not None:
             deadline_s = time.monotonic() + timeout_s
-        rows: dict[int, Document] = {}
+        rows: dict[int, JobRow] = {}
         pending = dict(enumerate(map(self._resolve, names)))
         while pending:
             left_s = max(0.0, deadline_s - time.monotonic())
@@ -203,13 +228,15 @@ class JobApi:
                 raise TimeoutError(f"{first}{more} did not finish within {timeout_s:g} s")
         return list(rows.values())
 
-    def follow(self, name: str, number: int | None, interval_s: float) -> Iterator[Document]:
+    def follow(self, name: str, number: int | None, interval_s: float) -> Iterator[JobDetails]:
         """Yield the result of `show` at least once per interval, until no instance is left.
 
         A single instance is reported as soon as it changes. An array changes too often for that.
         """
         name = self._resolve(name)
-        changes = self.api.watch(_path(name), instance=number, wait_ms=round(interval_s * 1000))
+        changes: Iterator[JobDetails] = self.api.watch(
+            _path(name), instance=number, wait_ms=round(interval_s * 1000)
+        )
         shown = next(changes)
         while True:
             yield shown
@@ -225,7 +252,7 @@ class JobApi:
         """Return the reachable agents."""
         return [
             self.api.peer(row["http"], IdentityKind.AGENT, row.get("key"))
-            for row in self.api.list("/v1/agents")
+            for row in self._list_agents()
             if row["http"] and row["state"] != "unreachable"
         ]
 
@@ -233,32 +260,37 @@ class JobApi:
         """Return the total number of CPUs of all agents, including those in use."""
         from trimast.model.resource_syntax import resources_from_text
 
-        totals = (resources_from_text(row["resources"]) for row in self.api.list("/v1/agents"))
+        totals = (resources_from_text(row["resources"]) for row in self._list_agents())
         return sum(total.amounts.scalar_milli("cpus") for total in totals) / 1000
+
+    def _list_agents(self) -> Iterator[AgentRow]:
+        return self.api.list("/v1/agents")
 
     def _resolve(self, name: str) -> str:
         """Resolve `last`, which could mean another job by the time a request is repeated."""
         if name == LAST:
-            return str(self.show(name)["job"]["name"])
+            return self.show(name)["job"]["name"]
         return name
 
-    def _find(self, name: str) -> Document:
+    def _find(self, name: str) -> JobDetails | None:
         try:
             return self.show(name)
         except NotFound:
             return None
 
 
-def _as_submission(shown: Document) -> Document:
-    identity = {key: shown["job"][key] for key in ("name", "index", "version")}
-    return {**identity, "is_changed": True, "warnings": []}
+def _as_submission(shown: JobDetails) -> Submission:
+    job = shown["job"]
+    return Submission(
+        name=job["name"], index=job["index"], version=job["version"], is_changed=True, warnings=[]
+    )
 
 
-def has_finished(job: Document) -> bool:
+def has_finished(job: JobRow) -> bool:
     return job["ended_at_ms"] is not None
 
 
-def is_over(shown: Document, number: int | None) -> bool:
+def is_over(shown: JobDetails, number: int | None) -> bool:
     """Return whether the shown job, or its instance with this number, has finished."""
     return has_finished(shown["job"]) or not (number is None or shown["instances"])
 

@@ -2,7 +2,9 @@
 
 import warnings
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
+
+from trimast.net.responses import Submission
 
 COMMAND_NOT_FOUND: Final = 127
 """The exit code of a shell that cannot find a command."""
@@ -40,7 +42,7 @@ class NeverStarts(UserWarning):
     """No agent can ever run the submitted job. The message gives the reason."""
 
 
-def warn_about(submission: Mapping[str, Any]) -> None:
+def warn_about(submission: Submission) -> None:
     """Warn the caller of the calling function if the job cannot start."""
     if submission["warnings"]:
         reason = "; ".join(submission["warnings"])

@@ -1,11 +1,11 @@
 """Functions for many jobs at once, each of which needs a single request."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.job import Job
-from trimast.jobs.locations import JobRow
+from trimast.net.responses import JobRow
 
 
 def states(jobs: Iterable[Job | str]) -> dict[str, str]:
@@ -65,7 +65,7 @@ def list_jobs(
     label = [f"{key}={value}" for key, value in (labels or {}).items()]
     query = {"name": name, "label": label, "state": state, "owner": owner, "completed": completed}
     addresses = as_addresses(masters)
-    rows = connect(masters).api.list("/v1/jobs", **query)
+    rows: Iterator[JobRow] = connect(masters).api.list("/v1/jobs", **query)
     return [Job(row["name"], addresses, row["index"]) for row in rows]
 
 

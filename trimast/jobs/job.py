@@ -15,11 +15,12 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
 from trimast.jobs.errors import FailedInstances, JobFailed, PartialResults, find_remedy, warn_about
-from trimast.jobs.locations import Gaps, JobLocations, JobRow, format_instances, locate
+from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
 from trimast.net.errors import ClusterError, NotFound
+from trimast.net.responses import AttemptRow, JobDetails, JobRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +136,16 @@ class Job:
     def progress(self) -> Progress:
         [row] = self._client.states([self.name])
         self.check_row(row)
-        return Progress(*(row[name] for name in Progress.__slots__))
+        return Progress(
+            state=row["state"],
+            count=row["count"],
+            done=row["done"],
+            running=row["running"],
+            waiting=row["waiting"],
+            failed=row["failed"],
+            unreachable=row["unreachable"],
+            cancelled=row["cancelled"],
+        )
 
     @property
     def calls(self) -> Calls | None:
@@ -143,13 +153,21 @@ class Job:
         counts = self._show()["job"]["calls"]
         if counts is None:
             return None
-        return Calls(*(counts[name] for name in Calls.__slots__))
+        return Calls(count=counts["count"], done=counts["done"], failed=counts["failed"])
 
     @property
     def failures(self) -> list[Failure]:
         """The most recent failures, oldest first."""
         rows = self._show()["failures"]
-        return [Failure(*(row[name] for name in Failure.__slots__)) for row in rows]
+        return [
+            Failure(
+                number=row["number"],
+                message=row["message"],
+                exit_code=row["exit_code"],
+                agent_id=row["agent_id"],
+            )
+            for row in rows
+        ]
 
     @property
     def attempts(self) -> list[Attempt]:
@@ -165,7 +183,8 @@ class Job:
             lines = [("state", ": ".join(filter(None, (row["state"], row["reason"]))))]
             lines.append(("progress", describe_instances(row)))
             if calls:
-                lines.append(("calls", "{count}: {done} done, {failed} failed".format(**calls)))
+                counts = f"{calls['count']}: {calls['done']} done, {calls['failed']} failed"
+                lines.append(("calls", counts))
             lines += describe_report(row, self._client.report(row["name"]))
         except ClusterError as error:
             lines = [("error", str(error))]
@@ -259,10 +278,10 @@ class Job:
         if like is not None:
             if lost:
                 raise ValueError("like: cannot be combined with `lost`")
-            return bool(self._checked.control(self.name, "retry", like=like)["is_changed"])
+            return self._checked.control(self.name, "retry", like=like)["is_changed"]
         if lost:
             return outputs.retry_lost(self._checked, self.name)[1]
-        return bool(self._checked.control(self.name, "retry")["is_changed"])
+        return self._checked.control(self.name, "retry")["is_changed"]
 
     def scale(self, count: int) -> None:
         """Change the number of instances of a service, without waiting for them."""
@@ -278,7 +297,8 @@ class Job:
         began_s = time.monotonic()
         for shown in self._checked.follow_rollout(self.name):
             is_late = timeout is not None and time.monotonic() - began_s > timeout
-            if is_late and shown["rollout"]["state"] == "progressing":
+            rollout = shown["rollout"]
+            if is_late and rollout is not None and rollout["state"] == "progressing":
                 raise TimeoutError(f"the rollout of {self.name} is not over after {timeout:g} s")
 
     def forget(self) -> None:
@@ -316,7 +336,7 @@ class Job:
         gaps.merge(found.undecided)
         gaps.report(found.job, is_partial=is_partial)
 
-    def _show(self) -> Any:
+    def _show(self) -> JobDetails:
         shown = self._client.show(self.name)
         self.check_row(shown["job"])
         return shown
@@ -343,7 +363,7 @@ class Instance:
     @property
     def state(self) -> str:
         """Waiting, running, done, failed, cancelled, or a transient state; see docs/jobs.md."""
-        return str(self.job._checked.instance(self.job.name, self.number)["state"])
+        return self.job._checked.instance(self.job.name, self.number)["state"]
 
     def cancel(self) -> None:
         """Stop this instance, or keep it from starting. The other instances continue."""
@@ -382,8 +402,26 @@ def _warn_about_failed(found: JobLocations, stacklevel: int) -> None:
         warnings.warn(message, FailedInstances, stacklevel=stacklevel)
 
 
-def _to_attempts(rows: Iterable[Mapping[str, Any]]) -> list[Attempt]:
-    return [Attempt(*(row[name] for name in Attempt.__slots__)) for row in rows]
+def _to_attempts(rows: Iterable[AttemptRow]) -> list[Attempt]:
+    return [
+        Attempt(
+            number=row["number"],
+            attempt=row["attempt"],
+            is_deciding=row["is_deciding"],
+            reason=row["reason"],
+            agent_id=row["agent_id"],
+            started_at_ms=row["started_at_ms"],
+            ended_at_ms=row["ended_at_ms"],
+            exit_code=row["exit_code"],
+            signal=row["signal"],
+            peak_memory_bytes=row["peak_memory_bytes"],
+            cpu_ms=row["cpu_ms"],
+            message=row["message"],
+            last_error_line=row["last_error_line"],
+            is_stored=row["is_stored"],
+        )
+        for row in rows
+    ]
 
 
 def submit(

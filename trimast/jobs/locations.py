@@ -1,18 +1,17 @@
 """Asks the masters which attempt of each instance counts, and keeps track of what is missing."""
 
 import warnings
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby
-from typing import Any, Final
+from typing import Final
 
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import PartialResults, ResultsMissing
 from trimast.model.identity import IdentityKind
 from trimast.net.http_peer import HttpPeer
+from trimast.net.responses import JobRow, OutputLocation
 
-JobRow = Mapping[str, Any]
-"""A job as the HTTP API lists it."""
 RANGES_SHOWN: Final = 10
 REASONS_SHOWN: Final = 10
 TRUNCATED: Final = (
@@ -117,7 +116,7 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
     return JobLocations(job, locations)
 
 
-def _agent_in(client: JobApi, location: Mapping[str, Any]) -> HttpPeer | None:
+def _agent_in(client: JobApi, location: OutputLocation) -> HttpPeer | None:
     if not location["agent_http"]:
         return None
     return client.api.peer(location["agent_http"], IdentityKind.AGENT, location.get("agent_key"))

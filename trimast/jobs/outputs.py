@@ -14,19 +14,12 @@ from typing import Final
 
 from trimast.jobs.agent_files import TIMEOUT_S, FilesRefused, JobFile, read_from_agent
 from trimast.jobs.api import JobApi
-from trimast.jobs.locations import (
-    TRUNCATED,
-    Gaps,
-    JobLocations,
-    JobRow,
-    Location,
-    locate,
-    require_same_job,
-)
+from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, locate, require_same_job
 from trimast.jobs.stored_files import Consumer, find_lost, read_from_store
 from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError
+from trimast.net.responses import JobRow
 from trimast.stores.result_store import is_agent_asked
 
 PARALLEL_AGENTS_MAX: Final = 16

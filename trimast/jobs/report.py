@@ -1,26 +1,34 @@
 """Puts the report of a job into words, for the terminal and for notebooks."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final, Literal
 
 from trimast.model.strings import pluralize
 from trimast.model.units import format_elapsed
+from trimast.net.responses import AgentCount, FailureGroup, JobReport, JobRow, Straggler, Timing
 
-Document = Mapping[str, Any]
-_STATES: Final = ("done", "running", "unreachable", "waiting", "failed", "cancelled")
+_State = Literal["healthy", "done", "running", "unreachable", "waiting", "failed", "cancelled"]
+_STATES: Final[tuple[_State, ...]] = (
+    "done",
+    "running",
+    "unreachable",
+    "waiting",
+    "failed",
+    "cancelled",
+)
 
 
-def describe_instances(job: Document) -> str:
+def describe_instances(job: JobRow) -> str:
     """Return the counts of a job's instances, such as "4 instances: 3 done, 1 running, ..."."""
     total = pluralize(job["count"], "instance")
-    states: tuple[str, ...] = _STATES
+    states: tuple[_State, ...] = _STATES
     if job["is_service"]:
         states = ("healthy", "running", "unreachable", "waiting")
     counts = (f"{job[s]} {s}" for s in states if job[s] or s not in ("unreachable", "cancelled"))
     return f"{total}: {', '.join(counts)}"
 
 
-def describe_time_left(timing: Document) -> str:
+def describe_time_left(timing: Timing) -> str:
     """Return a phrase such as "about 2m10s left", or "" if there is no estimate."""
     left_ms = timing["left_ms"]
     if left_ms is None:
@@ -28,7 +36,7 @@ def describe_time_left(timing: Document) -> str:
     return f"about {format_elapsed(max(1_000, left_ms))} left"
 
 
-def describe_group(name: str, group: Document) -> str:
+def describe_group(name: str, group: FailureGroup) -> str:
     """Return a line such as "18 x exit 1: No space left on device (all on node2; example: a.7)"."""
     if group["reason"] == "exited":
         cause = [f"exit {group['exit_code']}", group["last_error_line"]]
@@ -56,22 +64,28 @@ def describe_group(name: str, group: Document) -> str:
     return f"{group['count'] or total} x {': '.join(filter(None, cause))} ({notes})"
 
 
-def describe_report(job: Document, report: Document) -> Iterator[tuple[str, str]]:
+def describe_report(job: JobRow, report: JobReport) -> Iterator[tuple[str, str]]:
     """Yield the topic and the text of each line of a report."""
     name = job["name"]
     timing = report["timing"]
     durations = report["durations"]
     if not (job["is_service"] or job["is_cron"]):
-        parts = (
-            f"{format_elapsed(timing['elapsed_ms'])} elapsed",
-            timing["queued_ms"] >= 1_000 and f"{format_elapsed(timing['queued_ms'])} of it queued",
-            job["count"] > 1 and timing["per_second"] and _format_rate(timing["per_second"]),
-            describe_time_left(timing),
-        )
-        yield "time", ", ".join(filter(None, parts))
+        parts = [f"{format_elapsed(timing['elapsed_ms'])} elapsed"]
+        if timing["queued_ms"] >= 1_000:
+            parts.append(f"{format_elapsed(timing['queued_ms'])} of it queued")
+        if job["count"] > 1 and timing["per_second"]:
+            parts.append(_format_rate(timing["per_second"]))
+        if time_left := describe_time_left(timing):
+            parts.append(time_left)
+        yield "time", ", ".join(parts)
     if durations and job["count"] > 1:
-        figures = ("min", "median", "p95", "max")
-        yield "durations", ", ".join(f"{s} {format_elapsed(durations[f'{s}_ms'])}" for s in figures)
+        figures = (
+            f"min {format_elapsed(durations['min_ms'])}",
+            f"median {format_elapsed(durations['median_ms'])}",
+            f"p95 {format_elapsed(durations['p95_ms'])}",
+            f"max {format_elapsed(durations['max_ms'])}",
+        )
+        yield "durations", ", ".join(figures)
         for straggler in durations["stragglers"]:
             verb = "has run" if straggler["is_running"] else "took"
             took = format_elapsed(straggler["run_ms"])
@@ -90,7 +104,7 @@ def _format_rate(per_second: float) -> str:
     return f"{per_second * 3600:.3g} an hour"
 
 
-def _name_agent(row: Document) -> str:
+def _name_agent(row: AgentCount | Straggler) -> str:
     if row["hostname"]:
         return f"agent {row['agent_id']} at {row['hostname']}"
     return f"agent {row['agent_id']}"

@@ -6,8 +6,9 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from trimast.jobs.agent_files import JobFile
-from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, JobRow, Location
+from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location
 from trimast.model.jobs.patterns import is_within_outputs
+from trimast.net.responses import JobRow
 from trimast.stores.result_store import (
     FILE_SCHEME,
     Manifest,

@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import json
+from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 from typing import Any, Final
@@ -15,6 +16,7 @@ from trimast.net.api_client import ApiClient
 from trimast.net.errors import ClusterError, Denied
 from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderFinder
+from trimast.net.responses import AgentRow
 from trimast.process.gpus import detect_gpus
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
@@ -169,9 +171,8 @@ def _missing_agent(cluster: ClusterFile, leader_id: str) -> str:
     [leader] = (master for master in cluster.masters if master.id == leader_id)
     try:
         with ApiClient([leader.grpc], 1, http=[leader.http]) as api:
-            serving = {
-                row["http"] for row in api.list("/v1/agents") if row["state"] in SERVING_STATES
-            }
+            rows: Iterator[AgentRow] = api.list("/v1/agents")
+            serving = {row["http"] for row in rows if row["state"] in SERVING_STATES}
     except Denied:  # The masters require a password, so ask the agents.
         serving = {agent.http for agent in cluster.agents if _is_ready(agent.http)}
     except ClusterError:

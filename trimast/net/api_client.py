@@ -39,6 +39,7 @@ from trimast.net.errors import (
     error_from_response,
 )
 from trimast.net.http_peer import HttpPeer
+from trimast.net.responses import MasterStatus
 from trimast.net.short_http import HttpResponse, ShortConnection
 from trimast.net.time_budget import TimeBudget
 
@@ -275,7 +276,7 @@ class ApiClient:
         finally:
             await finder.close()
 
-    def poll_masters(self, *, is_patient: bool = False) -> dict[str, Document]:
+    def poll_masters(self, *, is_patient: bool = False) -> dict[str, MasterStatus]:
         """Return the `MasterStatus` of each master that responds, by its HTTP address.
 
         This needs no leader, and includes the masters that the known ones name.
@@ -295,7 +296,7 @@ class ApiClient:
 
     def _poll(
         self, addresses: Sequence[str], deadline_s: float, *, is_patient: bool
-    ) -> dict[str, Document]:
+    ) -> dict[str, MasterStatus]:
         results: SimpleQueue[tuple[str, HttpResponse | None]] = SimpleQueue()
         timeout_s = max(_time_left_s(deadline_s), PROBE_TIMEOUT_S)
         if not is_patient:
@@ -311,7 +312,7 @@ class ApiClient:
                 results.put((address, response))
 
         asked = set[str]()
-        reports = dict[str, Document]()
+        reports = dict[str, MasterStatus]()
         refusal = None
         began_s = time.monotonic()
         grace_s = None
@@ -329,7 +330,8 @@ class ApiClient:
                 if response is not None and response.status != 200:
                     refusal = error_from_response(response.status, response.body)
                 elif response is not None:
-                    reports[address] = report = json.loads(response.body)
+                    report: MasterStatus = json.loads(response.body)
+                    reports[address] = report
                     addresses = [member["http"] for member in report["members"]]
                     if report["is_leader"]:
                         self._learn(response.headers)

@@ -11,13 +11,14 @@ from urllib.parse import urlencode
 
 import click
 
-from trimast.cli.cluster.member_changes import Member, fetch_members
+from trimast.cli.cluster.member_changes import fetch_members
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.output import Row, json_option
 from trimast.cli.task.agent_http import open_from_agent
 from trimast.model.strings import printable
 from trimast.net.errors import error_from_response
+from trimast.net.responses import AgentRow, AuditCheck, Member
 
 
 @click.command()
@@ -157,7 +158,7 @@ def _query_agents(
             errors[agent_id] = str(error)
 
     with masters.api() as api:
-        rows = list(api.list("/v1/agents"))
+        rows: list[AgentRow] = list(api.list("/v1/agents"))
     with ThreadPoolExecutor(THREADS) as pool:
         list(pool.map(lambda row: ask(row["id"], row["http"], row.get("key")), rows))
     return AgentReplies(replies, dict(sorted(errors.items())))
@@ -190,7 +191,7 @@ def query_masters(
         return dict(zip(members, pool.map(ask, members.values()), strict=True))
 
 
-Replies = Mapping[str, Row | None]
+Replies = Mapping[str, AuditCheck | None]
 """The `AuditCheck` of each master."""
 
 

@@ -6,11 +6,12 @@ from trimast.cli.auth.requests import change_access, grant_permissions, show_acc
 from trimast.cli.auth.tokens import format_time_left
 from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import InvalidUsage
-from trimast.cli.output import Row, json_option, print_rows
+from trimast.cli.output import json_option, print_rows
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.api_client import quote_name
+from trimast.net.responses import KnownName, KnownToken, Permissions
 
 COLUMNS = (
     *("kind", "id", "level", "roles", "users", "priority_max"),
@@ -37,7 +38,7 @@ def access(target: Target, as_json: bool) -> None:
     rows += [_token_row(token) for token in reply["tokens"] if token["uses"]]
     for row in rows:
         if row["kind"] == IdentityKind.USER:
-            row["account"] = reply.get("accounts", {}).get(row["id"])
+            row["account"] = reply.get("accounts", {}).get(str(row["id"]))
     print_rows(
         rows, COLUMNS, as_json=as_json, empty_message="the cluster has no authority of its own"
     )
@@ -92,7 +93,7 @@ def account(user: str, login: str, assigned: bool, target: Target) -> None:
     change_access(masters, "PUT", f"/v1/accounts/{quote_name(user)}", {"login": login})
 
 
-def _identity_row(identity: Row, grants: dict[str, Row]) -> dict[str, object]:
+def _identity_row(identity: KnownName, grants: dict[str, Permissions]) -> dict[str, object]:
     row = _row(identity["kind"], identity["name"]) | {"machines": identity["keys"]}
     if identity["kind"] == IdentityKind.USER and identity["name"] in grants:
         row |= _permissions(grants[identity["name"]])
@@ -101,7 +102,7 @@ def _identity_row(identity: Row, grants: dict[str, Row]) -> dict[str, object]:
     return row
 
 
-def _token_row(token: Row) -> dict[str, object]:
+def _token_row(token: KnownToken) -> dict[str, object]:
     return _row("token", token["name"] or f"for {token['kind']}s") | {
         "uses_left": token["uses"],
         "valid_for": format_time_left(token["expires_at_ms"]),
@@ -110,11 +111,11 @@ def _token_row(token: Row) -> dict[str, object]:
     }
 
 
-def _client_row(name: str, grant: Row) -> dict[str, object]:
+def _client_row(name: str, grant: Permissions) -> dict[str, object]:
     return _row("user", name) | {"machines": 0} | _permissions(grant)
 
 
-def _permissions(grant: Row) -> dict[str, object]:
+def _permissions(grant: Permissions) -> dict[str, object]:
     is_operator = Grant(Level(grant["level"])).is_operator
     return {
         "level": grant["level"],

@@ -17,6 +17,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
 from trimast.model.token_limits import TOKEN_LIMITS
 from trimast.net.api_client import Document, quote_name
+from trimast.net.responses import Access
 
 DAY_MS = 24 * 60 * 60 * 1000
 FIRST_AGENTS = TOKEN_LIMITS[IdentityKind.AGENT].uses_default
@@ -29,9 +30,10 @@ def change_access(masters: Masters, method: str, path: str, body: Document = Non
         api.write(method, path, body)
 
 
-def show_access(masters: Masters) -> Document:
+def show_access(masters: Masters) -> Access:
     with cli_errors(), masters.api() as api:
-        return api.get("/v1/access")
+        access: Access = api.get("/v1/access")
+        return access
 
 
 def grant_permissions(masters: Masters, user: str, level: str, **limits: object) -> None:

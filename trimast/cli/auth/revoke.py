@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -28,6 +28,7 @@ from trimast.model.resource_kind import (
 from trimast.model.resources import Resources
 from trimast.net.api_client import RESPONSE_MIN_S
 from trimast.net.http_peer import HttpPeer
+from trimast.net.responses import FrameworkRow, JobRow, KnownName, KnownToken
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.master import master_pb2
 
@@ -209,7 +210,8 @@ async def _revoke(
     if not is_user:
         return
     with masters.jobs() as client:
-        jobs = [job["name"] for job in client.api.list("/v1/jobs", owner=name)]
+        owned: Iterator[JobRow] = client.api.list("/v1/jobs", owner=name)
+        jobs = [row["name"] for row in owned]
         frameworks = _frameworks_of(masters, name)
         leader = await leading_master(masters)
         reserved = await reservations_of(leader, name, masters.timeout_s)
@@ -269,11 +271,12 @@ def _print_released(
 
 def _is_known(masters: Masters, user: str) -> bool:
     access = show_access(masters)
-    named = (*access["identities"], *access["tokens"])
+    named: list[KnownName | KnownToken] = [*access["identities"], *access["tokens"]]
     users = {entry["name"] for entry in named if entry["kind"] == IdentityKind.USER}
     return user in users or user in access["grants"]
 
 
 def _frameworks_of(masters: Masters, user: str) -> list[str]:
     with masters.api() as api:
-        return [row["id"] for row in api.list("/v1/frameworks", owner=user)]
+        owned: Iterator[FrameworkRow] = api.list("/v1/frameworks", owner=user)
+        return [row["id"] for row in owned]

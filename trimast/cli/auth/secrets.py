@@ -3,6 +3,7 @@
 import sys
 import time
 from base64 import b64encode
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -11,8 +12,9 @@ import click
 from trimast.cli.completion import complete_role
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage
-from trimast.cli.output import json_option, print_rows
+from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.jobs.secrets import VALUE_BYTES_MAX, validate_secret_name
+from trimast.net.responses import Secret, SecretChange
 
 COLUMNS: Final = ("name", "user", "role", "version", "set_at", "set_by")
 _NO_ARGUMENT: Final = (
@@ -46,9 +48,9 @@ def set_secret(name: str, file: Path | None, role: str, target: Target) -> None:
     path = _path_of(name)
     body = {"value": b64encode(_read_value(name, file)).decode()}
     with open_api(target) as api:
-        jobs = api.write("PUT", path, body, role=role)["jobs"]
+        change: SecretChange = api.write("PUT", path, body, role=role)
     click.echo(f"the secret {name} is set", err=True)
-    for job in jobs:
+    for job in change["jobs"]:
         click.echo(f"running tasks keep the earlier value: trimast job restart {job}", err=True)
 
 
@@ -58,11 +60,10 @@ def set_secret(name: str, file: Path | None, role: str, target: Target) -> None:
 def list_secrets(target: Target, as_json: bool) -> None:
     """List your secrets and those of your roles, without their values."""
     with open_api(target) as api:
-        rows = list(api.list("/v1/secrets"))
+        found: list[Secret] = list(api.list("/v1/secrets"))
+    rows: Sequence[Row] = found
     if not as_json:
-        for row in rows:
-            set_at = time.localtime(row["set_at_ms"] / 1000)
-            row["set_at"] = time.strftime("%Y-%m-%d %H:%M:%S", set_at)
+        rows = [_format_row(row) for row in found]
     hint = "there are no secrets; create one with: trimast secret set NAME"
     print_rows(rows, COLUMNS, as_json=as_json, empty_message=hint)
 
@@ -79,6 +80,11 @@ def delete_secret(name: str, role: str, user: str, force: bool, target: Target) 
     with open_api(target) as api:
         api.write("DELETE", path, role=role, user=user, force=force)
     click.echo(f"the secret {name} is deleted", err=True)
+
+
+def _format_row(row: Secret) -> Row:
+    set_at = time.localtime(row["set_at_ms"] / 1000)
+    return {**row, "set_at": time.strftime("%Y-%m-%d %H:%M:%S", set_at)}
 
 
 def _path_of(name: str) -> str:

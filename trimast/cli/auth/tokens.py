@@ -219,7 +219,7 @@ def revoke(given: str, token_id: str | None, target: Target) -> None:
 
 def _find_digest(masters: Masters, token_id: str) -> str:
     for token_row in show_access(masters)["tokens"]:
-        digest: str = token_row.get("digest", "")
+        digest = token_row.get("digest", "")
         if digest[:TOKEN_ID_CHARS] == token_id:
             return digest
     raise Failed(f"--id: there is no token {token_id!r}; see: trimast access")

@@ -1,6 +1,7 @@
 """`trimast agents` and `trimast agent ...`: list, drain, activate and remove agents."""
 
 import sys
+from collections.abc import Iterator
 from itertools import groupby, takewhile
 
 import click
@@ -11,6 +12,7 @@ from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import pluralize, printable
 from trimast.net.api_client import ApiClient, Document, quote_name
+from trimast.net.responses import AgentDetails, AgentRow, Brake, Trust
 
 OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted", "stall")
 COLUMNS = (
@@ -29,7 +31,7 @@ COLUMNS = (
 def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: bool) -> None:
     """List agents."""
     with open_api(target) as api:
-        rows = list(api.list("/v1/agents", state=state, label=labels))
+        rows: list[AgentRow] = list(api.list("/v1/agents", state=state, label=labels))
     distrusted = [row for row in rows if row["distrusted"]]
     if state or labels:
         empty_message = "no agents match"
@@ -71,11 +73,13 @@ def drain(agent: str, deadline: str | None, waits: bool, target: Target) -> None
         api.write("POST", f"{_path(agent_id)}/drain", {"deadline_ms": deadline_ms})
         click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)
         if waits:
-            counts = (update["agent"]["tasks"] for update in api.watch(_path(agent_id)))
+            updates: Iterator[AgentDetails] = api.watch(_path(agent_id))
+            counts = (update["agent"]["tasks"] for update in updates)
             # Print the count whenever it changes, and stop when it reaches zero.
             for tasks, _ in groupby(takewhile(bool, counts)):
                 click.echo(f"tasks remaining: {tasks}", err=True)
-            _warn_about_results(agent_id, api.get(_path(agent_id))["results"])
+            drained: AgentDetails = api.get(_path(agent_id))
+            _warn_about_results(agent_id, drained["results"])
 
 
 def _warn_about_results(agent_id: str, results: dict[str, int]) -> None:
@@ -133,7 +137,7 @@ def release_brake(target: Target, yes: bool) -> None:
     machines are in fact running, their work is done twice.
     """
     with open_api(target) as api:
-        brake = api.get("/v1/brake")
+        brake: Brake = api.get("/v1/brake")
     if not brake["is_engaged"]:
         click.echo("the brake is not engaged; nothing was changed", err=True)
         return
@@ -166,20 +170,20 @@ def trust(agent_id: str, resources: str, attributes: str, target: Target) -> Non
     """
     with open_api(target) as api:
         wanted = {"resources": resources, "attributes": attributes}
-        trusted = api.write("POST", f"{_path(agent_id)}/trust", wanted)
+        trusted: Trust = api.write("POST", f"{_path(agent_id)}/trust", wanted)
     what = f"{trusted['resources']} and {trusted['attributes'] or 'no attributes'}"
     click.echo(f"{agent_id} is trusted with {printable(what)}", err=True)
 
 
 def _resolve(api: ApiClient, agent: str) -> str:
     """Return the id of the agent with this id or host name."""
-    rows = list(api.list("/v1/agents", name=agent))
+    rows: list[AgentRow] = list(api.list("/v1/agents", name=agent))
     ids = [row["id"] for row in rows if row["state"] != "unreachable" or len(rows) == 1]
     if len(ids) > 1:
         raise InvalidUsage(f"{agent} has several agents; choose one: {', '.join(ids)}")
     if not ids:
         return agent
-    return str(ids[0])
+    return ids[0]
 
 
 def _path(agent_id: str) -> str:

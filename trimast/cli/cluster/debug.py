@@ -20,6 +20,7 @@ from trimast.cli.machines.directories import machine
 from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.api_client import MASTER_STATUS_PATH
 from trimast.net.http_peer import HttpPeer
+from trimast.net.responses import AgentRow, JobRow
 from trimast.process.build import build_version
 
 THREADS: Final = 16
@@ -98,10 +99,12 @@ class Bundle:
             peer = masters.master_at(row.http)
             sources += [(f"masters/{row.id}/{n}", peer, p) for n, p in _MASTER_FILES.items()]
         if diagnosis.quorum:
-            jobs = self._attempt("jobs.json", _list, masters, "/v1/jobs", {"completed": True})
+            jobs: list[JobRow] | None = self._attempt(
+                "jobs.json", _list, masters, "/v1/jobs", {"completed": True}
+            )
             if jobs is not None:
-                # A reason may quote the message of a task.
-                self._add_json("jobs.json", [job | {"reason": ""} for job in jobs])
+                self._add_json("jobs.json", [_without_reason(job) for job in jobs])
+        agents: list[AgentRow] | None
         if not diagnosis.quorum:
             self.errors.append("agents, jobs: no master leads")
         elif (agents := self._attempt("agents.json", _list, masters, "/v1/agents", {})) is not None:
@@ -159,6 +162,11 @@ class Bundle:
 
     def _add_json(self, name: str, document: Any) -> None:
         self.files[name] = json.dumps(document, indent=2).encode()
+
+
+def _without_reason(job: JobRow) -> JobRow:
+    """Remove the reason, which may quote the message of a task."""
+    return {**job, "reason": ""}
 
 
 def _list(masters: Masters, path: str, query: dict[str, Any]) -> list[Any]:

@@ -7,6 +7,7 @@ from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
 from trimast.net.api_client import ApiClient, Document, quote_name
 from trimast.net.errors import NotFound
+from trimast.net.responses import FrameworkRow, OfferRow
 
 COLUMNS = ("id", "state", "name", "user", "tasks", "used", "failover_timeout_ms")
 
@@ -18,7 +19,7 @@ COLUMNS = ("id", "state", "name", "user", "tasks", "used", "failover_timeout_ms"
 def frameworks(target: Target, completed: bool, as_json: bool) -> None:
     """List frameworks."""
     with open_api(target) as api:
-        rows = list(api.list("/v1/frameworks", completed=completed))
+        rows: list[FrameworkRow] = list(api.list("/v1/frameworks", completed=completed))
     print_rows(
         rows,
         COLUMNS,
@@ -69,5 +70,5 @@ OFFER_COLUMNS = ("id", "state", "framework_id", "agent_id", "resources")
 def offers(target: Target, as_json: bool) -> None:
     """List offers that have been neither accepted nor declined."""
     with open_api(target) as api:
-        rows = list(api.list("/v1/offers"))
+        rows: list[OfferRow] = list(api.list("/v1/offers"))
     print_rows(rows, OFFER_COLUMNS, as_json=as_json, empty_message="no outstanding offers")

@@ -3,7 +3,6 @@
 import json
 import sys
 import time
-from typing import Any
 
 import click
 
@@ -11,6 +10,7 @@ from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import print_rows
 from trimast.model.units import format_duration
+from trimast.net.responses import Hold
 
 _NOTHING_HELD = "nothing is held after a restore"
 
@@ -29,7 +29,7 @@ def hold() -> None:
 def list_held(target: Target, as_json: bool) -> None:
     """List what the release would run again, roll back or kill."""
     with open_api(target) as api:
-        held = api.get("/v1/hold")
+        held: Hold = api.get("/v1/hold")
     if as_json:
         click.echo(json.dumps(held, indent=2))
     elif not held["is_held"]:
@@ -48,7 +48,7 @@ def list_held(target: Target, as_json: bool) -> None:
 def release(target: Target, yes: bool) -> None:
     """Release the held jobs, and kill the tasks that the backup does not know."""
     with open_api(target) as api:
-        held = api.get("/v1/hold")
+        held: Hold = api.get("/v1/hold")
     if not held["is_held"]:
         click.echo(_NOTHING_HELD)
         return
@@ -62,7 +62,7 @@ def release(target: Target, yes: bool) -> None:
     click.echo("released the hold")
 
 
-def _print_hold(held: dict[str, Any]) -> None:
+def _print_hold(held: Hold) -> None:
     age = format_duration(round(time.time() * 1000) - held["backup_at_ms"])
     click.echo(
         f"The cluster was restored from a backup that is {age} old. Jobs that were submitted or "

@@ -1,6 +1,7 @@
 """`trimast masters`: queries each master for its role, term and log position."""
 
-from operator import itemgetter
+from collections.abc import Mapping
+from typing import Any
 
 import click
 import msgspec
@@ -12,6 +13,8 @@ from trimast.cli.errors import LeaderMissing, cli_errors
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.impairment import Impairment
 from trimast.model.status import MasterStatus
+from trimast.net import responses
+from trimast.net.responses import MemberHealth
 
 COLUMNS = (
     "id",
@@ -53,9 +56,15 @@ def masters(target: Target, as_json: bool) -> None:
 def master_rows(masters: Masters) -> list[Row]:
     """Return rows sorted by id, unreachable masters last. An unknown id shows as the address."""
     reports = masters.api().poll_masters(is_patient=masters.is_patient)
+    members: Mapping[str, MemberHealth | dict[str, str]]
     if reports:
         newest = max(
-            reports.values(), key=itemgetter("configuration", "is_leader", "applied_index")
+            reports.values(),
+            key=lambda status: (
+                status["configuration"],
+                status["is_leader"],
+                status["applied_index"],
+            ),
         )
         members = {member["id"]: member for member in newest["members"]}
     else:
@@ -67,7 +76,7 @@ def master_rows(masters: Masters) -> list[Row]:
     by_id = {report["id"]: report for report in reports.values()}
     for name, report in by_id.items():  # A master that waits to be added is not a member yet.
         reporter = {member["id"]: member for member in report["members"] if member["id"] == name}
-        members = reporter | members
+        members = {**reporter, **members}
     rows = {name: _row(name, member, by_id.get(name)) for name, member in members.items()}
     if by_id:
         for verdict in judge_masters(msgspec.convert(by_id, dict[str, MasterStatus])):
@@ -77,8 +86,10 @@ def master_rows(masters: Masters) -> list[Row]:
     return sorted(rows.values(), key=lambda row: (row["state"] == "unreachable", row["id"]))
 
 
-def _row(name: str, member: Row, report: Row | None) -> Row:
-    row = {"id": name, "grpc": member["grpc"], "http": member.get("http", "")}
+def _row(
+    name: str, member: MemberHealth | dict[str, str], report: responses.MasterStatus | None
+) -> Row:
+    row: dict[str, Any] = {"id": name, "grpc": member["grpc"], "http": member.get("http", "")}
     if report is None:
         return dict.fromkeys(COLUMNS) | row | {"state": "unreachable", "leading": False}
     is_leader = report["is_leader"]
@@ -93,8 +104,9 @@ def _row(name: str, member: Row, report: Row | None) -> Row:
         "leading": is_leader,
         "disk": "nearly full" if report["is_short_of_space"] else "ok",
         "problem": None,
-        **{
-            key: report[key]
-            for key in ("term", "epoch", "commit_index", "applied_index", "version")
-        },
+        "term": report["term"],
+        "epoch": report["epoch"],
+        "commit_index": report["commit_index"],
+        "applied_index": report["applied_index"],
+        "version": report["version"],
     }

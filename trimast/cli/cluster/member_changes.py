@@ -11,9 +11,11 @@ import click
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, LeaderMissing
+from trimast.net import responses
 from trimast.net.api_client import ApiClient, Document
 from trimast.net.errors import NO_EFFECT, ClusterError, NoLeader, OutcomeUnknown
 from trimast.net.http_peer import detail_in
+from trimast.net.responses import Membership
 
 PROGRESS_EVERY_S: Final = 0.5
 READY_POLL_S: Final = 0.05
@@ -30,7 +32,7 @@ def change_membership(
     add: Sequence[Member] = (),
     remove: Sequence[str] = (),
     own_id: str = "",
-) -> Document:
+) -> Membership:
     """Change the membership, wait until the new masters work, and return the new membership.
 
     Args:
@@ -68,7 +70,7 @@ def _require_commits(api: ApiClient) -> None:
         pass  # The change gets its own response, and may be the remedy.
 
 
-def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float) -> Document:
+def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float) -> Membership:
     """Send the change, which may take minutes and outlive several leaders.
 
     Only leaders that fail before any progress may have crashed because of the request.
@@ -79,7 +81,8 @@ def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float)
         Thread(target=_print_progress, args=(api, printed, is_done), daemon=True).start()
         try:
             client = patient.limited_to(max(0.0, end_s - time.monotonic()))
-            return client.write("POST", "/v1/masters/changes", change)
+            membership: Membership = client.write("POST", "/v1/masters/changes", change)
+            return membership
         except OutcomeUnknown as error:
             if not printed or time.monotonic() >= end_s:
                 raise Failed(f"{error}; see: trimast master list") from error
@@ -98,7 +101,8 @@ def _print_progress(api: ApiClient, printed: list[str], is_done: Event) -> None:
     """Print each new state of the masters that are catching up, and append it to `printed`."""
     while not is_done.wait(PROGRESS_EVERY_S):
         with suppress(ClusterError):
-            learners = api.get("/v1/masters")["learners"]
+            membership: Membership = api.get("/v1/masters")
+            learners = membership["learners"]
             text = "; ".join(_describe_learner(name, lag) for name, lag in learners.items())
             if text and printed[-1:] != [text] and not is_done.is_set():
                 click.echo(text, err=True)
@@ -133,7 +137,8 @@ def parse_member(master_id: str, addresses: str) -> Member:
     )
 
 
-def fetch_members(masters: Masters) -> dict[str, Member]:
+def fetch_members(masters: Masters) -> dict[str, responses.Member]:
     """Return all masters by id, as the leader knows them."""
     with masters.api() as api:
-        return {member["id"]: member for member in api.get("/v1/masters")["members"]}
+        membership: Membership = api.get("/v1/masters")
+    return {member["id"]: member for member in membership["members"]}

@@ -12,6 +12,7 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import cli_errors
 from trimast.cli.machines.promotion import admit_waiting
 from trimast.cli.output import Row, json_option, print_rows
+from trimast.net.responses import Membership
 
 COLUMNS: Final = ("id", "state", "votes", "lacks", "raft", "grpc", "http", "disk_id")
 MEMBER_FORMAT: Final = "ID=RAFT/GRPC/HTTP"
@@ -124,19 +125,19 @@ def _change(
 def _rows(masters: Masters) -> list[Row]:
     states = {row["id"]: row["state"] for row in master_rows(masters)}
     with masters.api() as api:
-        membership = api.get("/v1/masters")
+        membership: Membership = api.get("/v1/masters")
     lags = membership["learners"]
     states |= dict.fromkeys(lags, "catching up")
     members = {member["id"]: member for member in membership["members"]}
-    return [
-        dict.fromkeys(COLUMNS, "")
-        | members.get(name, {})
-        | {
-            "id": name,
-            "state": states.get(name, "unreachable"),
-            "votes": name not in lags,
-            "lacks": lags.get(name),
-            "disk_id": members.get(name, {}).get("disk_id", "")[:8],
-        }
-        for name in members | lags
-    ]
+    rows: list[Row] = []
+    for name in dict.fromkeys([*members, *lags]):
+        row: dict[str, object] = dict.fromkeys(COLUMNS, "")
+        if name in members:
+            row.update(members[name])
+            row["disk_id"] = members[name]["disk_id"][:8]
+        row["id"] = name
+        row["state"] = states.get(name, "unreachable")
+        row["votes"] = name not in lags
+        row["lacks"] = lags.get(name)
+        rows.append(row)
+    return rows

@@ -1,6 +1,7 @@
 """`trimast pool`: machines that are requested when work waits, and released when they idle."""
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any, Final
 
 import click
@@ -10,6 +11,7 @@ from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import printable
 from trimast.model.units import format_duration
 from trimast.net.api_client import quote_name
+from trimast.net.responses import PoolChange, PoolRow
 from trimast.process.clock import wall_ms
 
 COLUMNS: Final = ("name", "state", "min", "max", "machines", "resources", "hook", "error")
@@ -27,13 +29,14 @@ def pool() -> None:
 def list_pools(target: Target, as_json: bool) -> None:
     """List the pools of machines on demand. With --json, all settings are shown."""
     with open_api(target) as api:
-        rows = list(api.list("/v1/pools"))
+        pools: list[PoolRow] = list(api.list("/v1/pools"))
+    rows: Sequence[Row] = pools
     if not as_json:
-        rows = [{**row, "machines": _count_stages(row)} for row in rows]
+        rows = [{**row, "machines": _count_stages(row)} for row in pools]
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no pools; see: trimast pool set -h")
 
 
-def _count_stages(row: Row) -> str:
+def _count_stages(row: PoolRow) -> str:
     stages = Counter(
         machine["stage"] for machine in row["machines"] if machine["stage"] != "released"
     )
@@ -46,10 +49,12 @@ def _count_stages(row: Row) -> str:
 def machines(target: Target, as_json: bool) -> None:
     """List the machines of all pools, and why each one is in its stage."""
     with open_api(target) as api:
-        pools = list(api.list("/v1/pools"))
-    rows = [{**machine, "pool": row["name"]} for row in pools for machine in row["machines"]]
-    if not as_json:
-        rows = [{**r, "since": format_duration(max(0, wall_ms() - r["since_ms"]))} for r in rows]
+        pools: list[PoolRow] = list(api.list("/v1/pools"))
+    rows: list[Row] = []
+    for pool_row in pools:
+        for machine in pool_row["machines"]:
+            since = format_duration(max(0, wall_ms() - machine["since_ms"]))
+            rows.append({**machine, "pool": pool_row["name"], "since": since})
     print_rows(rows, MACHINE_COLUMNS, as_json=as_json, empty_message="no pool has machines")
 
 
@@ -86,7 +91,7 @@ def set_pool(name: str, env: tuple[str, ...], target: Target, **given: Any) -> N
     if env:
         settings["env"] = dict(assignment.split("=", 1) for assignment in env)
     with open_api(target) as api:
-        change = api.write("PUT", f"/v1/pools/{quote_name(name)}", settings)
+        change: PoolChange = api.write("PUT", f"/v1/pools/{quote_name(name)}", settings)
     for warning in change["warnings"]:
         click.echo(f"trimast: {printable(warning)}", err=True)
 

@@ -1,7 +1,6 @@
 """`trimast role` and `trimast usage`: the shares of roles, and past resource usage."""
 
-from collections.abc import Sequence
-from operator import itemgetter
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import click
@@ -13,6 +12,7 @@ from trimast.model.resource_syntax import NO_QUANTITIES
 from trimast.model.resources import NOTHING
 from trimast.model.units import duration_ms
 from trimast.net.api_client import quote_name
+from trimast.net.responses import Role, UsageRow
 
 COLUMNS: Final = (
     *("name", "weight", "limit", "guarantee", "used", "offered", "reserved", "frameworks"),
@@ -41,10 +41,11 @@ def list_roles(target: Target, as_json: bool) -> None:
     The numbers of a role include those of its descendants.
     """
     with open_api(target) as api:
-        rows = list(api.list("/v1/roles"))
+        found: list[Role] = list(api.list("/v1/roles"))
+    rows: Sequence[Row] = found
     columns: Sequence[str] = COLUMNS
     if not as_json:
-        rows = [_format_tree_row(row) for row in rows]
+        rows = [_format_tree_row(row) for row in found]
         columns = [name for name in COLUMNS if any(row[name] for row in rows)]
     print_rows(rows, columns, as_json=as_json, empty_message="no role is set up or in use")
 
@@ -100,7 +101,7 @@ def remove(name: str, target: Target) -> None:
     click.echo(f"{name} has no settings", err=True)
 
 
-def _format_tree_row(row: Row) -> Row:
+def _format_tree_row(row: Role) -> Row:
     """Indent a row by depth, and blank out empty values so that columns can be omitted."""
     blanks = {name: "" for name, value in row.items() if value in _EMPTY}
     indent = "  " * row["name"].count("/")
@@ -127,8 +128,8 @@ def usage(since: str, by: str, target: Target, as_json: bool) -> None:
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--since") from None
     with open_api(target) as api:
-        found = api.list("/v1/usage", period_ms=since_ms, by=by)
-        rows = sorted(found, key=itemgetter("cpu_hours"), reverse=True)
+        found: Iterator[UsageRow] = api.list("/v1/usage", period_ms=since_ms, by=by)
+        rows = sorted(found, key=lambda row: row["cpu_hours"], reverse=True)
     print_rows(
         rows, USAGE_COLUMNS, as_json=as_json, empty_message=f"nothing was used in the last {since}"
     )

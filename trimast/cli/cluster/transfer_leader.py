@@ -3,6 +3,7 @@
 import click
 
 from trimast.cli.connection import Target, masters_options, open_api
+from trimast.net.responses import Leader
 
 
 @click.command("transfer-leader")
@@ -16,5 +17,5 @@ from trimast.cli.connection import Target, masters_options, open_api
 def transfer_leader(target: Target, to: str) -> None:
     """Transfer leadership to another master and wait for it. No request is lost."""
     with open_api(target) as api:
-        leader = api.write("POST", "/v1/leader/transfer", {"to": to})
+        leader: Leader = api.write("POST", "/v1/leader/transfer", {"to": to})
     click.echo(f"{leader['id']} is the leader", err=True)

@@ -13,9 +13,9 @@ import click
 from trimast.cli.errors import Failed
 from trimast.jobs.agent_files import read_from_agent
 from trimast.jobs.api import JobApi, has_finished
-from trimast.jobs.locations import JobRow
 from trimast.net.errors import ClusterError, NotFound
 from trimast.net.http_peer import HttpPeer
+from trimast.net.responses import AttemptRow, JobRow
 
 POLL_S: Final = 0.2
 START_TIMEOUT_S: Final = 60.0
@@ -89,9 +89,7 @@ def judge_long(first: Records, before: Records, after: Records, running: int) ->
     return Damage(lost=max(dead, len(first) - running), duplicated=duplicated, restarted=restarted)
 
 
-def judge_short(
-    records: Records, count: int, done: int, attempts: Iterable[Mapping[str, Any]]
-) -> Damage:
+def judge_short(records: Records, count: int, done: int, attempts: Iterable[AttemptRow]) -> Damage:
     """Judge instances that must have run once each, of which the masters report `done`.
 
     Args:
@@ -228,7 +226,7 @@ class Canary:
 
     async def _find(self, name: str, wait_s: float = 0.0) -> JobRow:
         """Return a job. Wait only briefly, since an interruption cannot stop the thread."""
-        rows: list[JobRow] = await asyncio.to_thread(self._client.states, [name], wait_s=wait_s)
+        rows = await asyncio.to_thread(self._client.states, [name], wait_s=wait_s)
         return rows[0]
 
     async def _read(self, job: JobRow) -> Records:

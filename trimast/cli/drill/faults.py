@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 from urllib.parse import urlencode
 
 import aiohttp
@@ -23,6 +23,7 @@ from trimast.model.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
 from trimast.net.errors import UNKNOWN_EFFECT
 from trimast.net.http_peer import detail_in
 from trimast.net.leader_finder import LeaderFinder, NoLeader
+from trimast.net.responses import DrillState
 
 POLL_S: Final = 0.2
 _ACTIONS: Final = {
@@ -62,7 +63,7 @@ class LeaderFault:
         self._masters = masters
         self._fault = fault
         self._duration_s = duration_s
-        self._state: Mapping[str, Any] = {}
+        self._state: DrillState  # `check` sets it.
 
     async def check(self, canary: str) -> str:
         deadline_s = time.monotonic() + self._masters.timeout_s
@@ -106,7 +107,7 @@ class LeaderFault:
         }
         return Recovery(before["leader"], seconds)
 
-    async def _find_missing(self, canary: str, before: Mapping[str, Any]) -> str | None:
+    async def _find_missing(self, canary: str, before: DrillState) -> str | None:
         """Return what the recovery still lacks, or None."""
         try:
             state = await self._request("GET", canary)
@@ -126,7 +127,7 @@ class LeaderFault:
         self._state = state
         return state["quorum_risk"] or None
 
-    async def _request(self, method: str, canary: str, **more: str) -> Mapping[str, Any]:
+    async def _request(self, method: str, canary: str, **more: str) -> DrillState:
         """Send a request to the leader. Raises Failed, NoLeader or _NoResponse."""
         masters = self._masters
         finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
@@ -157,7 +158,7 @@ class LeaderFault:
             )
         if response.status != 200:
             raise Failed(f"the cluster refuses the drill: {detail_in(body)}")
-        state: Mapping[str, Any] = json.loads(body)
+        state: DrillState = json.loads(body)
         return state
 
 

@@ -10,6 +10,7 @@ from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.units import format_elapsed
+from trimast.net.responses import AttemptRow
 
 COLUMNS: Final = ("task", "decides", "reason", "exit", "agent", "took", "cpu", "memory", "error")
 
@@ -37,10 +38,10 @@ def attempts(name: str, as_json: bool, target: Target) -> None:
     )
 
 
-def _row(attempt: Row) -> Row:
+def _row(attempt: AttemptRow) -> Row:
     peak = attempt["peak_memory_bytes"]
     cpu_ms = attempt["cpu_ms"]
-    exit_status = attempt["exit_code"]
+    exit_status: int | str | None = attempt["exit_code"]
     if attempt["signal"] is not None:
         exit_status = f"signal {attempt['signal']}"
     return {

@@ -18,6 +18,7 @@ from trimast.jobs.report import describe_instances, describe_report
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_elapsed
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
+from trimast.net.responses import InstanceRow, JobDetails, JobReport, JobRow
 from trimast.process.clock import wall_ms
 
 _NUMBER_DIGITS_MAX: Final = 15
@@ -69,17 +70,15 @@ def show(name: str, target: Target, addresses: bool, as_json: bool) -> None:
         shown = client.show(name, number)
         if number is not None and not (shown["instances"] or shown["failures"]):
             shown["instances"] = [client.instance(name, number)]
+        report: JobReport | None = None
         if number is None and not addresses:
             report = client.report(shown["job"]["name"])
-            shown |= {
-                key: report[key] for key in ("failure_groups", "durations", "timing", "sizing")
-            }
     if addresses:
         print("".join(f"{address}\n" for address in shown["addresses"]), end="")
     elif as_json:
-        print(json.dumps(shown, indent=2))
+        print(json.dumps(_to_json(shown, report), indent=2))
     else:
-        _print(shown)
+        _print(shown, report)
 
 
 @job.command()
@@ -261,7 +260,19 @@ _add_action("forget", "Remove a finished job from the job list.", "is removed", 
 cancel: Final = job.commands["cancel"]
 
 
-def _print(shown: Row) -> None:
+def _to_json(shown: JobDetails, report: JobReport | None) -> Row:
+    if report is None:
+        return shown
+    return {
+        **shown,
+        "failure_groups": report["failure_groups"],
+        "durations": report["durations"],
+        "timing": report["timing"],
+        "sizing": report["sizing"],
+    }
+
+
+def _print(shown: JobDetails, report: JobReport | None) -> None:
     row = shown["job"]
     title = f"{row['name']}  {row['state']}"
     if row["reason"]:
@@ -280,18 +291,17 @@ def _print(shown: Row) -> None:
         print(printable(f"  results in {row['results']}"))
     if row["version"] > 1:
         print(f"  {_describe_version(row)}")
-    is_whole = "timing" in shown
-    if is_whole:
-        _print_report(shown)
+    if report is not None:
+        _print_report(row, report)
     for instance in shown["instances"]:
         print(f"  {_describe_instance(row['name'], instance)}")
-    has_grouped_failures = is_whole and shown["failure_groups"]
+    has_grouped_failures = report is not None and report["failure_groups"]
     if not has_grouped_failures:
         for failure in shown["failures"]:
             _print_failure(failure)
 
 
-def _describe_version(row: Row) -> str:
+def _describe_version(row: JobRow) -> str:
     version = f"version {row['version']}"
     if not row["outdated"]:
         return version
@@ -300,19 +310,18 @@ def _describe_version(row: Row) -> str:
     return f"{version}; {row['outdated']} instances run another version"
 
 
-def _print_report(shown: Row) -> None:
-    row = shown["job"]
-    for topic, text in describe_report(row, shown):
+def _print_report(row: JobRow, report: JobReport) -> None:
+    for topic, text in describe_report(row, report):
         print(printable(f"  {topic + ':':<11}{text}"))
     if row["failed"] and row["count"] > 1:
         name = row["name"]
-        groups = shown["failure_groups"]
+        groups = report["failure_groups"]
         number = groups[0]["number"] if groups else 0
         print(f"  see one failure: trimast logs {name}.{number}")
         print(f"  retry its group: trimast job retry {name} --like {number}")
 
 
-def _describe_instance(job_name: str, instance: Row) -> str:
+def _describe_instance(job_name: str, instance: InstanceRow) -> str:
     task = instance["task_id"] or f"{job_name}.{instance['number']}"
     line = f"{task}  {instance['state']}"
     if instance["message"] and instance["state"] in {"unhealthy", "waiting"}:
@@ -325,7 +334,7 @@ def _describe_instance(job_name: str, instance: Row) -> str:
     return line
 
 
-def _print_failure(failure: Row) -> None:
+def _print_failure(failure: InstanceRow) -> None:
     message = printable(failure["message"])
     print(f"  {failure['task_id']}  failed on {failure['agent_id']}: {message}")
     if failure["last_error_line"]:

@@ -7,6 +7,7 @@ from trimast.cli.connection import Target, masters_options, open_jobs, resolve_m
 from trimast.cli.errors import cli_errors
 from trimast.model.strings import printable
 from trimast.net.api_client import quote_name
+from trimast.net.responses import Explanation
 
 
 class _ExplainGroup(click.Group):
@@ -40,5 +41,6 @@ def explain_framework(framework_id: str, target: Target) -> None:
     """Explain why a framework gets no offers, or which it will get."""
     masters = resolve_masters(target)
     with cli_errors(), masters.api() as api:
-        lines = api.get(f"/v1/frameworks/{quote_name(framework_id)}/explanation")["lines"]
-    print("\n".join(map(printable, lines)))
+        path = f"/v1/frameworks/{quote_name(framework_id)}/explanation"
+        explanation: Explanation = api.get(path)
+    print("\n".join(map(printable, explanation["lines"])))

@@ -11,6 +11,7 @@ from trimast.cli.output import Row, completed_option, format_empty_listing, json
 from trimast.jobs.api import JobApi
 from trimast.model.units import format_duration
 from trimast.net.errors import NotFound
+from trimast.net.responses import JobRow
 
 COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed", "cancelled")
 STATES: Final = ("waiting", "running", "done", "failed", "cancelled")
@@ -32,7 +33,7 @@ EXPLAINED_MAX: Final = 20
 def jobs(target: Target, completed: bool, as_json: bool, **filters: Any) -> None:
     """List the jobs that are waiting or running."""
     with open_jobs(target) as client:
-        found = list(client.api.list("/v1/jobs", completed=completed, **filters))
+        found: list[JobRow] = list(client.api.list("/v1/jobs", completed=completed, **filters))
         if not as_json:
             waiting = [job for job in found if job["state"] == "waiting" and not job["reason"]]
             for job in waiting[:EXPLAINED_MAX]:
@@ -61,7 +62,7 @@ def _find_reason(client: JobApi, name: str) -> str:
         return ""
 
 
-def _row(job: Row, now_ms: int) -> Row:
+def _row(job: JobRow, now_ms: int) -> Row:
     start_ms = job["submitted_at_ms"]
     end_ms = job["ended_at_ms"]
     took = None if end_ms is None else format_duration(end_ms - start_ms)

@@ -13,26 +13,18 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.job.commands import parse_instance
-from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentConnection
 from trimast.cli.task.output import TaskOutput
 from trimast.jobs import outputs
 from trimast.jobs.agent_files import JobFile
 from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.errors import ResultsMissing
-from trimast.jobs.locations import (
-    TRUNCATED,
-    Gaps,
-    JobLocations,
-    JobRow,
-    Location,
-    format_instances,
-    locate,
-)
+from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
 from trimast.jobs.stored_files import copy_rest
 from trimast.model.ids import JOBS
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize, printable_lines
+from trimast.net.responses import AgentRow, JobDetails, JobRow
 
 FOLLOW_INTERVAL_S: Final = 0.25
 LINE_BYTES_MAX: Final = 64 * 1024
@@ -281,7 +273,7 @@ class _Follower:
         self._copied[key] = error
         return error
 
-    def _finish(self, shown: Row) -> None:
+    def _finish(self, shown: JobDetails) -> None:
         name = shown["job"]["name"]
         for tail in self._tails.values():
             self._write(tail, b"", is_last=True)
@@ -294,7 +286,7 @@ class _Follower:
         tail = self._tails.get((file.number, file.path))
         if tail is None or tail.file.fence != file.fence:
             if tail is not None:
-                agents = self._client.api.list("/v1/agents", name=tail.agent_id)
+                agents: Iterator[AgentRow] = self._client.api.list("/v1/agents", name=tail.agent_id)
                 if any(row["state"] != "unreachable" for row in agents):
                     self._copy(tail)
                 self._write(tail, b"", is_last=True)

@@ -3,7 +3,7 @@
 import re
 import sys
 import time
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -11,11 +11,11 @@ from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
 from trimast.cli.job.task_input import TaskInput
 from trimast.cli.job.task_streams import InputFailed, TaskStreams
-from trimast.cli.output import Row
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import COMMAND_NOT_FOUND, JobFailed, ResultsMissing, find_remedy
 from trimast.jobs.report import describe_group, describe_time_left
 from trimast.model.strings import printable, printable_lines
+from trimast.net.responses import Calls, JobDetails, JobRow
 
 EXPLAIN_AFTER_S: Final = 3.0
 """Time without a running instance after which the reason is printed."""
@@ -52,7 +52,7 @@ class JobWatch:
         self._name = name
         self._cancels = cancels
         self._is_quiet = is_quiet
-        self.ended: Row = {}
+        self.ended: JobDetails | None = None
         self._input = task_input
         self._streams: TaskStreams | None = None
         """Those of the attempt that is running."""
@@ -85,7 +85,7 @@ class JobWatch:
     def wait_for_rollout(self, version: int | None = None) -> int:
         """Wait until the rollout of a service is over, and return 0 or else 1."""
         explained_s = time.monotonic()
-        job = dict[str, Any]()
+        job: JobRow | None = None
         try:
             for shown in self._client.follow_rollout(self._name, version):
                 job = shown["job"]
@@ -98,10 +98,11 @@ class JobWatch:
             for group in self._client.report(self._name)["failure_groups"][:FAILURES_SHOWN]:
                 _print_message(describe_group(self._name, group))
             return 1
+        assert job is not None
         click.echo(f"{job['name']}: version {job['version']} is rolled out", err=True)
         return 0
 
-    def _explain_rollout(self, shown: Row) -> None:
+    def _explain_rollout(self, shown: JobDetails) -> None:
         """Print why no instance is starting or being replaced, if the reason has changed."""
         job = shown["job"]
         is_busy = any(
@@ -116,24 +117,25 @@ class JobWatch:
                 self._last_explanation = explanation
                 click.echo("\n".join(map(printable, lines)), err=True)
 
-    def _wait(self) -> Row:
+    def _wait(self) -> JobDetails:
         try:
             return self._follow()
         finally:
             if self._streams is not None:
                 self._streams.stop()
 
-    def _follow(self) -> Row:
+    def _follow(self) -> JobDetails:
         explained_s = time.monotonic()
-        shown: Row = {}
+        shown: JobDetails | None = None
         for shown in self._client.follow(self._name, None, INTERVAL_S):
             self._on_progress(shown)
             if time.monotonic() - explained_s >= EXPLAIN_AFTER_S:
                 self._explain(shown["job"])
                 explained_s = time.monotonic()
+        assert shown is not None
         return shown
 
-    def _on_progress(self, shown: Row) -> None:
+    def _on_progress(self, shown: JobDetails) -> None:
         job = shown["job"]
         if job["count"] > 1 or job["is_service"]:
             if not self._is_quiet:
@@ -233,7 +235,7 @@ class JobWatch:
                 self._is_incomplete = True
                 return
 
-    def _report_result(self, shown: Row) -> None:
+    def _report_result(self, shown: JobDetails) -> None:
         """Print why the job has failed, unless its only command has simply exited."""
         job = shown["job"]
         failures = shown["failures"]
@@ -261,7 +263,7 @@ class JobWatch:
         if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):
             _print_message(f"{self._name} was cancelled: {job['reason']}")
 
-    def _show_counts(self, job: Row, calls: Row | None) -> None:
+    def _show_counts(self, job: JobRow, calls: Calls | None) -> None:
         progress = calls or job
         total = progress["count"]
         failed = progress["failed"]
@@ -292,7 +294,7 @@ class JobWatch:
                 line += f", {time_left}"
         click.echo(line, err=True)
 
-    def _explain(self, job: Row) -> None:
+    def _explain(self, job: JobRow) -> None:
         """Print why the job is waiting, if the reason has changed."""
         if not _is_waiting(job):
             return
@@ -313,11 +315,11 @@ def _print_message(text: str) -> None:
     click.echo(f"trimast: {printable_lines(text)}", err=True)
 
 
-def _is_waiting(job: Row) -> bool:
+def _is_waiting(job: JobRow) -> bool:
     return not job["running"] and job["ended_at_ms"] is None
 
 
-def _exit_code(ended: Row) -> int:
+def _exit_code(ended: JobDetails) -> int:
     """Return 0 if the job succeeded, or else the exit code of its first retained failure."""
     if ended["job"]["state"] == "done":
         return 0

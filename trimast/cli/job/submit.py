@@ -30,6 +30,7 @@ from trimast.jobs.environment import inherits_environment, is_job_array, stays_i
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
+from trimast.net.responses import Submission
 
 _NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
 """Fields of services and cron jobs, which `trimast run` cannot wait for."""
@@ -174,9 +175,9 @@ def _read_lines(file: BinaryIO) -> list[str]:
     return lines
 
 
-def _submit(client: JobApi, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    submission: Mapping[str, Any] = client.submit(fields)
-    name: str = submission["name"]
+def _submit(client: JobApi, fields: Mapping[str, Any]) -> Submission:
+    submission = client.submit(fields)
+    name = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)
     if submission["warnings"]:

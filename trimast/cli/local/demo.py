@@ -26,6 +26,7 @@ from trimast.jobs.api import JobApi, has_finished
 from trimast.local.failover import Failover, fail_over, leader_of
 from trimast.local.lifecycle import bring_up
 from trimast.net.api_client import ApiClient
+from trimast.net.responses import JobRow
 
 
 @click.command()
@@ -185,7 +186,7 @@ async def run_demo(directory: Path, console: Console) -> Result:
     with _progress(console) as progress, api:
         bar = progress.add_task("counting", total=len(packages))
 
-        async def follow() -> Any:
+        async def follow() -> JobRow:
             [job] = await asyncio.to_thread(JobApi(api).states, [NAME], wait_s=0.02)
             text = f"counting ({job['running']} running)"
             progress.update(bar, completed=job["done"], description=text)

@@ -109,7 +109,7 @@ def _validate_in_service(masters: Masters, joiner: Member) -> str | None:
         member = fetch_members(masters).get(joiner["id"])
     except ClusterError as error:
         return str(error)
-    if not member or member["raft"] != joiner["raft"]:
+    if member is None or member["raft"] != joiner["raft"]:
         return f"the leader does not know {joiner['raft']}"
     return None
 

@@ -12,11 +12,11 @@ from trimast.cli.completion import complete_task
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.lazy_group import LazyGroup
-from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentUnreachable
 from trimast.cli.task.exec import attach, execute
 from trimast.cli.task.files import files
 from trimast.cli.task.lookup import (
+    Launch,
     NotStarted,
     find_launches,
     format_framework_ids,
@@ -31,6 +31,7 @@ from trimast.cli.task.stored import StoredTask, read_task
 from trimast.jobs.locations import TRUNCATED
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.api_client import ApiClient, Document, quote_name
+from trimast.net.responses import TaskRow
 from trimast.stores.result_store import find_file, read_verified
 
 FOLLOW_POLL_S: Final = 0.25
@@ -157,7 +158,7 @@ def kill(task_id: str, target: Target, framework_id: str, grace_s: float | None)
     click.echo(f"asked {task_id} to stop", err=True)
 
 
-def _path(row: Row) -> str:
+def _path(row: TaskRow) -> str:
     return f"/v1/tasks/{quote_name(row['framework_id'])}/{quote_name(row['id'])}"
 
 
@@ -187,7 +188,7 @@ def _pause(masters: Masters, task_id: str, framework_id: str, *, paused: bool) -
     click.echo(f"asked {task_id} to {action}", err=True)
 
 
-def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> Row:
+def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> TaskRow:
     """Return the active launch of a task, or of a job instance such as `sweep.3`."""
     try:
         launches = find_launches(masters, task_id, framework_id)
@@ -207,7 +208,7 @@ def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> Row:
 
 def _open_output(
     masters: Masters, task_id: str, framework_id: str, name: str, *, waits: bool
-) -> tuple[Row, TaskOutput]:
+) -> tuple[Launch, TaskOutput]:
     """Return the task and a reader of its output.
 
     Args:

@@ -1,11 +1,13 @@
 """`trimast tasks`: lists tasks."""
 
+from collections.abc import Sequence
 from typing import Any
 
 import click
 
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.output import Row, completed_option, format_empty_listing, json_option, print_rows
+from trimast.net.responses import TaskRow
 
 COLUMNS = (
     "id",
@@ -40,10 +42,11 @@ TABLE_COLUMNS = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
 def tasks(target: Target, completed: bool, as_json: bool, **filters: Any) -> None:
     """List tasks. A terminal --state implies --completed."""
     with open_api(target) as api:
-        rows = list(api.list("/v1/tasks", completed=completed, **filters))
+        found: list[TaskRow] = list(api.list("/v1/tasks", completed=completed, **filters))
+    rows: Sequence[Row] = found
     columns = COLUMNS if as_json else TABLE_COLUMNS
     if not as_json:
-        rows = [_format_row(row) for row in rows]
+        rows = [_format_row(row) for row in found]
     empty_message = (
         f"{format_empty_listing('tasks', completed=completed)}; run one: trimast run -- echo hi"
     )
@@ -56,7 +59,7 @@ def tasks(target: Target, completed: bool, as_json: bool, **filters: Any) -> Non
     )
 
 
-def _format_row(row: Row) -> Row:
+def _format_row(row: TaskRow) -> Row:
     if row["paused"]:
         return {**row, "state": f"{row['state']} (paused)"}
     return row

@@ -1,14 +1,14 @@
 """Finds a task by its id, and its agent."""
 
 import re
-from typing import Final
+from collections.abc import Iterator
+from typing import Any, Final, TypedDict
 
 import click
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, cli_errors
-from trimast.cli.output import Row
-from trimast.jobs.locations import JobRow, Location, locate
+from trimast.jobs.locations import Location, locate
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
@@ -16,6 +16,7 @@ from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.api_client import WAIT_MS, ApiClient
 from trimast.net.errors import Conflict, NotFound
 from trimast.net.http_peer import HttpPeer
+from trimast.net.responses import AgentRow, JobRow, TaskRow
 
 _INSTANCE: Final = re.compile(r"(.+?)\.(\d+)(?:\.(\d+))?", re.ASCII)
 """Matches a job name, an instance number and an optional attempt number."""
@@ -38,7 +39,15 @@ class NotStarted(Failed):
         self.number = number
 
 
-def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row, HttpPeer]:
+class Launch(TypedDict):
+    """The keys of a `TaskRow` that identify one launch of a task."""
+
+    id: str
+    framework_id: str
+    fence: int
+
+
+def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Launch, HttpPeer]:
     """Return the task's latest launch and its agent. Raises Failed or NotStarted.
 
     Args:
@@ -80,7 +89,7 @@ def locate_attempt(
         return None
 
 
-def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None:
+def _locate_instance(masters: Masters, text: str) -> tuple[Launch, HttpPeer] | None:
     """Locate the task that `_find_attempt` returns, and its agent."""
     found = _find_attempt(masters, text)
     if found is None:
@@ -88,7 +97,7 @@ def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None
     job, location = found
     task_id = task_id_of(JobName(job["name"]), location.numbers[0], location.attempt or 0)
     # Fence 0 selects the latest launch with this id.
-    row = {"id": task_id, "framework_id": JOBS, "fence": 0}
+    row: Launch = {"id": task_id, "framework_id": JOBS, "fence": 0}
     return row, _agent_of(masters, task_id, location.agent_id)
 
 
@@ -120,7 +129,7 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
         if latest.state == "waiting":
             raise NotStarted(name, number)
         return None
-    agents = _list(masters, "/v1/agents", name=row["agent_id"])
+    agents: list[AgentRow] = _list(masters, "/v1/agents", name=row["agent_id"])
     agent_state = agents[0]["state"] if agents else "removed"
     if agent_state not in ("removed", "unreachable"):
         agent_state = "active"
@@ -137,7 +146,8 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
 
 def _agent_of(masters: Masters, task_id: str, agent_id: str) -> HttpPeer:
     # The filter also matches host names, and another agent may have chosen this id as its own.
-    agents = [row for row in _list(masters, "/v1/agents", name=agent_id) if row["id"] == agent_id]
+    named: list[AgentRow] = _list(masters, "/v1/agents", name=agent_id)
+    agents = [row for row in named if row["id"] == agent_id]
     if not agents or not agents[0]["http"]:
         raise Failed(f"the agent of {task_id}, {agent_id!r}, is no longer registered")
     return masters.agent_at(agents[0]["http"], agents[0].get("key"))
@@ -159,23 +169,25 @@ def has_ended(masters: Masters, task_id: str, framework_id: str) -> bool:
 
 def query_has_ended(api: ApiClient, task_id: str, framework_id: str) -> bool:
     """Like `has_ended`, but with the timeout of this client. Raises ClusterError."""
-    rows = api.list("/v1/tasks", framework_id=framework_id, task_id=task_id)
+    rows: Iterator[TaskRow] = api.list("/v1/tasks", framework_id=framework_id, task_id=task_id)
     return all(row["state"] in TERMINAL_STATES for row in rows)
 
 
-def find_launches(masters: Masters, task_id: str, framework_id: str) -> list[Row]:
+def find_launches(masters: Masters, task_id: str, framework_id: str) -> list[TaskRow]:
     """Return all launches with this task id, latest first. Any framework can reuse an id."""
-    found = _list(masters, "/v1/tasks", framework_id=framework_id, task_id=task_id, completed=True)
+    found: list[TaskRow] = _list(
+        masters, "/v1/tasks", framework_id=framework_id, task_id=task_id, completed=True
+    )
     if not found:
         where = f" in framework {framework_id}" if framework_id else ""
         raise Failed(f"no task {task_id!r} is known{where}; see: trimast tasks --completed")
     return sorted(found, key=lambda row: int(row["fence"]), reverse=True)
 
 
-def _list(masters: Masters, path: str, **query: object) -> list[Row]:
+def _list(masters: Masters, path: str, **query: object) -> list[Any]:
     with cli_errors(), masters.api() as api:
         return list(api.list(path, **query))
 
 
-def format_framework_ids(rows: list[Row]) -> str:
+def format_framework_ids(rows: list[TaskRow]) -> str:
     return ", ".join(dict.fromkeys(row["framework_id"] for row in rows))

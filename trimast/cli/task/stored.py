@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
 from trimast.cli.task.lookup import locate_attempt
-from trimast.jobs.locations import JobRow, Location
+from trimast.jobs.locations import Location
 from trimast.jobs.stored_files import open_attempt
+from trimast.net.responses import JobRow
 from trimast.stores.result_store import (
     Manifest,
     ObjectLost,

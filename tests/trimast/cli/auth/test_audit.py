@@ -1,16 +1,17 @@
 """The verdict about the audit logs of all masters."""
 
 from trimast.cli.auth.audit import AgentReplies, Verdict, common_range, verdict, verdict_of_agents
-from trimast.cli.output import Row
+from trimast.net.responses import AuditCheck
 
 
-def reply(first: int = 1, last: int = 9, digest: bytes = b"d", *errors: str) -> Row:
-    span = {"first_index": first, "last_index": last}
-    return {"lines": 3, "digest": digest.hex(), "errors": errors, **span}
+def reply(first: int = 1, last: int = 9, digest: bytes = b"d", *errors: str) -> AuditCheck:
+    return AuditCheck(
+        errors=list(errors), lines=3, first_index=first, last_index=last, digest=digest.hex()
+    )
 
 
 def test_logs_are_compared_where_all_have_entries() -> None:
-    empty = {**reply(0, 0), "lines": 0}
+    empty: AuditCheck = {**reply(0, 0), "lines": 0}
     assert common_range({"m1": reply(1, 9), "m2": reply(5, 8), "m3": empty}) == (5, 8)
     assert common_range({"m1": reply(1, 4), "m2": reply(5, 8)}) is None
     assert common_range({"m1": reply(), "m2": None}) is None

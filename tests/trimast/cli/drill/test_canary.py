@@ -1,3 +1,5 @@
+from typing import Any
+
 import pytest
 
 from trimast.cli.drill.canary import Damage, Record, judge_long, judge_short
@@ -37,7 +39,7 @@ def test_a_short_instance_counts_only_if_the_masters_and_its_own_record_agree() 
 def test_an_instance_was_restarted_only_if_its_earlier_attempt_had_started(
     reason: str, restarted: int
 ) -> None:
-    attempts = [{"number": 0, "reason": each} for each in (reason, "exited")]
+    attempts: list[Any] = [{"number": 0, "reason": each} for each in (reason, "exited")]
     assert judge_short(FIRST, 1, 1, attempts) == Damage(restarted=restarted)
 
 
