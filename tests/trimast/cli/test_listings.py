@@ -4,6 +4,7 @@ from tests.harness.clients.command import trimast
 from tests.harness.clients.fake_master import FakeMaster, a_row, run
 from trimast.cli.cluster import frameworks
 from trimast.master.views.rows import AgentRow, TaskRow
+from trimast.net.responses import MachineRow, Secret
 
 
 def test_masters_that_do_not_respond_are_listed_too() -> None:
@@ -31,6 +32,33 @@ def test_masters_that_are_short_of_space_are_shown() -> None:
             two.is_short_of_space = True
             result = await trimast("masters", "--master", one.address, "--json")
         assert [row["disk"] for row in result.document] == ["ok", "nearly full"]
+
+    run(story())
+
+
+def test_agents_are_listed_if_the_master_does_not_report_stalls() -> None:
+    async def story() -> None:
+        async with FakeMaster() as master:
+            master.agents.append(a_row(AgentRow, id="a1", state="active"))
+            del master.agents[0]["stall"]
+            table = await trimast("agents", "--master", master.address)
+        assert "a1  active" in table.out
+
+    run(story())
+
+
+def test_json_listings_have_the_columns_that_the_client_computes() -> None:
+    secret = Secret(name="s", user="ann", role="", version=1, set_at_ms=0, set_by="ann")
+    machine = MachineRow(id="p-1", stage="ready", since_ms=0, detail="")
+
+    async def story() -> None:
+        async with FakeMaster() as master:
+            master.api.responses["GET /v1/secrets"] = [secret]
+            master.api.responses["GET /v1/pools"] = [{"name": "p", "machines": [machine]}]
+            secrets = await trimast("secret", "list", "--master", master.address, "--json")
+            machines = await trimast("pool", "machines", "--master", master.address, "--json")
+        assert secrets.document[0]["set_at"]
+        assert machines.document[0]["since"]
 
     run(story())
 

@@ -3,7 +3,6 @@
 import sys
 import time
 from base64 import b64encode
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -61,9 +60,7 @@ def list_secrets(target: Target, as_json: bool) -> None:
     """List your secrets and those of your roles, without their values."""
     with open_api(target) as api:
         found: list[Secret] = list(api.list("/v1/secrets"))
-    rows: Sequence[Row] = found
-    if not as_json:
-        rows = [_format_row(row) for row in found]
+    rows = [_format_row(row) for row in found]
     hint = "there are no secrets; create one with: trimast secret set NAME"
     print_rows(rows, COLUMNS, as_json=as_json, empty_message=hint)
 

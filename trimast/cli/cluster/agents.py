@@ -32,6 +32,8 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
     """List agents."""
     with open_api(target) as api:
         rows: list[AgentRow] = list(api.list("/v1/agents", state=state, label=labels))
+    for row in rows:
+        row.setdefault("stall", "")  # Masters of release 1.0 do not send it.
     distrusted = [row for row in rows if row["distrusted"]]
     if state or labels:
         empty_message = "no agents match"
