@@ -69,7 +69,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "gang": info.policy.is_gang,
         "service": info.policy.is_service,
         "cron": info.policy.cron
-        and {"schedule": info.policy.cron.schedule, "time_zone": info.cron.time_zone},
+        and {"schedule": info.policy.cron.schedule, "time_zone": info.policy.cron.time_zone},
         "retries": "always" if info.policy.retries is None else info.policy.retries,
         "final_exit_codes": info.policy.final_exit_codes,
         "scale": scale and {"min": scale.min, "max": scale.max, "cpu": scale.cpu_milli / 1000},

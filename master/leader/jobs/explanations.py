@@ -118,7 +118,8 @@ def explain(
     elif not waiting:
         yield "  no instances are waiting"
     elif running >= info.policy.max_parallel:
-        yield f"  `max_parallel` allows only {pluralize(info.policy.max_parallel, 'instance')} at a time"
+        allowed = pluralize(info.policy.max_parallel, "instance")
+        yield f"  `max_parallel` allows only {allowed} at a time"
     elif queue.next_try_ms is not None:
         at = format_clock(queue.next_try_ms)
         yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
