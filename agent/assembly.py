@@ -64,7 +64,7 @@ from trimast.net.open_files import http_connections_max
 from trimast.process.clock import monotonic_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.event_loop import LoopWatch
-from trimast.process.fair_threads import FairThreads
+from trimast.process.fair_threads import share_default_threads
 from trimast.process.fatal import (
     abort_after_failure,
     make_failed_asserts_fatal,
@@ -75,7 +75,6 @@ from trimast.process.readiness import SystemdNotify, write_ready_file
 log = structlog.get_logger()
 
 LOOP_WATCH_S: Final = 0.5
-THREADS_MAX: Final = 32
 CANNOT_START: Final = 1
 KILLED_TWICE: Final = 130
 
@@ -84,7 +83,7 @@ async def run_agent(config: AgentConfig) -> int:
     """Run the agent until it stops, and return its exit code."""
     loop = asyncio.get_running_loop()
     make_failed_asserts_fatal(loop)
-    loop.set_default_executor(FairThreads(THREADS_MAX, current_user))
+    share_default_threads(current_user)
     try:
         work_dir = open_work_dir(config.work_dir)
         if config.join:

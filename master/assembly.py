@@ -13,6 +13,7 @@ import structlog
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
+from trimast.auth.principal import current_user
 from trimast.master.api.access_routes import AccessRoutes
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.backup_routes import BackupRoutes
@@ -101,8 +102,8 @@ from trimast.net.metrics import add_metrics_route, new_registry
 from trimast.net.open_files import ConnectionShares, raise_open_files_limit, share_open_files
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
 from trimast.process.clock import monotonic_ms, wall_ms
-from trimast.process.disk_threads import DiskThreads
 from trimast.process.event_loop import LoopWatch, Throttle
+from trimast.process.fair_threads import FairThreads, share_default_threads
 from trimast.process.fatal import abort_process, make_failed_asserts_fatal, start_critical_task
 from trimast.process.garbage_collector import enable_incremental_gc
 from trimast.process.readiness import SystemdNotify, write_ready_file
@@ -189,6 +190,7 @@ async def run_master(config: MasterConfig) -> None:
             UnknownUser, WalDamaged, TermFileDamaged: The master cannot start.
     """
     make_failed_asserts_fatal(asyncio.get_running_loop())
+    share_default_threads(current_user)
     check_data_format(config.data_dir)  # The audit log is opened before the replicated log.
     connections = _share_connections(config)
     stopped = asyncio.Event()
@@ -636,7 +638,7 @@ async def _announce_start(
     room = min(config.agents_max, connections.agents)
     log.info("master_started", id=own_id, grpc=grpc_address, http=http.address, agents_max=room)
     if config.ready_file is not None:
-        await DiskThreads("ready").run(
+        await FairThreads("ready").run(
             write_ready_file, config.ready_file, id=own_id, http=http.address, grpc=grpc_address
         )
 

@@ -28,7 +28,7 @@ from trimast.model.ids import LaunchId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import volumes_in
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX, NO_SUMMARY, RunSummary
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 
 BATCH_SIZE_MAX: Final = 32
@@ -60,7 +60,7 @@ class LaunchPreparerPool:
         self._on_prepared = on_prepared
         self._waiting: dict[str, deque[StartProcess]] = {}
         self._batch_counts = Counter[str]()
-        self._threads = DiskThreads("prepare", _THREADS_PER_USER, current_user=current_user)
+        self._threads = FairThreads("prepare", _THREADS_PER_USER, current_user=current_user)
         self._in_progress: set[asyncio.Task[None]] = set()
         self._with_volumes: set[asyncio.Task[None]] = set()
         self._is_closed = False

@@ -19,7 +19,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.auth.principal import current_user, working_for
 from trimast.model.resource_syntax import resources_from_text
 from trimast.process.clock import monotonic_ms
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 from trimast.process.user_paths import open_beneath, open_directory
 
 log = structlog.get_logger()
@@ -74,7 +74,7 @@ class DiskWatch:
         self._on_exceeded = on_exceeded
         self._limits = limits
         self._every_s = every_ms / 1000
-        self._threads = DiskThreads("disk", 2, current_user=current_user)
+        self._threads = FairThreads("disk", 2, current_user=current_user)
         self._users_in_progress: set[str] = set()
         self._exceeded = Counter(
             "trimast_agent_disk_quota_exceeded_total",

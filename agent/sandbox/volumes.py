@@ -24,8 +24,8 @@ from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
 from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
-from trimast.process.disk_threads import DiskThreads
 from trimast.process.durable_files import replace_file, sync_directory
+from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 from trimast.process.user_paths import change_owners, make_directory, open_beneath, open_directory
 
@@ -63,7 +63,7 @@ class Volumes:
         self._linking: set[asyncio.Task[None]] = set()
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="volumes")
         self._removing = ThreadPoolExecutor(1, thread_name_prefix="trash")
-        self._handing_over = DiskThreads("hand-over", current_user=current_user)
+        self._handing_over = FairThreads("hand-over", current_user=current_user)
 
     def open(self) -> None:
         """Start to empty the trash from before a restart."""

@@ -14,7 +14,7 @@ from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
 from trimast.agent.server.journal import DISK_FULL_ERRNOS, JournalWriter
 from trimast.agent.server.stall_monitor import Component
 from trimast.agent.server.work_dir import WorkDir
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 
 BUSY_DISK_BYTES_MIN: Final = 1024 * 1024
 """A disk that writes this much in a second is busy, not hung."""
@@ -39,7 +39,7 @@ def list_components(
     is_sandbox_disk_busy = watch_disk(work_dir.sandboxes)
     is_launcher_disk_busy = watch_disk(work_dir.path)
     has_prepared_tasks = _watch_counter(lambda: preparers.prepared_count, step_min=1)
-    proc_reader = DiskThreads("self-test")
+    proc_reader = FairThreads("self-test")
 
     async def test_journal() -> None:
         await journal.run_after_current_work(

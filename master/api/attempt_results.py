@@ -19,7 +19,7 @@ from trimast.master.views.attempts import OutputLocation, locate_attempt
 from trimast.model.access import Verb
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS, InstanceId
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 from trimast.stores.confined_store import open_confined
 from trimast.stores.result_store import (
     Manifest,
@@ -37,7 +37,7 @@ TIMEOUT_S: Final = 30.0
 VERIFIED_BYTES_MAX: Final = 256 * 1024 * 1024
 """The largest file of which a part is served. Its checksum requires reading all of it."""
 CACHED_BYTES_MAX: Final = 64 * 1024
-_POOL: Final = DiskThreads("store", 8, current_user=current_user)
+_POOL: Final = FairThreads("store", 8, current_user=current_user)
 """A store that hangs must not occupy the threads that the rest of the master uses."""
 
 ResultT = TypeVar("ResultT")

@@ -19,7 +19,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.jobs.secrets import VALUE_BYTES_MAX, to_variable, validate_secret_name
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 
 JOBS_PER_BATCH: Final = 500
 JOBS_NAMED_MAX: Final = 20
@@ -72,7 +72,7 @@ class SecretRoutes:
     """The routes for secrets."""
 
     cipher: SecretCipher
-    _disk: DiskThreads = field(default_factory=lambda: DiskThreads("secrets"))
+    _disk: FairThreads = field(default_factory=lambda: FairThreads("secrets"))
 
     @route("GET", "/v1/secrets", Verb.RUN)
     async def list_secrets(self, call: Call) -> Listing[Secret]:

@@ -49,7 +49,7 @@ from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
 from trimast.net.grpc_server import start_grpc_server
 from trimast.process.clock import wall_ms
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
     from trimast.auth.authority import Seal
@@ -114,7 +114,7 @@ class MasterAccess:
         self.audit_log = AuditLog(config.data_dir)
         self.launch_log = LaunchLog(config.data_dir)
         self.access_log = AccessLog(config.data_dir)
-        self.log_readers: Final = DiskThreads("audit", 2)
+        self.log_readers: Final = FairThreads("audit", 2)
         self._authority_changed = asyncio.Event()
         self.client_calls = ClientCalls(config.user_calls_max)
         self.revoked: Callable[[], None] = lambda: None
@@ -184,7 +184,7 @@ class MasterAccess:
     async def _keep_certificate_current(self) -> None:
         from trimast.auth.renewal import CHECK_EVERY_S
 
-        disk = DiskThreads("identity")
+        disk = FairThreads("identity")
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_EVERY_S):
@@ -381,7 +381,7 @@ async def bootstrap_authority(
     Args:
         submit: Passes an event to the leader. It does nothing while this master is not the leader.
     """
-    disk = DiskThreads("bootstrap")
+    disk = FairThreads("bootstrap")
     initial = await disk.run(_read, directory / FOUNDING_FILE)
     if initial is None:
         return

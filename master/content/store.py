@@ -31,8 +31,8 @@ from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
-from trimast.process.disk_threads import DiskThreads
 from trimast.process.durable_files import sync_directory, write_all
+from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 
 ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
@@ -194,8 +194,8 @@ class ContentStore:
         self._counts = 0
         self._counting = asyncio.Lock()  # No upload completes while this is held.
         # A frozen file system blocks all writes, but its files can still be served.
-        self._readers = DiskThreads("content-read", THREADS, current_user=current_user)
-        self._writers = DiskThreads("content-write", THREADS, current_user=current_user)
+        self._readers = FairThreads("content-read", THREADS, current_user=current_user)
+        self._writers = FairThreads("content-write", THREADS, current_user=current_user)
         self._cleanups: set[asyncio.Task[None]] = set()
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         sync_directory(directory.parent)

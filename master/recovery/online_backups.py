@@ -29,7 +29,7 @@ from trimast.master.server.streamed_replies import StreamedReplies, write
 from trimast.model.ids import MasterId
 from trimast.model.strings import printable
 from trimast.process.clock import monotonic_ms, wall_ms
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 from trimast.protos.trimast.v1 import cluster_pb2
 from trimast.replication.membership import Configuration
 from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
@@ -109,7 +109,7 @@ class BackupSender:
     def __init__(self, source: BackupSource) -> None:
         self._source = source
         self._replies = StreamedReplies("backups", BACKUPS_MAX)
-        self._disk = DiskThreads("backup", BACKUPS_MAX)
+        self._disk = FairThreads("backup", BACKUPS_MAX)
 
     async def send(self, context: _Context, *, leading: bool) -> None:
         """Stream a backup to the client.
@@ -165,7 +165,7 @@ class BackupScheduler:
         self._source = source
         self._config = source.config
         self._directory = directory
-        self._disk = DiskThreads("backup")
+        self._disk = FairThreads("backup")
         self._not_before_ms = 0
         self._tried_recipient = ""
         self._is_stopped = False

@@ -25,7 +25,7 @@ from trimast.model.addresses import host_in, is_wildcard, join_host_port, split_
 from trimast.model.ids import MasterId
 from trimast.model.version import VERSION
 from trimast.net.listener import find_address_towards, is_foreign_address
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 from trimast.replication.config import PeerAddress, ReplicationConfig, TlsFiles
 
 log = structlog.get_logger()
@@ -155,7 +155,7 @@ async def persist_members(identity_dir: Path, directory: PeerDirectory) -> None:
     Args:
         identity_dir: The directory that holds the certificate.
     """
-    disk = DiskThreads("members")
+    disk = FairThreads("members")
     written = await disk.run(read_last_members, identity_dir)
     while True:
         now = dict(directory.masters)

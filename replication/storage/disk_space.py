@@ -8,7 +8,7 @@ from typing import Final
 
 import structlog
 
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 from trimast.replication.observer import LogObserver
 
@@ -74,7 +74,7 @@ class DiskSpaceMonitor:
 
     async def _poll(self) -> None:
         # Even this call hangs if the server of a network file system does.
-        thread = DiskThreads("raft-disk-space")
+        thread = FairThreads("raft-disk-space")
         while True:
             await asyncio.sleep(_INTERVAL_S)
             try:

@@ -10,13 +10,13 @@ from typing import Final, ParamSpec, TypeVar
 from google.protobuf.message import Message
 
 from trimast.auth.principal import current_user
-from trimast.process.disk_threads import DiskThreads
+from trimast.process.fair_threads import FairThreads
 
 _Arguments = ParamSpec("_Arguments")
 _Value = TypeVar("_Value")
 
 LARGE_BYTES: Final = 64 * 1024
-_THREADS: Final = DiskThreads("parse", 2, current_user=current_user)
+_THREADS: Final = FairThreads("parse", 2, current_user=current_user)
 
 
 def size_of(message: Message) -> int:

@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
-from trimast.auth.principal import current_principal, working_for
-from trimast.process.fair_threads import FairThreads
+from trimast.auth.principal import current_user, working_for
+from trimast.process.fair_threads import FairThreads, share_default_threads
 
 
 def test_calls_that_hang_count_for_their_user_even_after_they_are_cancelled() -> None:
@@ -15,7 +15,7 @@ def test_calls_that_hang_count_for_their_user_even_after_they_are_cancelled() ->
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
-        loop.set_default_executor(FairThreads(2, lambda: current_principal().by))
+        loop.set_default_executor(FairThreads("test", current_user=current_user))
         started = asyncio.Queue[int]()
 
         def hang(number: int) -> None:
@@ -33,5 +33,23 @@ def test_calls_that_hang_count_for_their_user_even_after_they_are_cancelled() ->
         gate.set()
         await calls[2]
         assert await started.get() == 2
+
+    asyncio.run(main())
+
+
+def test_one_user_cannot_occupy_the_default_threads() -> None:
+    gate = threading.Event()
+
+    async def main() -> None:
+        share_default_threads(current_user)
+        with working_for("bob"):
+            calls = asyncio.gather(*(asyncio.to_thread(gate.wait) for _ in range(100)))
+        with working_for("ann"):
+            other_call = asyncio.create_task(asyncio.to_thread(current_user))
+        try:
+            assert await asyncio.wait_for(other_call, 20) == "ann"
+        finally:
+            gate.set()
+            await calls
 
     asyncio.run(main())
