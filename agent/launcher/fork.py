@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from trimast.agent.launcher.bridge import join_bridge
-from trimast.agent.launcher.launch import Launch, launch_of_child
+from trimast.agent.launcher.launch import Launch, StartFailure, launch_of_child
 from trimast.agent.launcher.messages import Restrictions, StartTask, User
 from trimast.agent.launcher.namespaces import enter_new_namespaces
 from trimast.agent.launcher.relay import run_behind_relay
@@ -148,7 +148,7 @@ class Spawner:
                 reason = "the task has a /tmp of its own, so keep the program in another directory"
                 raise OSError(f"{error}: {reason}") from None
         except Exception as error:
-            os.write(errors, str(error)[:1000].encode("utf-8", "replace"))
+            os.write(errors, StartFailure.from_error(error).encode())
         finally:
             os._exit(_NOT_STARTED)
 

@@ -53,6 +53,7 @@ class LaunchEnded(Value, tag=True):
     reason: str
     memory: tuple[int | None, ...]
     totals: Totals = NO_TOTALS
+    errno: int | None = None
 
     def __post_init__(self) -> None:
         if self.phase not in _FINAL_PHASES:
@@ -115,6 +116,7 @@ def ended_record(launch: Launch) -> Record:
         reason=launch.reason,
         memory=launch.memory,
         totals=launch.totals,
+        errno=launch.errno,
     )
 
 
@@ -251,6 +253,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
             launch = launches.setdefault(record.launch, Launch(record.launch))
             launch.phase = record.phase
             launch.reason = record.reason
+            launch.errno = record.errno
             launch.memory = record.memory
             launch.exit_code = record.exit_code
             launch.signal = record.signal

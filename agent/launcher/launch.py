@@ -4,7 +4,7 @@ import os
 import time
 from dataclasses import dataclass, field
 from signal import SIGKILL
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, StartTask, TaskReport, Totals
 from trimast.agent.launcher.processes import open_if_same, process_facts
@@ -16,6 +16,27 @@ MACHINE_RESTARTED: Final = "machine_restarted"
 RECORDS_DAMAGED: Final = "records_damaged"
 
 
+class StartFailure(NamedTuple):
+    """Why a process was not started. `errno` is 0 if the error has no number."""
+
+    reason: str
+    errno: int
+
+    @classmethod
+    def from_error(cls, error: Exception, prefix: str = "") -> "StartFailure":
+        number = error.errno if isinstance(error, OSError) else None
+        return cls(f"{prefix}{error}", number or 0)
+
+    @classmethod
+    def decode(cls, data: bytes) -> "StartFailure":
+        """Read what a child has written to its error pipe."""
+        return cls(data[1:].decode("utf-8", "replace"), data[0])
+
+    def encode(self) -> bytes:
+        """Return few enough bytes for one atomic write. Every errno of Linux fits into one byte."""
+        return bytes([self.errno]) + self.reason[:1000].encode("utf-8", "replace")
+
+
 @dataclass(slots=True)
 class Launch:
     """One launch of a task.
@@ -25,6 +46,8 @@ class Launch:
         directory: The task's sandbox. Its processes have this path in their environment.
         exit_code, signal: One of them is set in phase ENDED.
         reason: An error message in phase FAILED, or one of the constants above in phase VANISHED.
+        errno: The error number of a failed start, or 0 if the error has no number. It is None
+            in other phases, and if a launcher of 1.0.0 has recorded the failure.
         cgroup: The name of its cgroup, or "" for none.
         has_new_cgroup: True if it is known that no other task has run in its cgroup.
         survives_oom: See `Bounds`.
@@ -50,6 +73,7 @@ class Launch:
     exit_code: int | None = None
     signal: int | None = None
     reason: str = ""
+    errno: int | None = None
     mark: str = ""
     cgroup: str = ""
     launcher: str = ""
@@ -116,6 +140,7 @@ def report_of(launch: Launch) -> TaskReport:
         memory=() if has_survived else launch.memory,
         paused=launch.is_paused,
         totals=launch.totals,
+        errno=launch.errno,
     )
 
 

@@ -315,6 +315,7 @@ class TaskReport(Value, tag=True):
     memory: tuple[int | None, ...] = ()
     paused: bool = False
     totals: Totals = NO_TOTALS
+    errno: int | None = None
 
 
 class ExecReport(Value, tag=True):

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from trimast.agent.launcher.fork import Spawner, is_protected_from_oom
 from trimast.agent.launcher.journal import Journal, started_record, starting_record
-from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.launch import Launch, StartFailure
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import LaunchPhase, StartTask
 from trimast.agent.launcher.namespaces import hide_others
@@ -61,13 +61,15 @@ class Starter:
         is_protected = is_protected_from_oom()
         to_vfork: list[StartTask] = []
         to_fork: list[StartTask] = []
-        failed: dict[LaunchId, str] = {}
+        failed: dict[LaunchId, StartFailure] = {}
         for order in orders:
             is_vforked = not is_protected and can_vfork(order)
             try:
                 order = self.slots.place(order, is_entered=is_vforked)
             except (OSError, ValueError) as error:
-                failed[order.launch] = f"its cgroup cannot be created: {error}"
+                failed[order.launch] = StartFailure.from_error(
+                    error, "its cgroup cannot be created: "
+                )
                 continue
             if is_vforked:
                 to_vfork.append(order)
@@ -78,12 +80,12 @@ class Starter:
         try:
             launches += self._fork_all(to_fork)
         except CannotFork as error:
-            failed |= {order.launch: str(error) for order in to_fork}
+            failed |= {order.launch: StartFailure.from_error(error) for order in to_fork}
         self._cgroups.discard(order for order in to_vfork + to_fork if order.launch in failed)
-        for name, reason in failed.items():
+        for name, (reason, errno) in failed.items():
             log("start_failed", launch=name, reason=reason)
             self.slots.give_up(name)
-            launches.append(Launch(name, LaunchPhase.FAILED, reason=reason))
+            launches.append(Launch(name, LaunchPhase.FAILED, reason=reason, errno=errno))
         return launches
 
     def _record_starting(self, order: StartTask) -> None:
@@ -102,6 +104,7 @@ class Starter:
         except OSError as error:
             # Without its limits it could take the CPU from other tasks.
             launch.reason = f"its CPU cannot be limited: {error}"
+            launch.errno = error.errno or 0
             launch.is_reported = False
             self.slots.give_up(launch.name)
             self._cgroups.signal(launch, signal.SIGKILL)
@@ -113,14 +116,14 @@ class Starter:
         try:
             launches = self._spawner.fork_all(orders)
         except OSError as error:
-            raise CannotFork(f"[Errno {error.errno}] {error.strerror}") from error
+            raise CannotFork(error.errno, error.strerror) from error
         # The gate opens only after this: no task runs whose pid is not recorded.
         self._journal.append([started_record(launch) for launch in launches])
         self._spawner.open_gate(len(launches))
         return launches
 
 
-class CannotFork(Exception):
+class CannotFork(OSError):
     """No task of a batch runs, and none will."""
 
 

@@ -26,6 +26,7 @@ from trimast.agent.launcher.launch import (
     LAUNCHER_DIED,
     MACHINE_RESTARTED,
     Launch,
+    StartFailure,
     is_same_process,
     report_of,
 )
@@ -354,7 +355,7 @@ class Supervisor:
         os.close(launch.errors)
         launch.errors = -1
         if failure:
-            launch.reason = failure.decode("utf-8", "replace")
+            launch.reason, launch.errno = StartFailure.decode(failure)
         if launch.reason:
             return  # The process exits by itself, and is then reported as FAILED.
         launch.is_reported = True

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Final
 
 from trimast.agent.launcher.fork import OOM_SCORE_ADJ
-from trimast.agent.launcher.launch import Launch, launch_of_child
+from trimast.agent.launcher.launch import Launch, StartFailure, launch_of_child
 from trimast.agent.launcher.messages import Restrictions, StartTask
 from trimast.agent.launcher.restrictions import (
     USUAL_CAPABILITIES,
@@ -116,10 +116,12 @@ class Vforker:
         self._own_oom_score = int(os.read(self._oom_score, 16))
         self._threads: dict[_Privileges, WorkerThread] = {}
 
-    def start_all(self, orders: list[StartTask]) -> tuple[list[Launch], dict[LaunchId, str]]:
-        """Return the launches that started, and an error message for each of the others."""
+    def start_all(
+        self, orders: list[StartTask]
+    ) -> tuple[list[Launch], dict[LaunchId, StartFailure]]:
+        """Return the launches that started, and the failure of each of the others."""
         launches: list[Launch] = []
-        failed: dict[LaunchId, str] = {}
+        failed: dict[LaunchId, StartFailure] = {}
         by_privileges: dict[_Privileges, list[StartTask]] = {}
         for order in orders:
             by_privileges.setdefault(_privileges(order.restrictions), []).append(order)
@@ -144,7 +146,7 @@ class Vforker:
         return thread
 
     def _start(
-        self, orders: list[StartTask], launches: list[Launch], failed: dict[LaunchId, str]
+        self, orders: list[StartTask], launches: list[Launch], failed: dict[LaunchId, StartFailure]
     ) -> None:
         """Start tasks in a worker thread, while the rest of the process waits."""
         started: tuple[Launch, StartTask] | None = None
@@ -159,7 +161,7 @@ class Vforker:
                         launch = self._start_one(order)
                         self._on_started(launch)
                 except (OSError, ValueError) as error:
-                    failed[order.launch] = str(error)
+                    failed[order.launch] = StartFailure.from_error(error)
                 else:
                     launches.append(launch)
                     started = launch, order

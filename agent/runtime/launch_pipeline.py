@@ -237,7 +237,7 @@ def termination_event(
             summary, line = _summarize(report, sandbox, secrets)
             return ev.ProcessExited(*run, report.exit_code, report.signal, memory, summary, line)
         case LaunchPhase.FAILED:
-            return start_failed(run, report.reason, is_declined=_lacks_descriptors(report.reason))
+            return start_failed(run, report.reason, is_declined=_lacks_descriptors(report))
         case LaunchPhase.REVOKED:
             return revoked_event(run)
         case LaunchPhase.VANISHED:
@@ -247,10 +247,13 @@ def termination_event(
             return ev.ProcessMissing(*run)
 
 
-def _lacks_descriptors(reason: str) -> bool:
-    """Return whether a launcher had too many open files. Launchers report errors only as text."""
-    # Only the first number counts, because the name of the user's program may follow it.
-    error = reason.removeprefix("its cgroup cannot be created: ")
+def _lacks_descriptors(report: TaskReport) -> bool:
+    """Return whether a start has failed because the launcher had too many open files."""
+    if report.errno is not None:
+        return report.errno == errno.EMFILE
+    # A launcher of 1.0.0 reports errors only as text. Only the first number counts, because the
+    # name of the user's program may follow it.
+    error = report.reason.removeprefix("its cgroup cannot be created: ")
     return error.startswith(f"[Errno {errno.EMFILE}]")
 
 

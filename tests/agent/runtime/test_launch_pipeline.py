@@ -1,6 +1,7 @@
 """A task that cannot be prepared fails alone, also if that is because of a bug."""
 
 import asyncio
+import errno
 import os
 import threading
 from collections.abc import Awaitable, Callable
@@ -15,16 +16,24 @@ from tests.harness.agent.one_agent import AGENT, KEY, OTHER, task_info
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import ProcessExited, ProcessStarted, StartFailed
 from trimast.agent.core.limits import Isolation
+from trimast.agent.launcher.launch import Launch, StartFailure, report_of
+from trimast.agent.launcher.messages import LaunchPhase
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.isolation import IsolationSettings
-from trimast.agent.runtime.launch_pipeline import LaunchPreparerPool, permitted_uris
+from trimast.agent.runtime.launch_pipeline import (
+    LaunchPreparerPool,
+    permitted_uris,
+    termination_event,
+)
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.runtime.uids import UidAllocator
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.framework.operations import create_volume
 from trimast.model.command import CommandInfo, Uri
+from trimast.model.ids import LaunchId
 
 
 @pytest.mark.parametrize(
@@ -239,3 +248,25 @@ def test_the_self_test_does_not_wait_for_the_hand_over_of_large_volumes() -> Non
             await pool.close()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("reason", "number", "is_declined"),
+    [
+        ("any wording", errno.EMFILE, True),
+        ("[Errno 24] is only text", 0, False),
+        ("its cgroup cannot be created: [Errno 24] Too many open files", None, True),
+        ("[Errno 2] No such file or directory: '[Errno 24]'", None, False),
+    ],
+)
+def test_a_launcher_of_any_release_declines_tasks_when_it_lacks_descriptors(
+    tmp_path: Path, reason: str, number: int | None, is_declined: bool
+) -> None:
+    launch = Launch(LaunchId(KEY, 7), LaunchPhase.FAILED, reason=reason, errno=number)
+    event = termination_event(launch.name, report_of(launch), "", TaskSecrets(tmp_path))
+    assert event == StartFailed(KEY, 7, f"Cannot start the task: {reason}", is_declined=is_declined)
+
+
+def test_a_forked_child_reports_its_errno() -> None:
+    written = StartFailure.from_error(OSError(errno.EMFILE, "full")).encode()
+    assert StartFailure.decode(written) == StartFailure("[Errno 24] full", errno.EMFILE)
