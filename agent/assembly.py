@@ -414,7 +414,6 @@ class RunningAgent:
         self._volumes.close()
         await self._journal.close()
         self._collector.close()
-        self._logs.close()
         await self._prober.close()
         self._executors.close()
         await self._http.stop()

@@ -24,7 +24,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.agent.sandbox.volumes import VolumeMissing
 from trimast.auth.principal import current_user, working_for
 from trimast.model.command import Uri
-from trimast.model.ids import LaunchId
+from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import volumes_in
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX, NO_SUMMARY, RunSummary
@@ -45,6 +45,7 @@ class LaunchPreparerPool:
 
     Args:
         on_prepared: Called for each order, in the event loop's thread.
+        owner_of_launch: Returns the user of an executor, whose order names none, or "".
 
     Attributes:
         prepared_count: Grows with each order, also in the middle of a batch.
@@ -54,10 +55,12 @@ class LaunchPreparerPool:
         self,
         preparer: LaunchPreparer,
         on_prepared: Callable[[StartProcess, Prepared | StartFailed], None],
+        owner_of_launch: Callable[[TaskKey, int], str] = lambda _key, _fence: "",
     ) -> None:
         self.prepared_count = 0
         self._preparer = preparer
         self._on_prepared = on_prepared
+        self._owner_of_launch = owner_of_launch
         self._waiting: dict[str, deque[StartProcess]] = {}
         self._batch_counts = Counter[str]()
         self._threads = FairThreads("prepare", _THREADS_PER_USER, current_user=current_user)
@@ -66,11 +69,12 @@ class LaunchPreparerPool:
         self._is_closed = False
 
     def add(self, order: StartProcess) -> None:
-        self._waiting.setdefault(order.owner, deque()).append(order)
-        if self._batch_counts[order.owner] < _THREADS_PER_USER:
-            self._batch_counts[order.owner] += 1
+        user = self._find_user(order)
+        self._waiting.setdefault(user, deque()).append(order)
+        if self._batch_counts[user] < _THREADS_PER_USER:
+            self._batch_counts[user] += 1
             # Wait for the next event loop iteration, so that all orders of this one share a batch.
-            asyncio.get_running_loop().call_soon(self._start_next_batch, order.owner)
+            asyncio.get_running_loop().call_soon(self._start_next_batch, user)
 
     async def run_after_current_work(self, function: Callable[[], None]) -> None:
         """Call a function in a worker thread, after the current batches that have no volumes.
@@ -89,6 +93,11 @@ class LaunchPreparerPool:
         self._waiting.clear()
         if self._in_progress:
             await asyncio.wait(self._in_progress)
+
+    def _find_user(self, order: StartProcess) -> str:
+        """Return whose share a launch uses. A framework without an owner counts as a user."""
+        owner = order.owner or self._owner_of_launch(order.key, order.fence)
+        return owner or f"framework/{order.key.framework_id}"
 
     def _start_next_batch(self, user: str) -> None:
         waiting = self._waiting.get(user)

@@ -134,7 +134,9 @@ class LauncherContainerizer:
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
         )
-        self.preparer_pool = LaunchPreparerPool(preparer, self._on_prepared)
+        self.preparer_pool = LaunchPreparerPool(
+            preparer, self._on_prepared, sandboxes.owner_of_launch
+        )
         self._on_event = on_event
         self._held: dict[LaunchId, HeldTask] = {}
         self._cancelled: set[LaunchId] = set()

@@ -15,7 +15,6 @@ import stat
 import threading
 import time
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
@@ -23,8 +22,10 @@ from typing import Final, Protocol
 import structlog
 from prometheus_client import CollectorRegistry, Counter
 
+from trimast.auth.principal import current_user, working_for
 from trimast.model.jobs.choices import ROTATED
 from trimast.process.durable_files import write_all
+from trimast.process.fair_threads import FairThreads
 from trimast.process.user_paths import open_beneath, open_directory
 
 log = structlog.get_logger()
@@ -49,6 +50,9 @@ _libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c
 class HasSandboxes(Protocol):
     def written_paths(self) -> tuple[list[Path], list[Path]]:
         """Return the sandboxes of live tasks, and of tasks that terminated since the last call."""
+
+    def owner_at(self, sandbox: Path) -> str:
+        """Return the user of a sandbox, or "" if unknown."""
 
 
 class LogRotation:
@@ -79,7 +83,10 @@ class LogRotation:
         self._bytes_max = bytes_max
         self._files_max = files_max
         self._schedule = ScanSchedule()
-        self._pool = ThreadPoolExecutor(1, thread_name_prefix="logs")
+        self._threads = FairThreads("logs", 2, current_user=current_user)
+        self._due: set[Path] = set()
+        self._in_progress: dict[str, list[Path]] = {}
+        """The sandboxes that are being checked, by user."""
         self._rotations = Counter(
             "trimast_agent_log_rotations_total",
             "Rotations of the stdout or stderr of a task.",
@@ -93,13 +100,28 @@ class LogRotation:
 
     async def keep_rotating(self) -> None:
         """Rotate files periodically, until cancelled."""
-        loop = asyncio.get_running_loop()
-        while True:
-            live, released = self._sandboxes.written_paths()
-            paths = [*self._schedule.due(live), *released, *self.release_holds()]
-            if paths:
-                await loop.run_in_executor(self._pool, self.rotate_all, paths)
-            await asyncio.sleep(CHECK_INTERVAL_S)
+        async with asyncio.TaskGroup() as checks:
+            while True:
+                self.start_checks(checks)
+                await asyncio.sleep(CHECK_INTERVAL_S)
+
+    def start_checks(self, checks: asyncio.TaskGroup) -> None:
+        """Start to check the due sandboxes of each user whose previous check has finished."""
+        live, released = self._sandboxes.written_paths()
+        self._due.update(self._schedule.due(live), released, self.release_holds())
+        by_owner: dict[str, list[Path]] = {}
+        # After a restart, the owner of a sandbox may become known in the middle of a check.
+        for sandbox in self._due.difference(*self._in_progress.values()):
+            by_owner.setdefault(self._sandboxes.owner_at(sandbox), []).append(sandbox)
+        for user in by_owner.keys() - self._in_progress.keys():
+            self._in_progress[user] = by_owner[user]
+            self._due.difference_update(by_owner[user])
+            checks.create_task(self._check(user))
+
+    async def _check(self, user: str) -> None:
+        with working_for(user):
+            await self._threads.run(self.rotate_all, self._in_progress[user])
+        del self._in_progress[user]
 
     def hold(self, sandbox: Path) -> None:
         """Postpone the rotation of a sandbox, because a client needs all of its output."""
@@ -112,9 +134,6 @@ class LogRotation:
         for path in expired:
             del self._held_until_s[path]
         return expired
-
-    def close(self) -> None:
-        self._pool.shutdown(wait=False, cancel_futures=True)
 
     def rotate_all(self, sandboxes: Iterable[Path]) -> None:
         for sandbox in sandboxes:

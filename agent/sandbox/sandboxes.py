@@ -4,6 +4,7 @@ import asyncio
 import os
 import stat
 import threading
+import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -66,6 +67,7 @@ class Sandboxes:
         is_complete: Set when all sandboxes are known. Until then, none may be reported as missing.
         has_work: Wakes the garbage collector, as when a released sandbox has copies of input.
         may_start: Cleared by the garbage collector while it is behind.
+        slowed_owners: The users with whose deletions the garbage collector is behind.
     """
 
     def __init__(
@@ -93,6 +95,7 @@ class Sandboxes:
         self.has_work: Final = asyncio.Event()
         self.may_start: Final = threading.Event()
         self.may_start.set()
+        self.slowed_owners: Final[set[str]] = set()
         if not needs_recovery:
             self.is_complete.set()
 
@@ -100,6 +103,8 @@ class Sandboxes:
         """Create a sandbox, in a worker thread. Raises OSError, including if it already exists."""
         if not self.may_start.is_set():
             self.may_start.wait(START_DELAY_S)
+        elif self.slowed_owners and self._owner_of(key, fence) in self.slowed_owners:
+            time.sleep(START_DELAY_S)
         with self._removal_lock:
             self._creating.append(LaunchId(key, fence))
         try:
@@ -147,6 +152,15 @@ class Sandboxes:
         them.
         """
         return dict(self._live)
+
+    def owner_of_launch(self, key: TaskKey, fence: int) -> str:
+        """Return the user of a launch that is about to get a sandbox, or "" if unknown."""
+        return self._owner_of(key, fence)
+
+    def owner_at(self, sandbox: Path) -> str:
+        """Return the user of a sandbox without reading the disk, or "" if unknown."""
+        record = self._records.get(sandbox)
+        return "" if record is None else record.owner
 
     def written_paths(self) -> tuple[list[Path], list[Path]]:
         """Return the sandboxes of live tasks, and those that were released since the last call."""

@@ -9,8 +9,9 @@ volume that exists there. Destroyed volumes are moved to `trash/` first, and une
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +21,7 @@ from trimast.agent.core.effects import LinkVolumes
 from trimast.agent.core.events import VolumesGone, VolumesLinked
 from trimast.agent.core.volumes import Step, plan
 from trimast.agent.sandbox.collector.trash import remove_trees
-from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
+from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE
 from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
@@ -33,6 +34,7 @@ log = structlog.get_logger()
 
 Owner = tuple[int, int]
 """A uid and a gid."""
+_Change = Future[tuple[HeldVolume, ...]]
 _NEW: Final = ".new"
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
@@ -42,9 +44,10 @@ class VolumeMissing(Exception):
 
 
 class Volumes:
-    """The persistent volumes. One thread works in order, so linking a volume awaits its creation.
+    """The persistent volumes. Linking a volume awaits its creation.
 
-    Handing a volume over may visit all of its files, so that takes a thread of its user instead.
+    A volume belongs to a role, so creating and deleting it counts toward the share of that role.
+    Handing a volume over may visit all of its files, and takes a thread of the task's user.
 
     Args:
         root: The volumes' directory, which is created with the first volume.
@@ -60,9 +63,14 @@ class Volumes:
         self._find_former_uids = find_former_uids
         self._root = root
         self._on_event = on_event
-        self._linking: set[asyncio.Task[None]] = set()
-        self._pool = ThreadPoolExecutor(1, thread_name_prefix="volumes")
-        self._removing = ThreadPoolExecutor(1, thread_name_prefix="trash")
+        self._reports: set[asyncio.Task[None]] = set()
+        self._lock = threading.Lock()
+        """Held for one short change, because volumes share parent directories and a draft file."""
+        self._last_changes: dict[tuple[str, str], _Change] = {}
+        """The last change of each role and persistence id, until it is reported."""
+        # With one thread for each share, the changes of a volume happen in order.
+        self._changing = FairThreads("volumes", 1, current_user=current_user)
+        self._removing = FairThreads("trash", 2, current_user=current_user)
         self._handing_over = FairThreads("hand-over", current_user=current_user)
 
     def open(self) -> None:
@@ -71,22 +79,22 @@ class Volumes:
 
     def reconcile(self, records: tuple[VolumeRecord, ...]) -> None:
         """Create or destroy volumes, as each record says. Idempotent."""
-        # Queued at once, so that a later link finds the volume.
-        done = self._pool.submit(self.reconcile_now, records)
-
-        async def report() -> None:
-            destroyed = await asyncio.wrap_future(done)
-            if destroyed:
-                self._on_event(VolumesGone(destroyed))
-
-        self._reporting = start_critical_task(report())
+        changes: list[tuple[HeldVolume, _Change]] = []
+        for record in records:
+            volume = record.volume
+            with working_for(_share_of(volume)):
+                change = self._changing.submit(self.reconcile_now, (record,))
+            self._last_changes[volume.role, volume.persistence_id] = change
+            changes.append((volume, change))
+        self._start_report(self._report_changes(changes))
 
     def reconcile_now(self, records: tuple[VolumeRecord, ...]) -> tuple[HeldVolume, ...]:
-        """Reconcile in the worker thread, and return the volumes that were destroyed."""
+        """Reconcile in a worker thread, and return the volumes that were destroyed."""
         destroyed: list[HeldVolume] = []
         for record in records:
             try:
-                self._reconcile_one(record)
+                with self._lock:
+                    self._reconcile_one(record)
             except (OSError, ValueError) as error:
                 # Masters repeat the order when the agent reconnects.
                 log.error("volume_not_reconciled", **_log_fields(record.volume), error=str(error))
@@ -96,44 +104,60 @@ class Volumes:
         return tuple(destroyed)
 
     def link(self, sandbox: Path, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
-        """Link volumes into a sandbox, and block until done. Raises VolumeMissing, OSError."""
-        if wanted:
-            self._pool.submit(self._link_all, sandbox, wanted, owner).result()
-            self._hand_over_all(wanted, owner)
+        """Link volumes into a sandbox, in a worker thread. Raises VolumeMissing, OSError."""
+        if not wanted:
+            return
+        for role, volume in wanted:
+            if change := self._last_changes.get((role, volume.persistence_id)):
+                change.result()
+        with self._lock:
+            self._link_all(sandbox, wanted, owner)
+        self._hand_over_all(wanted, owner)
 
-    def link_soon(self, sandbox: Path, order: LinkVolumes) -> None:
-        """Link volumes into the sandbox of an executor, whose owner may then write to them."""
-        wanted = list(order.volumes)
-        linked = self._pool.submit(self._link_for_executor, sandbox, wanted)
-
-        async def report() -> None:
-            failure = None
-            try:
-                user, owner = await asyncio.wrap_future(linked)
-                with working_for(user):
-                    await self._handing_over.run(self._hand_over_all, wanted, owner)
-            except (VolumeMissing, OSError, ValueError) as error:
-                failure = str(error)
-            self._on_event(VolumesLinked(order.key, order.fence, failure))
-
-        task = start_critical_task(report())
-        self._linking.add(task)
-        task.add_done_callback(self._linking.discard)
+    def link_soon(self, sandbox: Path, order: LinkVolumes, user: str) -> None:
+        """Link volumes into the sandbox of a user's executor, which may then write to them."""
+        with working_for(user):
+            self._start_report(self._report_link(sandbox, order))
 
     def close(self) -> None:
-        self._pool.shutdown()
-        self._removing.shutdown(wait=False, cancel_futures=True)
+        """Finish the current changes. The masters repeat the others after a restart."""
+        for report in self._reports:
+            report.cancel()
+        self._removing.cancel_submitted()
+        self._changing.cancel_submitted()
+        self._changing.shutdown()
+
+    def _start_report(self, report: Coroutine[None, None, None]) -> None:
+        task = start_critical_task(report)
+        self._reports.add(task)
+        task.add_done_callback(self._reports.discard)
+
+    async def _report_changes(self, changes: list[tuple[HeldVolume, _Change]]) -> None:
+        destroyed: list[HeldVolume] = []
+        for volume, change in changes:
+            if await asyncio.wrap_future(change):
+                destroyed.append(volume)
+                with working_for(_share_of(volume)):
+                    self._removing.submit(self._empty_trash, f"{volume.fence}-*")
+            name = (volume.role, volume.persistence_id)
+            if self._last_changes.get(name) is change:
+                del self._last_changes[name]
+        if destroyed:
+            self._on_event(VolumesGone(tuple(destroyed)))
+
+    async def _report_link(self, sandbox: Path, order: LinkVolumes) -> None:
+        failure = None
+        try:
+            await self._handing_over.run(self._link_for_executor, sandbox, list(order.volumes))
+        except (VolumeMissing, OSError, ValueError) as error:
+            failure = str(error)
+        self._on_event(VolumesLinked(order.key, order.fence, failure))
 
     # The methods below run in worker threads.
 
-    def _link_for_executor(
-        self, sandbox: Path, wanted: list[tuple[str, VolumeName]]
-    ) -> tuple[str, Owner]:
-        """Link volumes, and return the cluster user and the Unix owner of the sandbox."""
+    def _link_for_executor(self, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> None:
         info = sandbox.stat()
-        owner = (info.st_uid, info.st_gid)
-        self._link_all(sandbox, wanted, owner)
-        return owner_of(sandbox), owner
+        self.link(sandbox, wanted, (info.st_uid, info.st_gid))
 
     def _link_all(self, sandbox: Path, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
         for role, volume in wanted:
@@ -171,7 +195,6 @@ class Volumes:
                 self._move(volume_path, "trash", volume)
                 _remove(marker)
                 log.info("volume_destroyed", **_log_fields(volume), path=str(volume_path))
-                self._removing.submit(self._empty_trash)
             case Step.MAKE_ANEW:
                 aside = self._move(volume_path, "aside", volume)
                 log.warning("files_moved_aside", **_log_fields(volume), path=str(aside))
@@ -207,13 +230,17 @@ class Volumes:
             path.mkdir(PASSABLE, exist_ok=True)
             sync_directory(path.parent)
 
-    def _empty_trash(self) -> None:
-        with contextlib.suppress(FileNotFoundError):
-            if paths := [entry.path for entry in os.scandir(self._root / "trash")]:
-                remove_trees(paths)
+    def _empty_trash(self, pattern: str = "*") -> None:
+        if paths := [str(path) for path in (self._root / "trash").glob(pattern)]:
+            remove_trees(paths)
 
     def _path(self, where: str, role: str, persistence_id: str) -> Path:
         return self._root / where / role.replace("/", " ") / persistence_id
+
+
+def _share_of(volume: HeldVolume) -> str:
+    """Return the top-level role, because a user may be free to invent roles below it."""
+    return volume.role.partition("/")[0]
 
 
 def _create_link(sandbox: Path, path: str, volume_path: Path, owner: Owner) -> None:

@@ -147,7 +147,8 @@ class EffectPerformer:
                 self._prober.start(effect)
             case LinkVolumes():
                 sandbox_key = (effect.agent_id, effect.executor.process_key, effect.executor_fence)
-                self._volumes.link_soon(self._sandboxes.path(*sandbox_key), effect)
+                sandbox = self._sandboxes.path(*sandbox_key)
+                self._volumes.link_soon(sandbox, effect, self._sandboxes.owner_at(sandbox))
             case SendToExecutor() | CloseExecutorStream():
                 self._executors.perform(effect)
             case fx.ReleaseSandbox():

@@ -16,6 +16,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from trimast.agent.sandbox import contents
+from trimast.agent.sandbox.collector.backlog import DeletionBacklog
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
 from trimast.agent.sandbox.collector.policy import (
     BATCH_MAX,
@@ -25,7 +26,7 @@ from trimast.agent.sandbox.collector.policy import (
     Reason,
     Victims,
 )
-from trimast.agent.sandbox.collector.trash import delete_sandboxes, empty_trash
+from trimast.agent.sandbox.collector.trash import empty_trash, move_to_trash
 from trimast.agent.sandbox.contents import Note, Size
 from trimast.agent.sandbox.machine_crash import record_running, record_stopped
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
@@ -98,6 +99,7 @@ class Collector:
         """The sandboxes with input or scratch, and the size of that."""
         self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
+        self._backlog = DeletionBacklog(sandboxes.slowed_owners)
         self.deletions: Final = DeletionRecord(sandboxes.root / ".deletions.json")
         self._deleted = Counter(
             "trimast_agent_sandboxes_deleted_total",
@@ -126,7 +128,7 @@ class Collector:
         """
         await self._run(self.deletions.load)
         await self._sandboxes.recover(held)
-        await self._run(partial(empty_trash, self._sandboxes.root))
+        await self._backlog.run({"": partial(empty_trash, self._sandboxes.root)})
         loop = asyncio.get_running_loop()
         while True:
             if loop.time() < self._due_s:
@@ -149,6 +151,7 @@ class Collector:
         if self._sandboxes.is_complete.is_set():
             record_stopped(self._sandboxes.root)
         self._sandboxes.may_start.set()
+        self._backlog.close()
         self._pool.shutdown(wait=False, cancel_futures=True)
 
     async def take_released(self) -> int:
@@ -172,8 +175,12 @@ class Collector:
         if len(copies) > INPUTS_WAITING_MAX:
             self._throttle(is_behind=True)
         stored = [sandbox for sandbox in released if sandbox.is_stored and not sandbox.is_recovered]
-        if copies or stored:
-            await self._run(partial(_tidy, copies, stored))
+        if stored:
+            await self._run(partial(_mark_stored, stored))
+        by_owner = _group_by_owner(copies)
+        await self._backlog.run(
+            {owner: partial(_delete_input, owned) for owner, owned in by_owner.items()}
+        )
         return len(copies)
 
     async def collect(self) -> bool:
@@ -220,7 +227,11 @@ class Collector:
         for reason, count in Tally(victims.values()).items():
             self._deleted.labels(reason).inc(count)
             log.info("sandboxes_deleted", count=count, reason=str(reason))
-        await self._run(partial(delete_sandboxes, self._sandboxes, list(victims)))
+        removals: dict[str, Callable[[], None]] = {}
+        for owner, owned in _group_by_owner(victims).items():
+            prefix = await self._run(partial(move_to_trash, self._sandboxes, owned))
+            removals[owner] = partial(empty_trash, self._sandboxes.root, prefix)
+        await self._backlog.run(removals)
         await self._run(self.deletions.save)
 
     def _choose_for_disk(self) -> Victims:
@@ -232,6 +243,8 @@ class Collector:
         amounts = zip(*self._disk(), limits.reserve, strict=True)
         if all(free >= max(limits.headroom * total, 2 * low) for free, total, low in amounts):
             return False
+        # Otherwise results would be deleted for space that is about to become free anyway.
+        await self._backlog.drain()
         while batch := list(islice(self._unmeasured, BATCH_MAX)):
             await self._measure(batch)
             self._throttle(self._sandboxes.released_count > BATCH_MAX)
@@ -260,7 +273,7 @@ class Collector:
         if not chosen:
             return False
         if copies:
-            await self._run(partial(_tidy, chosen, ()))
+            await self._run(partial(_delete_input, chosen))
             log.info("sandboxes_pruned", count=len(chosen), of="input")
         else:
             await self._run(partial(_delete_scratch, chosen))
@@ -313,10 +326,20 @@ class Collector:
         return await asyncio.get_running_loop().run_in_executor(self._pool, work)
 
 
-def _tidy(with_input: Iterable[SandboxRecord], stored: Iterable[SandboxRecord]) -> None:
+def _group_by_owner(sandboxes: Iterable[SandboxRecord]) -> dict[str, list[SandboxRecord]]:
+    groups: dict[str, list[SandboxRecord]] = {}
+    for sandbox in sandboxes:
+        groups.setdefault(sandbox.owner, []).append(sandbox)
+    return groups
+
+
+def _delete_input(with_input: Iterable[SandboxRecord]) -> None:
     for sandbox in with_input:
         sandbox.has_input = False
         _try(contents.delete_input, sandbox.path)
+
+
+def _mark_stored(stored: Iterable[SandboxRecord]) -> None:
     for sandbox in stored:
         with suppress(OSError):  # After a restart, its results are then merely kept for longer.
             contents.write_note(sandbox.path, Note.STORED, b"")

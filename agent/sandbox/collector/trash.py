@@ -22,8 +22,8 @@ PROCESSES_MAX: Final = 16
 PATHS_PER_PROCESS: Final = 32
 
 
-def delete_sandboxes(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> None:
-    """Move sandboxes to the trash, and empty it."""
+def move_to_trash(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> str:
+    """Move sandboxes to the trash, and return the prefix of their names there."""
     trash = sandboxes.root / TRASH
     batch = os.urandom(4).hex()
     for number, sandbox in enumerate(forgotten):
@@ -39,22 +39,22 @@ def delete_sandboxes(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -
             for note in Note:
                 with suppress(OSError):
                     os.unlink(f"{sandbox.path}{note}")
-    empty_trash(sandboxes.root)
     # The path of a sandbox ends with FRAMEWORK/executors/TASK/runs/RUN.
     for executors in {sandbox.path.parents[2] for sandbox in forgotten}:
         with suppress(OSError):  # The framework has other tasks.
             executors.rmdir()
             executors.parent.rmdir()
+    return batch
 
 
-def empty_trash(root: Path) -> None:
-    """Delete all that is in the trash, and create the trash if there is none."""
+def empty_trash(root: Path, prefix: str = "") -> None:
+    """Delete the names in the trash that have a prefix, and create the trash if there is none."""
     trash = root / TRASH
     try:
         trash.mkdir(PRIVATE, exist_ok=True)
         directory = os.open(trash, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            if names := os.listdir(directory):
+            if names := [name for name in os.listdir(directory) if name.startswith(prefix)]:
                 # Make the renames durable first. Otherwise a power failure could move a sandbox
                 # back to its old path after some of its files were deleted.
                 os.fsync(directory)

@@ -33,7 +33,7 @@ from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.framework.operations import create_volume
 from trimast.model.command import CommandInfo, Uri
-from trimast.model.ids import LaunchId
+from trimast.model.ids import FrameworkId, LaunchId, TaskKey
 
 
 @pytest.mark.parametrize(
@@ -202,22 +202,32 @@ def test_an_agent_that_closes_while_fetching_starts_nothing(tmp_path: Path) -> N
     tell(tmp_path, story)
 
 
-def test_slow_preparations_of_one_user_do_not_delay_another() -> None:
+@pytest.mark.parametrize("known_by", ["order", "launch", "framework"])
+def test_slow_preparations_of_one_user_do_not_delay_another(known_by: str) -> None:
     released = threading.Event()
+    owners = ["bob"] * 200 + ["ann"]
 
     class SlowForBob:
         def prepare(self, order: StartProcess) -> None:
-            if order.owner == "bob":
+            if owners[order.fence] == "bob":
                 released.wait()
 
+    def owner_of_launch(_key: TaskKey, fence: int) -> str:
+        return owners[fence] if known_by == "launch" else ""
+
     async def main() -> None:
-        owners: asyncio.Queue[str] = asyncio.Queue()
+        served: asyncio.Queue[str] = asyncio.Queue()
         preparer: Any = SlowForBob()
-        pool = LaunchPreparerPool(preparer, lambda order, _: owners.put_nowait(order.owner))
-        for owner in ["bob"] * 200 + ["ann"]:
-            pool.add(StartProcess(AGENT, KEY, 7, task_info(), "", owner=owner))
+        pool = LaunchPreparerPool(
+            preparer, lambda order, _: served.put_nowait(owners[order.fence]), owner_of_launch
+        )
+        for fence, owner in enumerate(owners):
+            framework = owner if known_by == "framework" else f"framework-{fence}"
+            key = TaskKey(FrameworkId(framework), KEY.task_id)
+            named_owner = owner if known_by == "order" else ""
+            pool.add(StartProcess(AGENT, key, fence, task_info(), "", owner=named_owner))
         try:
-            assert await asyncio.wait_for(owners.get(), 20) == "ann"
+            assert await asyncio.wait_for(served.get(), 20) == "ann"
         finally:
             released.set()
             await pool.close()

@@ -1,3 +1,4 @@
+import asyncio
 import os
 import subprocess
 import threading
@@ -6,6 +7,7 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
+from tests.harness import conditions
 from trimast.agent.sandbox import log_rotation
 from trimast.agent.sandbox.log_rotation import ROUNDS_MAX, LogRotation, ScanSchedule, dropped_bytes
 
@@ -19,6 +21,9 @@ class OneSandbox:
 
     def written_paths(self) -> tuple[list[Path], list[Path]]:
         return [self.path], []
+
+    def owner_at(self, sandbox: Path) -> str:
+        return sandbox.name
 
 
 @pytest.fixture
@@ -224,3 +229,31 @@ def test_a_removed_sandbox_is_forgotten() -> None:
     assert looking.due([QUIET, LOUD]) == [LOUD]
     assert looking.due([]) == []
     assert looking.due([QUIET, LOUD]) == [QUIET, LOUD]
+
+
+def test_a_slow_rotation_delays_only_its_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    gate = threading.Event()
+    checked: list[Path] = []
+    boxes = OneSandbox(Path("bob"))
+    logs = LogRotation(boxes, bytes_max=MOST, files_max=2, registry=CollectorRegistry())
+
+    def rotate_slowly(sandboxes: list[Path]) -> None:
+        if Path("bob") in sandboxes:
+            gate.wait()
+        checked.extend(sandboxes)
+
+    async def story() -> None:
+        async with asyncio.TaskGroup() as checks:
+            for user in ("bob", "bob", "ann"):
+                boxes.path = Path(user)
+                logs.start_checks(checks)
+            try:
+                await conditions.until(lambda: bool(checked))
+            finally:
+                gate.set()
+        async with asyncio.TaskGroup() as checks:
+            logs.start_checks(checks)
+
+    monkeypatch.setattr(logs, "rotate_all", rotate_slowly)
+    asyncio.run(story())
+    assert checked.count(Path("bob")) == 2  # The check that had to wait was not lost.

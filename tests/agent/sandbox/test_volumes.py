@@ -3,6 +3,7 @@
 import asyncio
 import os
 import subprocess
+import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -16,6 +17,7 @@ from trimast.agent.core.effects import LinkVolumes
 from trimast.agent.core.events import VolumesGone, VolumesLinked
 from trimast.agent.sandbox import volumes as volumes_module
 from trimast.agent.sandbox.volumes import VolumeMissing, Volumes
+from trimast.auth.principal import current_user
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
 from trimast.process.durable_files import sync_directory
@@ -64,7 +66,12 @@ def test_a_destroyed_volume_is_removed_with_its_files(tmp_path: Path) -> None:
     assert volumes.reconcile_now((DOOMED, AGAIN)) == (VOLUME,)
     assert os.listdir(place_in(tmp_path)) == []
     assert volumes.reconcile_now((DOOMED, AGAIN)) == (VOLUME,)
-    asyncio.run(conditions.until(lambda: os.listdir(tmp_path / "volumes" / "trash") == []))
+
+    async def restart() -> None:
+        volumes_in(tmp_path).open()
+        await conditions.until(lambda: os.listdir(tmp_path / "volumes" / "trash") == [])
+
+    asyncio.run(restart())
 
 
 def test_a_volume_whose_directory_was_removed_is_not_created_again(tmp_path: Path) -> None:
@@ -99,7 +106,7 @@ def test_destroyed_volumes_are_reported_and_links_wait_for_earlier_orders(tmp_pa
         volumes.open()
         volumes.reconcile((KEPT,))
         (tmp_path / "sandbox").mkdir()
-        volumes.link(tmp_path / "sandbox", WANTED, ME)
+        await asyncio.to_thread(volumes.link, tmp_path / "sandbox", WANTED, ME)
         volumes.reconcile((DOOMED,))
         await conditions.until(lambda: bool(told))
         volumes.close()
@@ -116,7 +123,7 @@ def linked_soon(tmp_path: Path, sandbox: Path, wanted: list[tuple[str, VolumeNam
     async def story() -> None:
         volumes = Volumes(tmp_path / "volumes", told.append)
         volumes.reconcile_now((KEPT,))
-        volumes.link_soon(sandbox, order)
+        volumes.link_soon(sandbox, order, "ann")
         await conditions.until(lambda: bool(told))
         volumes.close()
 
@@ -215,7 +222,6 @@ def test_an_interrupted_removal_is_completed_after_a_restart(
     back = volumes_in(tmp_path)
     assert back.reconcile_now((DOOMED, AGAIN)) == (VOLUME,)
     assert os.listdir(place_in(tmp_path)) == []
-    back.open()
     back.close()
 
 
@@ -237,3 +243,33 @@ def test_the_trash_is_emptied_however_deep_it_is(tmp_path: Path) -> None:
     subprocess.run(["mkdir", "-p", trash / ("d/" * 1_100)], check=True)
     volumes_in(tmp_path)._empty_trash()
     assert not list(trash.iterdir())
+
+
+@pytest.mark.parametrize("step", ["reconcile_now", "_empty_trash"])
+def test_slow_volumes_of_one_role_do_not_delay_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    gate = threading.Event()
+    events: list[VolumesGone | VolumesLinked] = []
+    volumes = Volumes(tmp_path / "volumes", events.append)
+    perform_step = getattr(volumes, step)
+
+    def delay_sales(argument: object) -> object:
+        if current_user() == "sales":
+            gate.wait()
+        return perform_step(argument)
+
+    async def story() -> None:
+        for fence in range(10, 20):
+            volume = HeldVolume(f"sales/{fence}", "files", fence)
+            volumes.reconcile((VolumeRecord(volume, is_doomed=True),))
+        volumes.reconcile((KEPT, DOOMED))
+        try:
+            await conditions.until(lambda: VolumesGone((VOLUME,)) in events)
+            await conditions.until(lambda: not os.listdir(tmp_path / "volumes" / "trash"))
+        finally:
+            gate.set()
+            volumes.close()
+
+    monkeypatch.setattr(volumes, step, delay_sales)
+    asyncio.run(story())

@@ -11,17 +11,19 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
+from tests.harness import conditions
 from tests.harness.agent.one_agent import AGENT
 from tests.harness.agent.sandbox_files import get_file
 from trimast.agent.sandbox import file_routes
+from trimast.agent.sandbox.collector import backlog, policy, trash
 from trimast.agent.sandbox.collector import collector as collector_module
-from trimast.agent.sandbox.collector import policy, trash
 from trimast.agent.sandbox.collector.collector import UNLIMITED, Collector
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
 from trimast.agent.sandbox.collector.policy import READ_GRACE_MS, Limits
 from trimast.agent.sandbox.contents import Size, record_input, record_outputs
 from trimast.agent.sandbox.job_files import add_job_files_route, read_results
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.auth.principal import current_user
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.process.clock import wall_ms
@@ -290,4 +292,32 @@ def test_no_sandbox_is_missing_before_recovery(rig: Rig, monkeypatch: pytest.Mon
             await boxes.recover(())
             assert b"stdout" in await (await client.get("/jobs/job/files")).read()
 
+    asyncio.run(story())
+
+
+def test_slow_deletions_delay_only_their_user(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    gate = threading.Event()
+    removed: list[tuple[str, int]] = []
+
+    def remove_slowly(paths: list[str]) -> None:
+        if current_user() == "bob":
+            gate.wait()
+        removed.append((current_user(), len(paths)))
+
+    async def story() -> None:
+        try:
+            for number, owner in enumerate(["bob"] * 5 + ["ann"]):
+                rig.run(f"job{number}", owner)
+                await rig.collector.collect()
+            await conditions.until(lambda: removed == [("ann", 1)])
+            assert rig.boxes.slowed_owners == {"bob"}
+        finally:
+            gate.set()
+        await conditions.until(lambda: len(removed) == 6 and not rig.boxes.slowed_owners)
+
+    monkeypatch.setattr(trash, "remove_trees", remove_slowly)
+    monkeypatch.setattr(backlog, "WAIT_MAX_S", 0)
+    monkeypatch.setattr(backlog, "PENDING_MAX", 2)
+    rig.restart(kept_max=0)
+    rig.ahead_ms += 1_000
     asyncio.run(story())
