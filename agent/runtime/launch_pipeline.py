@@ -46,6 +46,7 @@ class LaunchPreparerPool:
     Args:
         on_prepared: Called for each order, in the event loop's thread.
         owner_of_launch: Returns the user of an executor, whose order names none, or "".
+        is_cancelled: Returns whether a launch is no longer wanted. Worker threads call it.
 
     Attributes:
         prepared_count: Grows with each order, also in the middle of a batch.
@@ -56,11 +57,13 @@ class LaunchPreparerPool:
         preparer: LaunchPreparer,
         on_prepared: Callable[[StartProcess, Prepared | StartFailed], None],
         owner_of_launch: Callable[[TaskKey, int], str] = lambda _key, _fence: "",
+        is_cancelled: Callable[[LaunchId], bool] = lambda _run: False,
     ) -> None:
         self.prepared_count = 0
         self._preparer = preparer
         self._on_prepared = on_prepared
         self._owner_of_launch = owner_of_launch
+        self._is_cancelled = is_cancelled
         self._waiting: dict[str, deque[StartProcess]] = {}
         self._batch_counts = Counter[str]()
         self._threads = FairThreads("prepare", _THREADS_PER_USER, current_user=current_user)
@@ -129,17 +132,21 @@ class LaunchPreparerPool:
         """Prepare a batch of launches. Runs in a worker thread."""
         outcomes: list[Prepared | StartFailed] = []
         for order in batch:
-            try:
-                outcomes.append(self._preparer.prepare(order))
-            except (CannotStart, VolumeMissing, OSError, ValueError) as error:
-                is_declined = isinstance(error, OSError) and error.errno in _AGENT_ERRNOS
-                run = LaunchId(order.key, order.fence)
-                outcomes.append(start_failed(run, str(error), is_declined=is_declined))
-            except Exception as error:
-                reason = report_internal_error(order.key, order.fence, error)
-                outcomes.append(start_failed(LaunchId(order.key, order.fence), reason))
+            outcomes.append(self._prepare_one(order))
             self.prepared_count += 1
         return outcomes
+
+    def _prepare_one(self, order: StartProcess) -> Prepared | StartFailed:
+        run = LaunchId(order.key, order.fence)
+        if self._is_cancelled(run):
+            return revoked_event(run)
+        try:
+            return self._preparer.prepare(order)
+        except (CannotStart, VolumeMissing, OSError, ValueError) as error:
+            is_declined = isinstance(error, OSError) and error.errno in _AGENT_ERRNOS
+            return start_failed(run, str(error), is_declined=is_declined)
+        except Exception as error:
+            return start_failed(run, report_internal_error(order.key, order.fence, error))
 
 
 CANCELLED = "it was killed while its URIs were being fetched"

@@ -134,12 +134,15 @@ class LauncherContainerizer:
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
         )
+        self._cancelled: set[LaunchId] = set()
         self.preparer_pool = LaunchPreparerPool(
-            preparer, self._on_prepared, sandboxes.owner_of_launch
+            preparer,
+            self._on_prepared,
+            owner_of_launch=sandboxes.owner_of_launch,
+            is_cancelled=lambda run: run in self._cancelled,
         )
         self._on_event = on_event
         self._held: dict[LaunchId, HeldTask] = {}
-        self._cancelled: set[LaunchId] = set()
         self._prefetch_queue = PrefetchQueue()
         self._to_forget: list[LaunchId] = []
         self._fetches = LaunchFetcher(fetcher, sandboxes, self._on_fetched)

@@ -181,7 +181,7 @@ def test_a_task_killed_while_fetching_never_starts(tmp_path: Path) -> None:
     tell(tmp_path, story)
 
 
-def test_nothing_is_fetched_for_a_task_that_was_killed_before(tmp_path: Path) -> None:
+def test_nothing_is_prepared_for_a_task_that_was_killed_before(tmp_path: Path) -> None:
     async def story(node: Node) -> None:
         node.start("true", node.server.uri("/slow"))
         node.processes.cancel_start(KEY, 7)
@@ -190,6 +190,7 @@ def test_nothing_is_fetched_for_a_task_that_was_killed_before(tmp_path: Path) ->
         assert node.server.asked == []
 
     tell(tmp_path, story)
+    assert not list(tmp_path.rglob("runs"))
 
 
 def test_an_agent_that_closes_while_fetching_starts_nothing(tmp_path: Path) -> None:
