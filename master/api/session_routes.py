@@ -1,6 +1,5 @@
 """The routes with which a user logs a browser in that has no certificate."""
 
-import asyncio
 import secrets
 from dataclasses import dataclass
 from typing import Annotated
@@ -8,7 +7,7 @@ from typing import Annotated
 import msgspec
 
 from trimast.auth.http_guard import certificate_of
-from trimast.auth.principal import ANYBODY, acting_for
+from trimast.auth.principal import ANYBODY, acting_for, current_user
 from trimast.master.api.router import ApiError, Body, Call, NotLeader, route
 from trimast.master.api.web.routes import SESSION_PAGE
 from trimast.master.auth.http_credentials import digest_of_secret
@@ -19,6 +18,7 @@ from trimast.model.access import Verb
 from trimast.model.identity import audit_name
 from trimast.model.refusal import RefusalReason
 from trimast.process.clock import wall_ms
+from trimast.process.fair_slots import FairSlots
 
 _Secret = Annotated[str, msgspec.Meta(min_length=32, max_length=128)]
 
@@ -57,7 +57,7 @@ class SessionRoutes:
         self._leadership = leader_check.leadership
         # Viewers and anonymous clients must not fill the log with commands that are refused. So
         # each command is validated after the previous one has been applied.
-        self._proposing = asyncio.Lock()
+        self._proposing = FairSlots("session changes", 1)
 
     @route("POST", "/v1/links", Verb.VIEW)
     async def create_link(self, call: Call) -> Link:
@@ -70,7 +70,7 @@ class SessionRoutes:
         secret = secrets.token_urlsafe(32)
         command = CreateLink(digest_of_secret(secret), key_in(certificate))
         address = self._directory.masters[self._directory.own_id].http
-        async with self._proposing:
+        async with self._proposing.hold(current_user()):
             if refusal := command.validate(call.registry.access):
                 raise ApiError(409, refusal.detail)
             await self._commit(call, command, command.key)
@@ -81,7 +81,7 @@ class SessionRoutes:
     async def open_session(self, call: Call, body: NewSession) -> None:
         """Exchange a link for a session, which all masters accept."""
         command = OpenSession(digest_of_secret(body.link), digest_of_secret(body.secret))
-        async with self._proposing:
+        async with self._proposing.hold(current_user()):
             access = call.registry.access
             refusal = command.validate(access, wall_ms())
             if refusal is None:

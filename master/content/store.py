@@ -32,6 +32,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
 from trimast.process.durable_files import sync_directory, write_all
+from trimast.process.fair_slots import FairSlots
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 
@@ -192,7 +193,7 @@ class ContentStore:
         self._uploads: dict[str, tuple[str, float]] = {}  # Uploader and time of each new file.
         self._charged: Counter[str] = Counter()  # Bytes by user; an upper bound between counts.
         self._counts = 0
-        self._counting = asyncio.Lock()  # No upload completes while this is held.
+        self._counting = FairSlots("recounts", 1)  # No upload completes while this is held.
         # A frozen file system blocks all writes, but its files can still be served.
         self._readers = FairThreads("content-read", THREADS, current_user=current_user)
         self._writers = FairThreads("content-write", THREADS, current_user=current_user)
@@ -228,7 +229,7 @@ class ContentStore:
                 self._charged[user] += more
                 await self._writers.run(file.append, chunk)
             await self._writers.run(file.append, b"", sync=True)
-            async with self._counting:
+            async with self._counting.hold(user):
                 name = content_name(file.digest.hexdigest(), uploader)
                 await self._writers.run(file.publish, name)
                 self._record_upload(name, user)
@@ -332,7 +333,7 @@ class ContentStore:
         counts = self._counts
         is_exceeded = self._charged[user] + more > budget.user_bytes
         if is_exceeded or self._excess(size, more, budget) > 0:
-            async with self._counting:
+            async with self._counting.hold(user):
                 # Another upload may have recounted in the meantime.
                 if counts == self._counts or self._excess(size, more, budget) > 0:
                     await self._evict_unused(size, more, budget)
