@@ -155,9 +155,9 @@ async def _write_certificate(
 
 def _create_viewer(masters: Masters, user: str) -> JoinToken:
     """Return a login token for a viewer, unless a user with more permissions has the name."""
-    level = show_access(masters)["grants"].get(user, {}).get("level", Level.VIEWER)
-    if level != Level.VIEWER:
-        raise Failed(f"{user} has the level {level}; choose another name with --user")
+    grant = show_access(masters)["grants"].get(user)
+    if grant is not None and grant["level"] != Level.VIEWER:
+        raise Failed(f"{user} has the level {grant['level']}; choose another name with --user")
     token = new_token(masters, IdentityKind.USER, name=user)
     grant_permissions(masters, user, Level.VIEWER)
     return token
