@@ -220,7 +220,7 @@ class JobRoutes:
                 and (state is None or state is registry.jobs.state_of(job))
                 and (not name or fnmatchcase(job.info.name, name))
                 and (not words or has_words(job))
-                and has_labels(job.info.template.labels, label)
+                and has_labels(job.info.run.template.labels, label)
             ),
         )
 

@@ -140,7 +140,7 @@ def test_roles_and_users_of_a_job_can_be_limited() -> None:
 
 
 def test_a_high_priority_needs_a_permission() -> None:
-    urgent = asked(SubmitJob(replace(JOB, name=JobName("urgent"), priority=5)))
+    urgent = asked(SubmitJob(replace(JOB, name=JobName("urgent")).with_policy(priority=5)))
     for grant, may in ((Grant(Level.DEVELOPER), False), (Grant(Level.DEVELOPER, (), (), 5), True)):
         developer = Principal(IdentityKind.USER, "alice", grant)
         assert (validate_event_access(developer, urgent, a_registry()) is None) == may

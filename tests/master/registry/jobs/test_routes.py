@@ -1,7 +1,6 @@
 """Only its owner can claim a route."""
 
 import pytest
-from msgspec.structs import replace
 
 from trimast.master.registry.command import Commit, Entry
 from trimast.master.registry.jobs.routes import validate_routes
@@ -92,14 +91,14 @@ def test_long_labels_are_refused_with_their_limit() -> None:
 
 
 def test_a_log_of_release_1_0_with_a_malformed_rule_is_replayed() -> None:
-    stored = replace(a_service("web", {RULE: "Host(" + " ".join(["`a`"] * 45)}), routes=None)
+    stored = a_service("web", {RULE: "Host(" + " ".join(["`a`"] * 45)}).with_run(routes=None)
     entry = Entry(0, 0, SubmitJob(stored), by="user-b", is_enrolled=True)
     assert "must be limited to host names" in str(RegistryLog().apply(2, command_to_bytes(entry)))
 
 
 def test_routes_in_a_snapshot_of_release_1_0_are_owned_until_their_job_is_forgotten() -> None:
     labels = {RULE: "Host(`a.example.org`)"}
-    stored = replace(a_service("web", labels), routes=None)
+    stored = a_service("web", labels).with_run(routes=None)
     old_state = RegistryState()
     SubmitJob(stored).apply(old_state, Commit(1, 0, by="user-a"))
     decoder = SnapshotDecoder()

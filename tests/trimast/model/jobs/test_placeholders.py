@@ -1,7 +1,6 @@
 """The item of an instance stands in its command."""
 
 import pytest
-from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
 from trimast.model.jobs.info import run_info, task_of
@@ -31,7 +30,7 @@ def test_an_item_cannot_become_part_of_a_shell_line() -> None:
 
 def test_jobs_of_older_logs_keep_their_braces() -> None:
     job = job_from_fields({"name": "job", "command": "echo {}", "items": [1]})
-    old = replace(job, is_filled_in=False)
+    old = job.with_run(is_filled_in=False)
     values = [
         run_info(each, 0, 0, task_of(each, 0, 0, each.run.template.agent_id)).command.value
         for each in (job, old)
