@@ -107,9 +107,7 @@ demo: .venv/installed
 
 # The pure directories: see ARCHITECTURE.md.
 CORES := agent/core master/leader master/registry master/views trimast/model
-# These measure CPU time, start processes, or simulate hours. `make check` runs them.
-NOT_QUICK := test_loop_latency or test_listen_policy or a_clock_that_was_hours_ahead
-CORE_TESTS := -m "not long" -k "not ($(NOT_QUICK))" $(addprefix tests/,$(CORES))
+CORE_TESTS := -m "not long and not heavy" $(addprefix tests/,$(CORES))
 quick: setup
 	$(BIN)/pytest -q -n 2 $(CORE_TESTS)
 

@@ -1,11 +1,12 @@
 """The faults that are put into functions: a flipped comparison, a dropped operand or call."""
 
 import ast
-from collections.abc import Iterator
+import operator
+from collections.abc import Callable, Iterator
 from copy import copy
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from types import CodeType
 from typing import Final
 
 _FLIPPED: Final[dict[type[ast.cmpop], type[ast.cmpop]]] = {
@@ -24,51 +25,39 @@ _FLIPPED: Final[dict[type[ast.cmpop], type[ast.cmpop]]] = {
 
 
 @dataclass(frozen=True)
-class Mutant:
-    """A module in which one expression is replaced.
+class Mutation:
+    """The replacement of one expression.
 
     Attributes:
-        module: The syntax tree that contains `original`.
+        watched: Parts of `original`, in the order of their evaluation.
+        matters: Takes their values, and returns whether the replacement may change the result.
     """
+
+    original: ast.expr
+    replacement: ast.expr
+    watched: tuple[ast.expr, ...]
+    matters: Callable[..., bool] = lambda _: True
+
+
+@dataclass(frozen=True)
+class Mutant:
+    """A source file with one mutation. All mutants of a file share its syntax tree."""
 
     path: Path
     module: ast.Module
-    original: ast.expr
-    replacement: ast.expr
-
-    @property
-    def lines(self) -> range:
-        assert self.original.end_lineno is not None
-        return range(self.original.lineno, self.original.end_lineno + 1)
+    mutation: Mutation
 
     def __str__(self) -> str:
-        change = f"`{ast.unparse(self.original)}` -> `{ast.unparse(self.replacement)}`"
-        return f"{self.path}:{self.original.lineno}: {change}"
-
-    def compile(self) -> CodeType:
-        """Return the code of the mutated module. This changes `module`, which mutants share."""
-        _Replacer(self).visit(self.module)
-        return compile(self.module, self.path, "exec")
-
-
-class _Replacer(ast.NodeTransformer):
-    def __init__(self, mutant: Mutant) -> None:
-        self._mutant = mutant
-
-    def visit(self, node: ast.AST) -> ast.AST:
-        if node is self._mutant.original:
-            return ast.copy_location(self._mutant.replacement, node)
-        return self.generic_visit(node)
+        original = self.mutation.original
+        change = f"`{ast.unparse(original)}` -> `{ast.unparse(self.mutation.replacement)}`"
+        return f"{self.path}:{original.lineno}: {change}"
 
 
 def list_mutants(path: Path) -> list[Mutant]:
     """Return all mutants of the functions in a source file."""
     module = ast.parse(path.read_text(encoding="utf-8"))
-    return [
-        Mutant(path, module, original, replacement)
-        for node in _walk_functions(module, is_in_function=False)
-        for original, replacement in _mutate(node)
-    ]
+    nodes = _walk_functions(module, is_in_function=False)
+    return [Mutant(path, module, mutation) for node in nodes for mutation in _mutate(node)]
 
 
 def _walk_functions(node: ast.AST, *, is_in_function: bool) -> Iterator[ast.AST]:
@@ -81,22 +70,37 @@ def _walk_functions(node: ast.AST, *, is_in_function: bool) -> Iterator[ast.AST]
         yield from _walk_functions(child, is_in_function=is_in_function)
 
 
-def _mutate(node: ast.AST) -> Iterator[tuple[ast.expr, ast.expr]]:
+def _mutate(node: ast.AST) -> list[Mutation]:
     match node:
         case ast.Compare():
-            for position, operator in enumerate(node.ops):
-                flipped = copy(node)
-                flipped.ops = list(node.ops)
-                flipped.ops[position] = _FLIPPED[type(operator)]()
-                yield node, flipped
+            return [_flip_comparison(node, position) for position in range(len(node.ops))]
         case ast.BoolOp():
-            for dropped in node.values:
-                operands = [operand for operand in node.values if operand is not dropped]
-                if len(operands) == 1:
-                    yield node, operands[0]
-                else:
-                    yield node, ast.BoolOp(node.op, operands)
+            return [_drop_operand(node, operand) for operand in node.values]
         case ast.Expr(value=ast.Call() as call):
-            yield call, ast.Constant(None)
+            # The callee is watched, because the call itself may raise.
+            return [Mutation(call, ast.Constant(None), watched=(call.func,))]
         case _:
-            pass
+            return []
+
+
+def _flip_comparison(node: ast.Compare, position: int) -> Mutation:
+    flipped = copy(node)
+    flipped.ops = list(node.ops)
+    flipped.ops[position] = _FLIPPED[type(node.ops[position])]()
+    if isinstance(node.ops[position], ast.Lt | ast.LtE | ast.Gt | ast.GtE):
+        operands = (node.left, *node.comparators)[position : position + 2]
+        return Mutation(node, flipped, operands, operator.eq)
+    return Mutation(node, flipped, watched=(node,))
+
+
+def _drop_operand(node: ast.BoolOp, dropped: ast.expr) -> Mutation:
+    operands = [operand for operand in node.values if operand is not dropped]
+    replacement = operands[0]
+    if len(operands) > 1:
+        replacement = ast.BoolOp(node.op, operands)
+    if any(isinstance(part, ast.NamedExpr) for part in ast.walk(dropped)):
+        return Mutation(node, replacement, watched=(dropped,))
+    # True in `and`, and False in `or`, leave the result to the other operands. This ignores side
+    # effects, so the tests may kill a few more mutants than are counted.
+    neutral = isinstance(node.op, ast.And)
+    return Mutation(node, replacement, (dropped,), partial(operator.is_not, neutral))

@@ -180,6 +180,7 @@ class GpuWorld(World):
         return record
 
 
+@pytest.mark.heavy
 def test_no_gpu_is_used_twice_in_1000_launches_though_the_agent_crashes() -> None:
     launches, seed = 0, 0
     while launches < 1_000:

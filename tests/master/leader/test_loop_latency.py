@@ -42,6 +42,8 @@ from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import TaskState
 
+pytestmark = pytest.mark.heavy
+
 TASKS: Final = 200_000
 TASKS_AN_AGENT: Final = 20
 AGENTS: Final = TASKS // TASKS_AN_AGENT

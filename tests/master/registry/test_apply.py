@@ -185,6 +185,7 @@ def test_a_task_id_can_be_reused_after_the_final_status_is_acknowledged() -> Non
     assert isinstance(story.decide(LaunchTask(FRAMEWORK, a_task())), Applied)
 
 
+@pytest.mark.heavy
 def test_tombstones_are_limited_and_the_oldest_are_dropped() -> None:
     story = a_story_with_a_task()
     for number in range(COMPLETED_TASKS_MAX + 5):

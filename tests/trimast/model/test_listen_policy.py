@@ -8,6 +8,8 @@ import pytest
 from tests.harness.clients.command import trimast
 from trimast.model.listen_policy import check_may_listen
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1", "localhost"])
 def test_loopback_needs_no_setting(host: str) -> None:

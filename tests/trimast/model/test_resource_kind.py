@@ -1,3 +1,4 @@
+import pytest
 from hypothesis import given
 from msgspec.structs import replace
 
@@ -25,6 +26,7 @@ ALL = FREE + OF_DB + VOLUME
 
 
 @given(kinds)
+@pytest.mark.heavy
 def test_the_name_of_a_resource_contains_its_reservation_and_volume(kind: Kind) -> None:
     assert kind_of(kind.text) == kind
 

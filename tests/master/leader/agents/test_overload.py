@@ -120,6 +120,7 @@ def test_a_large_minority_is_given_up_at_a_limited_rate() -> None:
     assert [count for count in counts if count][:6] == [20, 22, 24, 26, 28, 30]
 
 
+@pytest.mark.heavy
 def test_pings_per_second_do_not_grow_with_the_cluster() -> None:
     cluster, size = LedCluster(), 1_000
     for number in range(size):

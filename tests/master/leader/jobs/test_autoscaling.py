@@ -62,6 +62,7 @@ def test_a_tenfold_load_is_met_in_three_steps(count: int) -> None:
 
 
 @pytest.mark.parametrize(("period_s", "amplitude"), [(40, 0.5), (240, 0.3), (700, 0.4)])
+@pytest.mark.heavy
 def test_an_oscillating_load_changes_the_count_at_most_once_in_five_minutes(
     period_s: int, amplitude: float
 ) -> None:

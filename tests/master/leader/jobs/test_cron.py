@@ -48,6 +48,7 @@ def test_a_schedule_runs_its_job_each_time() -> None:
     ("overlap", "expected"),
     [("skip", ["01:10Z"]), ("allow", ["01:10Z", "01:20Z"]), ("replace", ["01:10Z", "01:20Z"])],
 )
+@pytest.mark.heavy
 def test_a_run_can_last_longer_than_until_the_next(overlap: str, expected: list[str]) -> None:
     cluster = scheduled({"schedule": "*/10 * * * *", "overlap": overlap})
     pass_time(cluster, 25, ends=False)
@@ -90,6 +91,7 @@ def test_18_two_leaders_start_a_run_once() -> None:
     assert runs(cluster) == ["01:10Z"]
 
 
+@pytest.mark.heavy
 def test_18_a_leader_whose_clock_is_an_hour_off_repeats_nothing() -> None:
     cluster = scheduled("0 * * * *")
     cluster.leader.state.calendar_offset_ms += HOUR_MS
@@ -102,6 +104,7 @@ def test_18_a_leader_whose_clock_is_an_hour_off_repeats_nothing() -> None:
     assert runs(cluster) == ["02:00Z", "03:00Z"]
 
 
+@pytest.mark.heavy
 def test_18_a_clock_that_was_years_off_does_not_stop_a_cron_job() -> None:
     cluster = scheduled("0 * * * *")
     cluster.leader.state.calendar_offset_ms += 20 * 365 * 24 * HOUR_MS
@@ -112,6 +115,7 @@ def test_18_a_clock_that_was_years_off_does_not_stop_a_cron_job() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.heavy
 def test_18_a_clock_that_was_hours_ahead_does_not_stop_a_schedule() -> None:
     cluster = scheduled()
     pass_time(cluster, 175)
@@ -133,6 +137,7 @@ def test_old_runs_make_room_for_new_ones() -> None:
     assert len(runs(cluster)) == RUNS_MAX
 
 
+@pytest.mark.heavy
 def test_a_schedule_can_be_changed_held_and_cancelled() -> None:
     cluster = scheduled()
     cluster.submit(name=NIGHTLY, cron="0 * * * *", command=["other"])
@@ -154,6 +159,7 @@ def test_a_schedule_can_be_changed_held_and_cancelled() -> None:
 @pytest.mark.parametrize(
     ("stop", "go_on"), [(JobAction.HOLD, JobAction.RELEASE), (JobAction.CANCEL, JobAction.RETRY)]
 )
+@pytest.mark.heavy
 def test_runs_that_were_not_wanted_are_not_made_up_for(stop: JobAction, go_on: JobAction) -> None:
     cluster = scheduled("0 * * * *")
     pass_time(cluster, 55)
