@@ -20,6 +20,7 @@ from trimast.master.api.backup_routes import BackupRoutes
 from trimast.master.api.cluster_service import ClusterService
 from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.api.drill_routes import DrillRoutes
+from trimast.master.api.file_routes import FileRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.job_routes import JobRoutes
 from trimast.master.api.job_waiters import JobWaiters
@@ -160,6 +161,7 @@ class _LeaderParts:
     streams: Streams[StreamEffect]
     cipher: SecretCipher
     backup_source: BackupSource
+    backup_sender: BackupSender
     operator_requests: OperatorRequests
     admission: Admission
     deaf_time: DeafTime
@@ -369,6 +371,7 @@ def _start_leader_parts(config: MasterConfig, replica: _Replica) -> _LeaderParts
         streams=streams,
         cipher=cipher,
         backup_source=backup_source,
+        backup_sender=backup_sender,
         operator_requests=operator_requests,
         admission=admission,
         deaf_time=deaf_time,
@@ -407,7 +410,7 @@ def _build_servers(
     )
     grpc_server = new_grpc_server(limits, connections_max=connections.grpc)
     cluster_pb2_grpc.add_ClusterServicer_to_server(leader.cluster, grpc_server)
-    replicator = _add_content_service(grpc_server, config, replica)
+    content, replicator = _add_content_service(grpc_server, config, replica)
     _add_link_services(grpc_server, replica, leader, limits)
 
     health = MasterHealth(
@@ -416,7 +419,7 @@ def _build_servers(
     prometheus.register(QuorumCollector(replica.own_id, health.members))
     app = _new_guarded_application(config, replica, health)
     addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
-    _mount_api(app, config, replica, leader, health=health, addresses=addresses)
+    _mount_api(app, config, replica, leader, health=health, addresses=addresses, content=content)
     _mount_web_ui(app, config, replica)
     _mount_mesos_api(app, replica, leader, limits)
 
@@ -451,8 +454,8 @@ def _build_servers(
 
 def _add_content_service(
     server: grpc.aio.Server, config: MasterConfig, replica: _Replica
-) -> ContentReplicator:
-    """Serve the files of jobs, and return the part that copies them from other masters."""
+) -> tuple[ContentStore, ContentReplicator]:
+    """Serve the files of jobs, and return their store and the part that replicates them."""
     registry_log = replica.registry_log
     content = ContentStore(
         config.data_dir / CONTENT_DIRECTORY,
@@ -474,10 +477,9 @@ def _add_content_service(
 
     # Set this after the start, so that restoring the master's own snapshot does not trigger it.
     registry_log.replaced = on_snapshot_installed
-    content_pb2_grpc.add_ContentServicer_to_server(
-        ContentService(content, replica.prometheus, replicator.may_get), server
-    )
-    return replicator
+    service = ContentService(content, replica.prometheus, replicator.may_get)
+    content_pb2_grpc.add_ContentServicer_to_server(service, server)
+    return content, replicator
 
 
 def _add_link_services(
@@ -532,6 +534,7 @@ def _mount_api(
     *,
     health: MasterHealth,
     addresses: AddressReader,
+    content: ContentStore,
 ) -> None:
     """Mount Trimast's own HTTP API, and the endpoints for service discovery."""
     access = replica.access
@@ -546,7 +549,8 @@ def _mount_api(
     supervision = Supervision(config.supervisor, replica.own_id, config.local_dir)
     route_owners = [
         AccessRoutes(access),
-        BackupRoutes(access.unknown_identities),
+        BackupRoutes(access.unknown_identities, leader_check, leader.backup_sender),
+        FileRoutes(content),
         MasterRoutes(leader_check),
         StatusRoutes(
             config=config,

@@ -1,18 +1,36 @@
-"""The HTTP API for the recovery key and for the hold after a restore."""
+"""The HTTP API for backups, the recovery key, and the hold after a restore."""
 
 import asyncio
+import json
 from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
+from aiohttp import web
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import Message
+
+from trimast.auth.access_log import record_read
 from trimast.auth.recovery_key import is_recipient
 from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.recovery.online_backups import (
+    AUDITED_ACTION,
+    AUDITED_READ,
+    UNCONFIRMED,
+    BackupSender,
+)
 from trimast.master.registry.auth_state import IdentityKey
 from trimast.master.registry.backups import HELD_BY_RESTORE, ReleaseHold, SetRecoveryKey
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.master.views.restore_hold import HoldAction, HoldRow, hold_rows
 from trimast.model.access import Verb
+from trimast.net.errors import ErrorCode
+from trimast.replication.recovery.backup_file import BackupRefused
 
 JOBS_PER_BATCH: Final = 200
+JSON_LINES: Final = "application/x-ndjson"
+ERROR_TIMEOUT_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +58,41 @@ class RecoveryKey(Body, frozen=True):
     recipient: str
 
 
+class _JsonLines:
+    """A `ReplyStream` that writes each message as one line of an HTTP response."""
+
+    def __init__(self, request: web.Request) -> None:
+        self._request = request
+        self.response: Final = web.StreamResponse(headers={"Content-Type": JSON_LINES})
+
+    def peer(self) -> str:
+        return self._request.remote or ""
+
+    async def write(self, message: Message) -> None:
+        await self._write_line(MessageToDict(message, preserving_proto_field_name=True))
+
+    async def end_with_error(self, message: str) -> None:
+        """Report an error as the last line, since the status has been sent already."""
+        try:
+            async with asyncio.timeout(ERROR_TIMEOUT_S):
+                await self._write_line({"error": message, "code": ErrorCode.INTERNAL})
+                await self.response.write_eof()
+        except (TimeoutError, ConnectionError):
+            self.disconnect()
+
+    def disconnect(self) -> None:
+        if self._request.transport is not None:
+            self._request.transport.abort()
+
+    async def _write_line(self, document: dict[str, Any]) -> None:
+        if not self.response.prepared:
+            await self.response.prepare(self._request)
+        await self.response.write(f"{json.dumps(document)}\n".encode())
+
+
 @dataclass(frozen=True, slots=True)
 class BackupRoutes:
-    """The routes for the recovery key and the hold.
+    """The routes for backups, the recovery key and the hold.
 
     Attributes:
         unknown_identities: The identities that this master has refused because they are not in the
@@ -50,6 +100,42 @@ class BackupRoutes:
     """
 
     unknown_identities: Collection[IdentityKey]
+    leader_check: LeaderCheck
+    sender: BackupSender
+
+    @route("POST", "/v1/backups", Verb.ADMIN, content_type=JSON_LINES)
+    async def make_backup(self, call: Call) -> web.StreamResponse:
+        """Stream a backup with every write that was acknowledged before this request.
+
+        The first line has the field `head`, the next ones have `data` in base64, and the last one
+        has `end`. A backup without an end is incomplete.
+        """
+        await call.audit(AUDITED_ACTION)
+        if not await self.leader_check.is_confirmed():
+            raise ApiError(503, UNCONFIRMED)
+        return await self._stream(call.request, leading=True)
+
+    @route("POST", "/v1/backups/local", Verb.ADMIN, is_local=True, content_type=JSON_LINES)
+    async def make_local_backup(self, call: Call) -> web.StreamResponse:
+        """Stream a backup of this master's replica, which may be stale, like `/v1/backups`."""
+        record_read(AUDITED_READ)
+        return await self._stream(call.request, leading=False)
+
+    async def _stream(self, request: web.Request, *, leading: bool) -> web.StreamResponse:
+        lines = _JsonLines(request)
+        try:
+            await self.sender.send(lines, leading=leading)
+        except ReplyAborted as error:
+            if not lines.response.prepared:
+                raise ApiError(429, str(error)) from None
+            lines.disconnect()  # This client would not read an error either.
+        except BackupRefused as error:
+            if not lines.response.prepared:
+                raise ApiError(500, str(error)) from None
+            await lines.end_with_error(str(error))
+        except ConnectionError:
+            lines.disconnect()
+        return lines.response
 
     @route("PUT", "/v1/backups/key", Verb.ADMIN)
     async def set_recovery_key(self, call: Call, body: RecoveryKey) -> None:

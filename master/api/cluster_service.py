@@ -13,7 +13,12 @@ import grpc.aio
 from trimast.auth.access_log import record_read
 from trimast.auth.principal import current_principal
 from trimast.master.leader.events import CommandRequested
-from trimast.master.recovery.online_backups import BackupSender
+from trimast.master.recovery.online_backups import (
+    AUDITED_ACTION,
+    AUDITED_READ,
+    UNCONFIRMED,
+    BackupSender,
+)
 from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.server.admission import Admission
 from trimast.master.server.grpc_status import abort, status_of
@@ -21,11 +26,13 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.master.server.partitioned_agents import PartitionedAgents, partitioned_agent
 from trimast.master.server.registry_log import RegistryLog
+from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.model.ids import FrameworkId
 from trimast.model.refusal import Refused
 from trimast.process.event_loop import rest
 from trimast.process.fatal import start_critical_task
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.replication.recovery.backup_file import BackupRefused
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -121,21 +128,22 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     ) -> None:
         leading = False
         if request.any_master:
-            record_read("the whole registry of this master, for a backup")
+            record_read(AUDITED_READ)
         else:
             leader = await self._leader_check.leader_or_redirect(context)
             try:
-                await self._operator_requests.record(leader, "back up the registry")
+                await self._operator_requests.record(leader, AUDITED_ACTION)
             except LeadershipLost as lost:
                 await abort(context, grpc.StatusCode.UNAVAILABLE, str(lost))
             leading = await self._leader_check.is_confirmed()
             if not leading:
-                await abort(
-                    context,
-                    grpc.StatusCode.UNAVAILABLE,
-                    "no quorum confirms that this master leads; try again, or use --any",
-                )
-        await self._backup_sender.send(context, leading=leading)
+                await abort(context, grpc.StatusCode.UNAVAILABLE, UNCONFIRMED)
+        try:
+            await self._backup_sender.send(context, leading=leading)
+        except ReplyAborted as error:
+            await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, str(error))
+        except BackupRefused as error:
+            await abort(context, grpc.StatusCode.INTERNAL, str(error))
 
 
 @lru_cache(maxsize=2)

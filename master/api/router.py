@@ -112,6 +112,7 @@ class Route:
     is_local: bool
     is_read: bool
     content_type: str
+    body_type: str
     handler: Callable[..., Awaitable[Any]]
 
     @cached_property
@@ -153,6 +154,7 @@ def route(
     is_local: bool = False,
     is_read: bool = False,
     content_type: str = "",
+    body_type: str = "",
 ) -> Callable[[HandlerT], HandlerT]:
     """Declare a route. The handler's docstring and its `Args` describe it in OpenAPI.
 
@@ -164,6 +166,7 @@ def route(
         is_local: Every master serves the route from its own state. Otherwise followers redirect.
         is_read: The route changes nothing, although its method is not GET.
         content_type: The handler returns its own response, of this type.
+        body_type: The handler reads the body itself, which has this content type.
     """
 
     def declare(handler: HandlerT) -> HandlerT:
@@ -175,6 +178,7 @@ def route(
             is_local=is_local,
             is_read=reads,
             content_type=content_type,
+            body_type=body_type,
             handler=handler,
         )
         vars(handler)["route"] = declared

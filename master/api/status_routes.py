@@ -35,7 +35,7 @@ from trimast.model.status import (
     MissingAgent,
 )
 from trimast.model.token_limits import TOKEN_ID_CHARS
-from trimast.net.api_client import MASTER_STATUS_PATH
+from trimast.net.master_locator import MASTER_STATUS_PATH
 from trimast.process.build import build_version
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Slice, rest

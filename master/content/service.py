@@ -16,6 +16,16 @@ from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
+async def store_upload(store: ContentStore, chunks: AsyncIterator[bytes]) -> str:
+    """Store a file within the caller's share, and return its SHA-256. Raises NoSpace, OSError."""
+    principal = current_principal()
+    try:
+        return await store.put(chunks, budget_for(principal), principal.uploader)
+    except NoSpace as error:
+        record_refused("files of a job", str(error))
+        raise
+
+
 class ContentService(content_pb2_grpc.ContentServicer):
     """The content service.
 
@@ -41,15 +51,10 @@ class ContentService(content_pb2_grpc.ContentServicer):
     async def Put(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[content_pb2.ContentChunk], context: _Context
     ) -> content_pb2.PutContentReply:
-        principal = current_principal()
+        chunks = (chunk.data async for chunk in request_iterator)
         try:
-            sha256 = await self._store.put(
-                (chunk.data async for chunk in request_iterator),
-                budget_for(principal),
-                principal.uploader,
-            )
+            sha256 = await store_upload(self._store, chunks)
         except NoSpace as error:
-            record_refused("files of a job", str(error))
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error))
         except OSError as error:
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error.strerror))

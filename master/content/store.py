@@ -30,7 +30,8 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
-from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
+from trimast.net.content import PIECE_BYTES
+from trimast.net.uploads import CONTENT_BYTES_MAX
 from trimast.process.durable_files import sync_directory, write_all
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fair_threads import FairThreads

@@ -9,9 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import grpc.aio
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
@@ -23,9 +22,8 @@ from trimast.master.registry.command import Command
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.summary import count
-from trimast.master.server.grpc_status import abort
 from trimast.master.server.leadership import Leadership
-from trimast.master.server.streamed_replies import StreamedReplies, write
+from trimast.master.server.streamed_replies import ReplyStream, StreamedReplies, write
 from trimast.model.ids import MasterId
 from trimast.model.strings import printable
 from trimast.process.clock import monotonic_ms, wall_ms
@@ -39,11 +37,12 @@ log = structlog.get_logger()
 BACKUPS_MAX: Final = 2
 """The maximum number of concurrent backups. Each backup keeps replaced records in memory."""
 PART_BYTES_MAX: Final = 256 * 1024
+AUDITED_ACTION: Final = "back up the registry"
+AUDITED_READ: Final = "the whole registry of this master, for a backup"
+UNCONFIRMED: Final = "no quorum confirms that this master leads; try again, or use --any"
 CHECK_EVERY_S: Final = 1.0
 RETRY_MS: Final = 60_000
 """The longest delay after a scheduled backup has failed."""
-
-_Context = grpc.aio.ServicerContext[Any, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,21 +110,24 @@ class BackupSender:
         self._replies = StreamedReplies("backups", BACKUPS_MAX)
         self._disk = FairThreads("backup", BACKUPS_MAX)
 
-    async def send(self, context: _Context, *, leading: bool) -> None:
+    async def send(self, stream: ReplyStream, *, leading: bool) -> None:
         """Stream a backup to the client.
 
         Args:
             leading: Whether a quorum has just confirmed that this master is the leader.
-        """
-        async with self._replies.one_reply(context):
-            try:
-                await self._send(context, leading=leading)
-            except TimeoutError:
-                raise  # The client reads too slowly.
-            except (BackupRefused, OSError) as error:
-                await abort(context, grpc.StatusCode.INTERNAL, f"cannot make a backup: {error}")
 
-    async def _send(self, context: _Context, *, leading: bool) -> None:
+        Raises:
+            ReplyAborted, BackupRefused
+        """
+        async with self._replies.one_reply(stream):
+            try:
+                await self._send(stream, leading=leading)
+            except (TimeoutError, ConnectionError):
+                raise  # The client reads too slowly, or has disconnected.
+            except (BackupRefused, OSError) as error:
+                raise BackupRefused(f"cannot make a backup: {error}") from error
+
+    async def _send(self, stream: ReplyStream, *, leading: bool) -> None:
         header, snapshot, writer = await self._source.begin()
         head = cluster_pb2.BackupHead(
             cluster_id=header.cluster_id,
@@ -139,7 +141,7 @@ class BackupSender:
             tasks=len(snapshot.tasks),
             is_encrypted=bool(writer.recipient),
         )
-        await write(context, cluster_pb2.BackupReply(head=head))
+        await write(stream, cluster_pb2.BackupReply(head=head))
         digest = hashlib.sha256()
         size_bytes = 0
         parts = writer.parts()
@@ -148,11 +150,11 @@ class BackupSender:
             size_bytes += len(part)
             for at in range(0, len(part), PART_BYTES_MAX):
                 data = part[at : at + PART_BYTES_MAX]
-                await write(context, cluster_pb2.BackupReply(data=data))
+                await write(stream, cluster_pb2.BackupReply(data=data))
         end = cluster_pb2.BackupEnd(size_bytes=size_bytes, sha256=digest.digest())
         if writer.incomplete_jobs:
             end.error = format_incomplete(writer.incomplete_jobs)
-        await write(context, cluster_pb2.BackupReply(end=end))
+        await write(stream, cluster_pb2.BackupReply(end=end))
         if leading and not end.error:
             self._source.record(RecordBackup(MasterId(header.made_by), writer.recipient))
         log.info("backup_sent", index=header.index, size_bytes=size_bytes)

@@ -121,7 +121,7 @@ def test_the_api_client_sends_the_password_of_its_environment(
     guarded: ClusterFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def list_agents() -> list[object]:
-        with ApiClient(guarded.master_addresses, 10, http=[guarded.masters[0].http]) as api:
+        with ApiClient([guarded.masters[0].http], 10) as api:
             return list(api.list("/v1/agents"))
 
     with pytest.raises(Denied, match="set TRIMAST_PASSWORD"):

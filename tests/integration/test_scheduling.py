@@ -19,7 +19,7 @@ pytestmark = pytest.mark.long
 
 
 def api_of(cluster: ClusterFile) -> ApiClient:
-    return ApiClient(cluster.master_addresses, 30, http=[each.http for each in cluster.masters])
+    return ApiClient([each.http for each in cluster.masters], 30)
 
 
 def wait_for(cluster: ClusterFile, name: str, **at_least: int) -> Any:

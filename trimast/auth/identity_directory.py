@@ -46,7 +46,8 @@ def write_identity(
 def write_masters(directory: Path, masters: Addresses) -> None:
     """Store the addresses of the masters, and remember those that they replace. Raises OSError."""
     current = {address for master in masters.values() for address in master.values()}
-    previous = [master.get("grpc", "") for master in masters_in(directory).values()]
+    stored = masters_in(directory).values()
+    previous = [master.get(port, "") for master in stored for port in ("grpc", "http")]
     if gone := [address for address in previous if address not in current]:
         former = list(dict.fromkeys([*gone, *former_masters_in(directory)]))[:FORMER_MASTERS_MAX]
         write_private(directory / FORMER_MASTERS_FILE, "\n".join(former).encode())
@@ -54,7 +55,7 @@ def write_masters(directory: Path, masters: Addresses) -> None:
 
 
 def former_masters_in(directory: Path) -> list[str]:
-    """Return the gRPC addresses that masters of this cluster once had, newest first."""
+    """Return the addresses that masters of this cluster once had, newest first."""
     try:
         # `write_masters` copies this content into a file that the directory's owner can read. If
         # root followed a symbolic link here, the owner could read any file that way.
@@ -156,7 +157,7 @@ MASTERS_FILE: Final = "masters.json"
 """Addresses of the masters, by id: a copy of the configuration of the log."""
 FORMER_MASTERS_FILE: Final = "former-masters"
 """Addresses that masters no longer have. Frameworks and scripts may still use them."""
-FORMER_MASTERS_MAX: Final = 64
+FORMER_MASTERS_MAX: Final = 128
 SEAL_FILE: Final = "registry.key"
 """Decrypts the key of the authority, which is in the registry. Only masters have it."""
 FOUNDING_FILE: Final = "founding"

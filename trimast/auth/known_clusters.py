@@ -47,14 +47,14 @@ class KnownCluster:
 
     Attributes:
         directory: The identity directory: a login, or that of a master on this machine.
-        local_grpc: The address on which a master of this machine listens, or "". A login may not
-            know it: the master may have moved, or advertise an address behind NAT.
+        local_master: The HTTP address of a master on this machine, or "". A login may not
+            know it, since the master may have moved.
         local_http: The HTTP address on which that master listens, by the one that it advertises.
     """
 
     name: str
     directory: Path
-    local_grpc: str = ""
+    local_master: str = ""
     local_http: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -82,9 +82,9 @@ def known_clusters() -> list[KnownCluster]:
         same = next((i for i, other in enumerate(known) if _is_same_cluster(master, other)), None)
         if same is None:
             known = [*(other for other in known if not _is_superseded(other, master)), master]
-        elif master.local_grpc:
+        elif master.local_master:
             known[same] = replace(
-                known[same], local_grpc=master.local_grpc, local_http=master.local_http
+                known[same], local_master=master.local_master, local_http=master.local_http
             )
     return known
 
@@ -98,12 +98,11 @@ def master_in(directory: Path) -> KnownCluster | None:
         settings = read_settings(directory / "settings.toml", "master")
         addresses = masters_in(identity).get(settings.get("id", ""), {})
         if not addresses or not settings.get("advertise"):
-            return KnownCluster(settings["cluster"], identity, addresses.get("grpc", ""))
+            return KnownCluster(settings["cluster"], identity, addresses.get("http", ""))
         host = local_host(settings["host"])
-        grpc, http = (
-            join_host_port(host, split_host_port(addresses[p])[1]) for p in ("grpc", "http")
-        )
-        return KnownCluster(settings["cluster"], identity, grpc, {addresses["http"]: http})
+        advertised = addresses["http"]
+        listening = join_host_port(host, split_host_port(advertised)[1])
+        return KnownCluster(settings["cluster"], identity, advertised, {advertised: listening})
     except (OSError, ValueError, KeyError):
         return None
 

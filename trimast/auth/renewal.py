@@ -5,9 +5,11 @@ from typing import Final
 
 import structlog
 
-from trimast.auth.enrollment import CannotEnroll, renew
+from trimast.auth.enrollment import CannotEnroll, KeyRefused, UnknownAuthority, renew
 from trimast.auth.identity_directory import SEAL_FILE, masters_in, write_identity
 from trimast.auth.own_identity import OwnIdentity
+from trimast.model.identity import IdentityKind
+from trimast.net.errors import Denied, NoLeader
 
 log = structlog.get_logger()
 
@@ -31,6 +33,30 @@ async def renew_now(credentials: OwnIdentity) -> None:
     except (CannotEnroll, OSError) as error:
         emit = log.warning if credentials.is_valid() else log.error
         emit("certificate_not_renewed", identity=str(credentials.identity), reason=str(error))
+
+
+async def renew_rejected(credentials: OwnIdentity) -> None:
+    """Renew a certificate that may be the reason why no master accepts a connection.
+
+    Raises:
+        Denied: The masters will never renew it.
+        NoLeader: It has expired, and no master can renew it now.
+    """
+    whose = f"the certificate of {credentials.identity.kind} {credentials.identity.name}"
+    state = "is refused" if credentials.is_valid() else "has expired"
+    remedy = "run `trimast join` with a new token"
+    if credentials.identity.kind is IdentityKind.USER:
+        remedy = "log in again with a new token: trimast login"
+    try:
+        await renew_certificate(credentials)
+    except (KeyRefused, UnknownAuthority) as error:
+        reason = "the masters have another authority"
+        if isinstance(error, KeyRefused):
+            reason = str(error)
+        raise Denied(f"{whose} {state}, and cannot be renewed ({reason}); {remedy}") from error
+    except (CannotEnroll, OSError) as error:
+        if not credentials.is_valid():
+            raise NoLeader(f"{whose} {state}, and could not be renewed: {error}") from error
 
 
 async def renew_certificate(credentials: OwnIdentity) -> None:

@@ -18,7 +18,6 @@ from trimast.auth.known_clusters import directory_for, load_identity
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.jobs.api import JobApi
 from trimast.jobs.masters import (
-    ADDRESS_DEFAULT,
     CLUSTER_VARIABLE,
     MASTERS_VARIABLE,
     ClusterNotChosen,
@@ -47,7 +46,7 @@ class Target:
 
     Attributes:
         cluster: The name of a known cluster, from --cluster.
-        master: gRPC addresses separated by commas, from --master.
+        master: HTTP addresses separated by commas, from --master.
         directory: The directory of a local cluster or of a master, from --dir.
         timeout_s: How long to wait for the masters, from --timeout.
         is_timeout_explicit: The user gave --timeout. Only then does it limit the whole command,
@@ -66,10 +65,10 @@ class Masters:
     """The masters that a command connects to.
 
     Attributes:
-        addresses: At least one gRPC address, as `host:port`.
+        addresses: At least one HTTP address, as `host:port`.
         timeout_s: The timeout of each request, including the search for the leader.
         identity: The directory of the certificate; by default, it is found by the addresses.
-        is_local, http, name, directory, local_http: See `FoundCluster`.
+        is_local, name, directory, local_http: See `FoundCluster`.
         budget: The limit for all requests of the command together.
     """
 
@@ -77,7 +76,6 @@ class Masters:
     timeout_s: float
     identity: Path | None = None
     is_local: bool = False
-    http: Mapping[str, str] = field(default_factory=dict)
     name: str = ""
     directory: Path | None = None
     local_http: Mapping[str, str] = field(default_factory=dict)
@@ -99,7 +97,6 @@ class Masters:
             self.addresses,
             self.timeout_s,
             self.certificate_directory(),
-            list(self.http.values()),
             warn=lambda message: click.echo(f"trimast: {message}", err=True),
             local_http=self.local_http,
             budget=self.budget,
@@ -182,7 +179,7 @@ def masters_options(command: Callable[..., Any]) -> Callable[..., Any]:
             "--master",
             "master",
             metavar="HOST:PORT,...",
-            help=f"gRPC addresses of one or more masters.  [env var: {MASTERS_VARIABLE}]",
+            help=f"HTTP addresses of one or more masters.  [env var: {MASTERS_VARIABLE}]",
         ),
         click.option(
             "--cluster",
@@ -211,13 +208,8 @@ def resolve_masters(target: Target, *, waits: bool = False) -> Masters:
         raise InvalidUsage(str(error)) from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
-    if any(address.endswith(":5050") for address in found.masters):
-        click.echo(
-            "trimast: 5050 is usually the HTTP port; commands need the gRPC port, 5052 by default",
-            err=True,
-        )
     timeout_s = target.timeout_s
-    if found.is_guess and not is_listening(ADDRESS_DEFAULT):
+    if found.is_guess and not any(map(is_listening, found.masters)):
         click.echo(
             "trimast: no cluster is known here: start one with `trimast up`, log in to one"
             " with `trimast login`, or name a master with --master HOST:PORT. On a master,"
@@ -231,7 +223,6 @@ def resolve_masters(target: Target, *, waits: bool = False) -> Masters:
         timeout_s=timeout_s,
         identity=found.identity,
         is_local=found.is_local,
-        http=found.http,
         name=found.name,
         directory=found.directory,
         local_http=found.local_http,

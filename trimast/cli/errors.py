@@ -3,7 +3,7 @@
 import signal
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import click
 
@@ -11,9 +11,6 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.errors import JobFailed
 from trimast.model.strings import printable_lines
 from trimast.net import errors
-
-if TYPE_CHECKING:  # Short commands avoid this slow import.
-    import grpc.aio
 
 INTERRUPTED: Final = 130
 TERMINATED: Final = 143
@@ -92,13 +89,6 @@ def cli_errors() -> Iterator[None]:
         raise _leader_missing(error) from error
     except (errors.ClusterError, JobFailed) as error:
         raise Failed(str(error)) from error
-    except click.ClickException:
-        raise
-    except Exception as error:
-        failure = _convert_error(error)
-        if failure is None:
-            raise
-        raise failure from error
 
 
 def _leader_missing(error: Exception) -> LeaderMissing:
@@ -107,35 +97,3 @@ def _leader_missing(error: Exception) -> LeaderMissing:
     if context is not None and context.command.name == "status":
         return LeaderMissing(str(error))
     return LeaderMissing(f"{error}; for the cause, see: trimast status")
-
-
-def _convert_error(error: Exception) -> Failed | None:
-    """Return the `Failed` for an expected error, or None for an unexpected one."""
-    import grpc.aio
-
-    from trimast.cli.unreachable_leader import LeaderUnreachable
-    from trimast.net.content import ContentRefused
-    from trimast.net.failover import NoResponse
-    from trimast.net.leader_finder import NoLeader
-
-    match error:
-        case NoLeader() | LeaderUnreachable():
-            return _leader_missing(error)
-        case NoResponse() | ContentRefused():
-            return Failed(str(error))
-        case grpc.aio.AioRpcError():
-            return Failed(_format_rpc_error(error))
-        case _:
-            return None
-
-
-def _format_rpc_error(error: "grpc.aio.AioRpcError") -> str:
-    import grpc
-
-    match error.code():
-        case grpc.StatusCode.INTERNAL:
-            return str(error.details())
-        case grpc.StatusCode.DEADLINE_EXCEEDED:
-            return f"timeout: {error.details()}; see --timeout"
-        case code:
-            return f"the master returned {code.name}: {error.details()}"

@@ -180,7 +180,7 @@ async def refresh_addresses(masters: Masters, known: list[str]) -> NoReturn:
         members = [row for row in await asyncio.to_thread(master_rows, masters) if row["http"]]
         if any(row["state"] != "unreachable" for row in members):
             known[:] = [row["http"] for row in members]
-            masters = replace(masters, addresses=tuple(row["grpc"] for row in members))
+            masters = replace(masters, addresses=tuple(row["http"] for row in members))
 
 
 def _server(

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from trimast.jobs.description import BadDescription
 from trimast.model.command import Uri, is_link_inside, is_output_name, redact_uri
-from trimast.net.content import CONTENT_BYTES_MAX
+from trimast.net.uploads import CONTENT_BYTES_MAX
 
 ENTRIES_MAX: Final = 100_000
 """The number of files that an agent extracts by default."""

@@ -33,7 +33,7 @@ _chosen: Final[dict[tuple[object, ...], tuple[float, FoundCluster, JobApi]]] = {
 
 
 def as_addresses(masters: str | Sequence[str]) -> tuple[str, ...]:
-    """Return the gRPC addresses of a list or a comma-separated string. Raises ValueError."""
+    """Return the HTTP addresses of a list or a comma-separated string. Raises ValueError."""
     text = masters if isinstance(masters, str) else ",".join(masters)
     if not text:
         return ()
@@ -55,7 +55,7 @@ def connect(masters: str | Sequence[str]) -> JobApi:
     """Return the client of a cluster. It connects when it is first used.
 
     Args:
-        masters: gRPC addresses, or none for the cluster that the CLI would use.
+        masters: HTTP addresses, or none for the cluster that the CLI would use.
 
     Raises:
         ClusterError: The choice of cluster is ambiguous or invalid.
@@ -69,14 +69,13 @@ def connect(masters: str | Sequence[str]) -> JobApi:
         found = choose_cluster(addresses)
     except ClusterNotChosen as error:
         raise ClusterError(str(error)) from None
-    if found.is_guess and not is_listening(found.masters[0]):
+    if found.is_guess and not any(map(is_listening, found.masters)):
         raise NoLeader(
             "no cluster is known here: start one with `trimast up`, log in to one with"
             " `trimast login`, or name its masters with `masters`"
         )
     if client is None or found != known:
-        http = list(found.http.values())
-        api = ApiClient(found.masters, TIMEOUT_S, found.identity, http, local_http=found.local_http)
+        api = ApiClient(found.masters, TIMEOUT_S, found.identity, local_http=found.local_http)
         client = JobApi(api, is_local=found.is_local)
         weakref.finalize(client, api.close)  # At exit, or once it is replaced and unused.
     _chosen[key] = time.monotonic(), found, client

@@ -100,7 +100,7 @@ class Job:
     All methods may raise `NotFound`, `NoLeader`, `Denied` or another `ClusterError`.
 
     Attributes:
-        masters: gRPC addresses, or () for the cluster that the CLI would use.
+        masters: HTTP addresses, or () for the cluster that the CLI would use.
         index: Set by `submit` and `list_jobs`. If the job is forgotten and another one takes its
             name, methods raise `NotFound` instead of acting on that job.
     """
@@ -437,7 +437,7 @@ def submit(
         command: A string is a shell command; a list is a program and its arguments. Without one,
             an `image` runs its entrypoint.
         name: The job's name; by default, the program's name and a random suffix.
-        masters: gRPC addresses; default: those that the command line would use.
+        masters: HTTP addresses; default: those that the command line would use.
         fields: As in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
 
     Raises:

@@ -23,12 +23,14 @@ from trimast.local.cluster_file import (
     load,
 )
 from trimast.model.addresses import split_host_port
+from trimast.net.compat.grpc_addresses import GRPC_ADDRESS_DEFAULT
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
 CLUSTER_VARIABLE: Final = "TRIMAST_CLUSTER"
 LOCAL: Final = "local"
 """The name that selects the cluster of `trimast up`."""
-ADDRESS_DEFAULT: Final = "127.0.0.1:5052"
+ADDRESS_DEFAULT: Final = "127.0.0.1:5050"
+GUESSED_ADDRESSES: Final = (ADDRESS_DEFAULT, GRPC_ADDRESS_DEFAULT)
 
 
 class ClusterNotChosen(Exception):
@@ -40,19 +42,17 @@ class FoundCluster:
     """The addresses of a cluster, and the user's certificate for it.
 
     Attributes:
-        masters: gRPC addresses.
+        masters: HTTP addresses.
         is_local: `trimast up` started it, so its agents see the files of this machine.
-        http: The HTTP addresses of a local cluster, by master id.
         name: "" if the user gave only addresses or an identity directory.
         directory: The directory of a local cluster.
         identity: The directory of the certificate; None for a cluster without certificates.
-        is_guess: No cluster is known, so `masters` is the default address.
+        is_guess: No cluster is known, so `masters` has the default addresses.
         local_http: See `KnownCluster`.
     """
 
     masters: tuple[str, ...]
     is_local: bool = False
-    http: Mapping[str, str] = field(default_factory=dict)
     name: str = ""
     directory: Path | None = None
     identity: Path | None = None
@@ -70,7 +70,7 @@ def choose_cluster(
     that this user owns.
 
     Args:
-        masters: gRPC addresses. With `name`, they replace the stored addresses of that cluster.
+        masters: HTTP addresses. With `name`, they replace the stored addresses of that cluster.
         directory: The directory of a local cluster, or that of `trimast init` or `trimast join`.
 
     Raises:
@@ -92,7 +92,7 @@ def choose_cluster(
         return FoundCluster(masters, is_local, identity=certificate)
     found = _only_candidate(name or os.environ.get(CLUSTER_VARIABLE, ""))
     if masters:
-        return replace(found, masters=masters, http={})
+        return replace(found, masters=masters)
     return found
 
 
@@ -105,7 +105,7 @@ def _only_candidate(name: str) -> FoundCluster:
     if len(matching) == 1:
         return matching[0]
     if not name and not known:
-        return FoundCluster((ADDRESS_DEFAULT,), is_local_cluster([ADDRESS_DEFAULT]), is_guess=True)
+        return FoundCluster(GUESSED_ADDRESSES, is_local_cluster(GUESSED_ADDRESSES), is_guess=True)
     if not matching:
         if name == LOCAL:
             remedy = "start it with `trimast up`"
@@ -142,16 +142,16 @@ def _load(directory: Path) -> ClusterFile | None:
 
 
 def _from_local(cluster: ClusterFile, directory: Path) -> FoundCluster:
-    addresses = tuple(cluster.master_addresses)
-    return FoundCluster(addresses, True, cluster.http_addresses, LOCAL, directory.absolute())
+    addresses = tuple(cluster.http_addresses.values())
+    return FoundCluster(addresses, is_local=True, name=LOCAL, directory=directory.absolute())
 
 
 def _from_known(known: KnownCluster) -> FoundCluster:
-    addresses = tuple(master["grpc"] for master in masters_in(known.directory).values())
-    if known.local_grpc not in {"", *addresses}:
-        addresses += (known.local_grpc,)
+    addresses = tuple(master["http"] for master in masters_in(known.directory).values())
+    if known.local_master not in {"", *addresses}:
+        addresses += (known.local_master,)
     return FoundCluster(
-        addresses or (ADDRESS_DEFAULT,),
+        addresses or GUESSED_ADDRESSES,
         name=known.name,
         identity=known.directory,
         local_http=known.local_http,
@@ -173,7 +173,7 @@ def parse_addresses(text: str, where: str) -> tuple[str, ...]:
             split_host_port(address)
         except ValueError:
             raise ValueError(
-                f"{where} should look like 127.0.0.1:5052,[fd00::1]:5052, not {address!r}"
+                f"{where} should look like 127.0.0.1:5050,[fd00::1]:5050, not {address!r}"
             ) from None
     if not addresses:
         raise ValueError(f"{where} contains no address; use a list like {ADDRESS_DEFAULT}")

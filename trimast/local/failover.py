@@ -9,7 +9,8 @@ import aiohttp
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import kill_member
 from trimast.local.startup import StartFailed
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net import errors
+from trimast.net.leader_finder import LeaderFinder, NoLeader
 from trimast.process.clock import wall_ms
 
 
@@ -60,6 +61,8 @@ async def leader_of(cluster: ClusterFile, timeout_s: float) -> Master:
     finder = LeaderFinder(cluster.master_addresses, random=Random())
     try:
         leader = await finder.find(timeout_s)
+    except NoLeader as error:
+        raise errors.NoLeader(str(error)) from None
     finally:
         await finder.close()
     [master] = (member for member in cluster.masters if member.id == leader.master_id)

@@ -170,7 +170,7 @@ _LAG_MAX: Final = 8
 def _missing_agent(cluster: ClusterFile, leader_id: str) -> str:
     [leader] = (master for master in cluster.masters if master.id == leader_id)
     try:
-        with ApiClient([leader.grpc], 1, http=[leader.http]) as api:
+        with ApiClient([leader.http], 1) as api:
             rows: Iterator[AgentRow] = api.list("/v1/agents")
             serving = {row["http"] for row in rows if row["state"] in SERVING_STATES}
     except Denied:  # The masters require a password, so ask the agents.

@@ -1,20 +1,15 @@
-"""Uploads job files to the masters, and downloads them."""
+"""Downloads the files of jobs from the masters, for agents and for other masters."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 
 import grpc
 import grpc.aio
 
-from trimast.net.leader_finder import LeaderFinder
 from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
 PIECE_BYTES: Final = 1024 * 1024
-CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The maximum size of one file."""
-OTHERS_S: Final = 0.2
-"""How long to wait for the other masters once a majority has a file. They fetch it later."""
 NOT_COPIED_YET: Final = grpc.StatusCode.FAILED_PRECONDITION
 DENIALS_MAX: Final = 20
 ROUND_S: Final = 0.5
@@ -26,79 +21,12 @@ COPY_TIMEOUT_S: Final = 10.0
 """The same for a copy between masters, which has only one round, and for which no task waits."""
 
 
-class ContentRefused(Exception):
-    """Too few masters have stored the file.
-
-    Attributes:
-        is_denial: The user lacks the permission to store files.
-    """
-
-    def __init__(self, message: str, *, is_denial: bool = False) -> None:
-        super().__init__(message)
-        self.is_denial = is_denial
-
-
 class ContentMissing(Exception):
     """No master has the file."""
 
 
 class ContentUnavailable(Exception):
     """The file cannot be read now, but perhaps later."""
-
-
-async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> str:
-    """Store a file on a majority of the masters, so that it outlives each of them.
-
-    They delete it an hour after the last job that needs it has finished, or when space is short.
-
-    Returns:
-        The URI for the agents that need it.
-
-    Raises:
-        ContentRefused
-        NoLeader: No master leads in time.
-    """
-    leader = await finder.find(timeout_s)
-    channels = [finder.channel(leader.grpc)]
-    channels += [finder.channel(follower.grpc) for follower in leader.followers]
-    waiting = {asyncio.create_task(_put(channel, data, timeout_s)) for channel in channels}
-    stored: list[str] = []
-    errors: list[grpc.aio.AioRpcError] = []
-    try:
-        while waiting:
-            has_majority = 2 * len(stored) > len(channels)
-            wait_s = OTHERS_S if has_majority else None
-            done, waiting = await asyncio.wait(
-                waiting, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED
-            )
-            if not done:
-                break
-            for task in done:
-                try:
-                    stored.append(task.result())
-                except grpc.aio.AioRpcError as error:
-                    errors.append(error)
-    finally:
-        for task in waiting:
-            task.cancel()
-    if 2 * len(stored) <= len(channels):
-        code = errors[0].code()
-        details = errors[0].details()
-        raise ContentRefused(
-            f"too few masters have stored the files of the job: {details or code.name}",
-            is_denial=code is grpc.StatusCode.PERMISSION_DENIED,
-        )
-    return f"trimast:#sha256={stored[0]}"
-
-
-async def _put(channel: grpc.aio.Channel, data: bytes, timeout_s: float) -> str:
-    stub = content_pb2_grpc.ContentStub(channel)
-    return (await stub.Put(_pieces(data), timeout=timeout_s)).sha256
-
-
-def _pieces(data: bytes) -> Iterator[content_pb2.ContentChunk]:
-    for begin in range(0, len(data), PIECE_BYTES):
-        yield content_pb2.ContentChunk(data=data[begin : begin + PIECE_BYTES])
 
 
 async def read_content(

@@ -70,10 +70,16 @@ class HttpPeer:
         """Open a blocking connection, or raise OSError."""
         context = self._context()
         connection = ShortConnection(self.address, context, self.host_name, timeout_s)
-        password = os.environb.get(PASSWORD_VARIABLE.encode())
-        if password and context is None and self.kind is IdentityKind.MASTER:
-            connection.authorization = f"Basic {b2a_base64(password, newline=False).decode()}"
+        connection.authorization = self.headers.get("Authorization", "")
         return connection
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The header with the user's password, if this server may get it."""
+        password = os.environb.get(PASSWORD_VARIABLE.encode())
+        if password and self.identity is None and self.kind is IdentityKind.MASTER:
+            return {"Authorization": f"Basic {b2a_base64(password, newline=False).decode()}"}
+        return {}
 
     @property
     def host_name(self) -> str:

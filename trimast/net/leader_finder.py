@@ -4,7 +4,7 @@ import asyncio
 import enum
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from hashlib import sha256
 from random import Random
 from typing import TYPE_CHECKING, Final
@@ -16,8 +16,8 @@ from trimast.auth.allowed_users import PortOwners
 from trimast.auth.identity_directory import masters_in
 from trimast.auth.known_clusters import identity_for, save_masters
 from trimast.model.backoff import retry_delay_ms
-from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
+from trimast.net.errors import ClusterError, Denied
 from trimast.net.grpc_channel import AGENT_OPTIONS, open_channel
 from trimast.process.clock import monotonic_ms
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
@@ -56,18 +56,11 @@ PARTITIONED_AFTER_MS: Final = 5_000
 
 
 @dataclass(frozen=True, slots=True)
-class FollowerAddress:
-    grpc: str
-    http: str
-
-
-@dataclass(frozen=True, slots=True)
 class LeaderAddress:
     """The leader and its `host:port` addresses. `http` may be empty.
 
     Attributes:
         backlog: The number of agents that wait for its invitation.
-        followers: The other masters, as the leader names them.
     """
 
     master_id: MasterId
@@ -75,7 +68,6 @@ class LeaderAddress:
     http: str
     epoch: int = 0
     backlog: int = 0
-    followers: tuple[FollowerAddress, ...] = field(default=(), compare=False)
 
 
 class ResponseKind(enum.Enum):
@@ -229,28 +221,15 @@ class LeaderFinder:
 
     async def _renew(self, credentials: "OwnIdentity") -> None:
         """Renew the certificate. A failure is remembered if it explains why no master responds."""
-        from trimast.auth.enrollment import CannotEnroll, KeyRefused, UnknownAuthority
-        from trimast.auth.renewal import renew_certificate
+        from trimast.auth.renewal import renew_rejected
 
         self._certificate_error = None
-        whose = f"the certificate of {credentials.identity.kind} {credentials.identity.name}"
-        state = "is refused" if credentials.is_valid() else "has expired"
-        remedy = "run `trimast join` with a new token"
-        if credentials.identity.kind is IdentityKind.USER:
-            remedy = "log in again with a new token: trimast login"
         try:
-            await renew_certificate(credentials)
-        except (KeyRefused, UnknownAuthority) as error:
-            if isinstance(error, KeyRefused):
-                reason = str(error)
-            else:
-                reason = "the masters have another authority"
-            text = f"{whose} {state}, and cannot be renewed ({reason}); {remedy}"
-            self._certificate_error = MasterResponse(ResponseKind.REFUSES, text)
-        except (CannotEnroll, OSError) as error:
-            if not credentials.is_valid():
-                text = f"{whose} {state}, and could not be renewed: {error}"
-                self._certificate_error = MasterResponse(ResponseKind.FAILS, text)
+            await renew_rejected(credentials)
+        except Denied as error:
+            self._certificate_error = MasterResponse(ResponseKind.REFUSES, str(error))
+        except ClusterError as error:
+            self._certificate_error = MasterResponse(ResponseKind.FAILS, str(error))
         else:
             stored = (master["grpc"] for master in masters_in(credentials.directory).values())
             self._known = list(dict.fromkeys([*self._known, *stored]))
@@ -537,11 +516,6 @@ def _leader_of(
         http=reply.leader_http,
         epoch=reply.epoch,
         backlog=reply.registration_backlog,
-        followers=tuple(
-            FollowerAddress(master.grpc, master.http)
-            for master in reply.masters
-            if master.id != reply.master_id
-        ),
     )
 
 

@@ -738,6 +738,10 @@ class Trust(TypedDict):
     resources: str
     attributes: str
 
+# trimast.master.api.file_routes.UploadedFile
+class UploadedFile(TypedDict):
+    sha256: str
+
 # trimast.master.views.usage.UsageRow
 class UsageRow(TypedDict):
     name: str

@@ -15,6 +15,7 @@ if TYPE_CHECKING:  # Most commands need no certificates.
     import ssl
 
 LINE_BYTES_MAX: Final = 65_536
+FIRST_WRITE_BYTES: Final = 65_536
 
 
 class HttpResponse(NamedTuple):
@@ -89,7 +90,10 @@ class ShortConnection:
         head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}"
         if self.authorization:
             head += f"\r\nAuthorization: {self.authorization}"
-        self._socket.sendall(f"{head}\r\n\r\n".encode("ascii") + body)
+        # A small request is one write, and a large body is not copied.
+        self._socket.sendall(f"{head}\r\n\r\n".encode("ascii") + body[:FIRST_WRITE_BYTES])
+        if len(body) > FIRST_WRITE_BYTES:
+            self._socket.sendall(memoryview(body)[FIRST_WRITE_BYTES:])
 
     def is_readable(self, timeout_s: float) -> bool:
         """Wait until a response begins or the server closes the connection."""

@@ -42,3 +42,8 @@ class TimeBudget:
         finally:
             # Requests that overlap count only once.
             self._spent_s = max(self._spent_s, spent_before_s + time.monotonic() - began_s)
+
+
+def time_left_s(deadline_s: float) -> float:
+    """Return the seconds until a value of `time.monotonic`, or 0 if it has passed."""
+    return max(0.0, deadline_s - time.monotonic())

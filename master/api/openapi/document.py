@@ -111,6 +111,8 @@ class ApiDescription:
             if get_origin(kind) is Annotated:
                 kind = get_args(kind)[1]
             operation["requestBody"] = {"required": True, "content": _json(self._schema(kind))}
+        if declared.body_type:
+            operation["requestBody"] = {"required": True, "content": {declared.body_type: {}}}
         return operation
 
     def _responses(self, declared: Route) -> Schema:

@@ -45,7 +45,7 @@ class Masters:
         self._own = None if admin is None else OwnIdentity(admin)
         self._finder = LeaderFinder(cluster.master_addresses, random=Random(), identity=self._own)
         http = [master.http for master in cluster.masters]
-        self.api = ApiClient(cluster.master_addresses, _START_WITHIN_S, admin, http)
+        self.api = ApiClient(http, _START_WITHIN_S, admin)
         self.environment = {} if admin is None else {IDENTITY_VARIABLE: str(admin)}
         self.agent_options = [f"--certificates={identities / AGENTS_FILE}"] if identities else []
 

@@ -10,6 +10,8 @@ from aiohttp import web
 from trimast.net.errors import INDEX_HEADER, ErrorCode
 from trimast.net.http_server import HttpServer, json_error, new_application
 
+LOCAL_PATHS = ("/v1/status/", "/v1/backups/local")
+
 
 @dataclass(frozen=True, slots=True)
 class Received:
@@ -52,8 +54,9 @@ class FakeApi:
             await asyncio.sleep(0.01)
         leader, address = self._find_leader() or (None, "")
         if request.path == "/health":
-            return web.json_response({"id": self._name, "leader": leader, "term": 3})
-        is_local = "stale" in request.query or request.path.startswith("/v1/status/")
+            health = {"id": self._name, "leader": leader, "term": 3}
+            return web.json_response({**health, "leading": leader == self._name})
+        is_local = "stale" in request.query or request.path.startswith(LOCAL_PATHS)
         if leader != self._name and not is_local:
             if leader is None:
                 return json_error(503, "no master leads; try again", ErrorCode.NO_LEADER)

@@ -19,7 +19,7 @@ def told(story: Story) -> Callable[[], None]:
             async with FakeMaster("m2", leads=False) as follower, FakeMaster() as leader:
                 follower.peers, leader.peers = [leader], [follower]
                 http = [f"127.0.0.1:{frozen.getsockname()[1]}", follower.http, leader.http]
-                with ApiClient([follower.address], 10, http=http) as api:
+                with ApiClient(http, 10) as api:
                     await asyncio.to_thread(story, api, leader)
 
     return lambda: run(main())

@@ -69,7 +69,7 @@ class ServedCluster:
         ]
         Router(edge.leader_check, self.core.registry, edge).mount(app, routes)
         self.address: Final = self._serve(app)
-        self.client: Final = JobApi(ApiClient((), 5, http=[self.address]))
+        self.client: Final = JobApi(ApiClient([self.address], 5))
         self.sandboxes: dict[AgentId, Sandboxes] = {}
         self._collectors: dict[AgentId, Collector] = {}
         self._infos = {

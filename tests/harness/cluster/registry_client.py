@@ -48,7 +48,7 @@ class RegistryClient:
 
     async def frameworks_on(self, master: Master) -> set[str]:
         def read() -> set[str]:
-            with ApiClient([master.grpc], 5, http=[master.http]) as api:
+            with ApiClient([master.http], 5) as api:
                 return {row["id"] for row in api.list("/v1/frameworks", completed=True, stale=True)}
 
         return await asyncio.to_thread(read)

@@ -7,22 +7,36 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
+from typing import Any
 
 import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
 
+from tests.harness.conditions import until
 from tests.harness.leader.job_cluster import JobCluster
+from trimast.master.api.file_routes import FileRoutes
+from trimast.master.api.router import Router
 from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentStore
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.peers import MasterAddress, PeerDirectory
+from trimast.model.addresses import split_host_port
 from trimast.model.ids import MasterId
-from trimast.net.content import ContentMissing, ContentRefused, read_content, store_content
+from trimast.net.compat.grpc_transfers import put_file
+from trimast.net.content import ContentMissing, read_content
+from trimast.net.errors import ClusterError
+from trimast.net.http_server import HttpServer, new_application
 from trimast.net.leader_finder import LeaderFinder
-from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, content_pb2_grpc
+from trimast.net.master_locator import MasterLocator
+from trimast.net.responses import Member
+from trimast.net.uploads import store_on_majority
+from trimast.protos.trimast.v1 import content_pb2_grpc
 from trimast.replication.membership import BLANK
 from trimast.replication.replicated_log import LogStatus
 
@@ -31,22 +45,11 @@ STATUS = LogStatus("m2", "m1", False, 1, 1, 1, 1, 0, 0, 1)
 DATA = b"x" * 3_000_000
 
 
-class Cluster(cluster_pb2_grpc.ClusterServicer):
-    def __init__(self, addresses: dict[str, str]) -> None:
-        self._addresses = addresses
-
-    async def GetLeader(  # noqa: N802 - gRPC's name
-        self, request: cluster_pb2.GetLeaderRequest, context: object
-    ) -> cluster_pb2.GetLeaderReply:
-        masters = [cluster_pb2.MasterAddress(id=i, grpc=a) for i, a in self._addresses.items()]
-        return cluster_pb2.GetLeaderReply(master_id="m1", leading=True, masters=masters)
-
-
 @asynccontextmanager
 async def masters(
     directory: Path, count: int
 ) -> AsyncIterator[tuple[dict[str, str], list[object]]]:
-    """Masters with a store each; the first one leads. Returns their addresses and servers."""
+    """Masters with a store each. Returns their addresses and servers."""
     addresses: dict[str, str] = {}
     async with AsyncExitStack() as stack:
         servers = []
@@ -56,10 +59,6 @@ async def masters(
             content_pb2_grpc.add_ContentServicer_to_server(
                 ContentService(store, CollectorRegistry()), server
             )
-            cluster_pb2_grpc.add_ClusterServicer_to_server(
-                Cluster(addresses),  # type: ignore[abstract]
-                server,
-            )
             addresses[f"m{number}"] = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
             await server.start()
             stack.push_async_callback(server.stop, None)
@@ -67,23 +66,94 @@ async def masters(
         yield addresses, [*servers]
 
 
-def test_a_file_is_on_a_majority_and_is_read_from_any_master(tmp_path: Path) -> None:
+@asynccontextmanager
+async def http_port(*routes: FileRoutes) -> AsyncIterator[str]:
+    leader_check: Any = SimpleNamespace(
+        leadership=SimpleNamespace(leader=None), directory=SimpleNamespace(masters={})
+    )
+    app = new_application()
+    Router(leader_check, RegistryState(), OperatorRequests()).mount(app, routes)
+    server = HttpServer(app, host="127.0.0.1", port=0)
+    await server.start()
+    try:
+        yield server.address
+    finally:
+        await server.stop()
+
+
+def a_member(http: str, grpc_address: str = "") -> Member:
+    return {"id": "", "raft": "", "grpc": grpc_address, "http": http, "disk_id": ""}
+
+
+async def upload(*members: Member, data: bytes = DATA) -> str:
+    locator = MasterLocator([], None, {})
+    return await asyncio.to_thread(store_on_majority, locator, members, data, 10)
+
+
+async def put_over_grpc(address: str) -> str:
+    return f"trimast:#sha256={await put_file(address, None, DATA, 10)}"
+
+
+def test_an_upload_needs_a_majority_of_old_or_new_masters(tmp_path: Path) -> None:
+    data = 2 * DATA  # This is more than the limit of other bodies.
+    sha256 = hashlib.sha256(data).hexdigest()
+
+    async def story() -> None:
+        async with (
+            masters(tmp_path, 1) as (addresses, _),
+            http_port() as old_http,
+            http_port(FileRoutes(ContentStore(tmp_path / "m2", 0))) as new_http,
+        ):
+            old = a_member(old_http, addresses["m1"])
+            new = a_member(new_http)
+            down = a_member("127.0.0.1:1")
+            assert await upload(old, new, down, data=data) == f"trimast:#sha256={sha256}"
+            with pytest.raises(ClusterError, match=r"too few masters .* cannot be reached"):
+                await upload(new, down, down)
+
+    asyncio.run(story())
+    for master in ("m1", "m2"):
+        assert (tmp_path / master / sha256).read_bytes() == data
+
+
+def test_a_refused_upload_names_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("trimast.master.content.store.CONTENT_BYTES_MAX", 1024 * 1024)
+
+    async def story() -> None:
+        store = ContentStore(tmp_path, 0)
+        async with http_port(FileRoutes(store)) as address:
+            with pytest.raises(ClusterError, match="may have 1 MiB in all"):
+                await upload(a_member(address))
+        assert store.held_bytes == 0
+
+    asyncio.run(story())
+
+
+def test_an_upload_is_stored_as_it_arrives_and_discarded_if_interrupted(tmp_path: Path) -> None:
+    async def story() -> None:
+        store = ContentStore(tmp_path, 0)
+        async with http_port(FileRoutes(store)) as address:
+            _, writer = await asyncio.open_connection(*split_host_port(address))
+            writer.write(b"POST /v1/files HTTP/1.1\r\nHost: m1\r\nContent-Length: 8\r\n\r\nhalf")
+            await until(lambda: store.held_bytes > 0)
+            writer.close()
+            await until(lambda: store.held_bytes == 0)
+
+    asyncio.run(story())
+
+
+def test_a_file_is_read_from_any_master(tmp_path: Path) -> None:
     async def story() -> None:
         async with masters(tmp_path, 2) as (addresses, _):
             finder = LeaderFinder([addresses["m1"]], random=Random(0))
             addresses["m3"] = "127.0.0.1:1"  # Is down.
-            uri = await store_content(finder, DATA, 10)
-            sha256 = uri.removeprefix("trimast:#sha256=")
-            assert sha256 == hashlib.sha256(DATA).hexdigest()
+            sha256 = await put_file(addresses["m2"], None, DATA, 10)
             channels = {name: finder.channel(addresses[name]) for name in ("m3", "m2")}
             assert (
                 b"".join([piece async for piece in read_content(lambda: channels, sha256)]) == DATA
             )
             with pytest.raises(ContentMissing, match="does not have the file"):
                 [piece async for piece in read_content(lambda: {"m2": channels["m2"]}, "0" * 64)]
-            addresses["m2"] = "127.0.0.1:1"
-            with pytest.raises(ContentRefused, match="too few masters"):
-                await store_content(finder, DATA, 10)
             await finder.close()
 
     asyncio.run(story())
@@ -92,9 +162,7 @@ def test_a_file_is_on_a_majority_and_is_read_from_any_master(tmp_path: Path) -> 
 def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
     async def story() -> None:
         async with masters(tmp_path, 1) as (addresses, _):
-            finder = LeaderFinder([addresses["m1"]], random=Random(0))
-            uri = await store_content(finder, DATA, 10)
-            await finder.close()
+            uri = await put_over_grpc(addresses["m1"])
             stored = tmp_path / "m1" / uri[-64:]
             stored.rename(f"{stored}.ann")
             jobs = JobCluster()
@@ -143,7 +211,7 @@ def test_a_reader_waits_while_the_masters_are_away(
     async def story() -> None:
         async with masters(tmp_path, 1) as (addresses, _):
             finder = LeaderFinder([addresses["m1"]], random=Random(0))
-            uri = await store_content(finder, DATA, 10)
+            uri = await put_over_grpc(addresses["m1"])
             rounds = iter(["127.0.0.1:1"] * 3 + [addresses["m1"]])
             chunks = read_content(lambda: {"m1": finder.channel(next(rounds))}, uri[-64:])
             assert b"".join([chunk async for chunk in chunks]) == DATA

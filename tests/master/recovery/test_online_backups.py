@@ -6,11 +6,10 @@ import hashlib
 from pathlib import Path
 from typing import Any, cast
 
-import grpc
 import pytest
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
-from tests.harness.master.fake_context import Aborted, FakeContext
+from tests.harness.master.fake_context import FakeContext
 from tests.harness.master.stored_cluster import THREE
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.master.config import MasterConfig
@@ -28,6 +27,7 @@ from trimast.master.registry.command import Commit
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import streamed_replies
 from trimast.master.server.registry_log import RegistryLog
+from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.model.ids import AgentId, MasterId
 from trimast.protos.trimast.v1 import cluster_pb2
 from trimast.replication.recovery.backup_file import BackupFile
@@ -73,7 +73,7 @@ def a_registry(agents: int) -> RegistryLog:
 
 
 async def sent(service: BackupSender, context: Context) -> None:
-    await service.send(cast(Any, context), leading=True)
+    await service.send(context, leading=True)
 
 
 def test_a_backup_is_consistent(tmp_path: Path) -> None:
@@ -111,9 +111,8 @@ def test_concurrent_backups_are_limited() -> None:
         sending = [asyncio.create_task(sent(service, context)) for context in contexts]
         await asyncio.sleep(0)
         refused = Context()
-        with pytest.raises(Aborted, match="2 backups are in progress already"):
+        with pytest.raises(ReplyAborted, match="2 backups are in progress already"):
             await sent(service, refused)
-        assert refused.code is grpc.StatusCode.RESOURCE_EXHAUSTED
         for context in contexts:
             context.may_go_on.set()
         await asyncio.gather(*sending)
@@ -129,7 +128,7 @@ def test_slow_backup_clients_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
         service = a_service(a_registry(1))
         context = Context()
         context.may_go_on.clear()
-        with pytest.raises(Aborted, match="the client reads too slowly"):
+        with pytest.raises(ReplyAborted, match="the client reads too slowly"):
             await sent(service, context)
         await sent(service, Context())
 

@@ -1,16 +1,18 @@
 """Streamed replies are limited in number, and slow readers time out."""
 
 import asyncio
-from typing import Any, cast
 
-import grpc
-import grpc.aio
 import pytest
 
-from tests.harness.master.fake_context import Aborted, FakeContext
+from tests.harness.master.fake_context import FakeContext
 from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.auth.principal import Principal, acting_for
-from trimast.master.server.streamed_replies import READ_TIMEOUT_S, StreamedReplies, write
+from trimast.master.server.streamed_replies import (
+    READ_TIMEOUT_S,
+    ReplyAborted,
+    StreamedReplies,
+    write,
+)
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.protos.trimast.v1 import cluster_pb2
@@ -20,9 +22,9 @@ MESSAGE = cluster_pb2.BackupReply()
 
 
 async def two_messages(responses: StreamedReplies, context: Context) -> None:
-    async with responses.one_reply(cast(Any, context)):
-        await write(cast(Any, context), MESSAGE)
-        await write(cast(Any, context), MESSAGE)
+    async with responses.one_reply(context):
+        await write(context, MESSAGE)
+        await write(context, MESSAGE)
 
 
 def test_concurrent_replies_are_limited() -> None:
@@ -34,9 +36,9 @@ def test_concurrent_replies_are_limited() -> None:
         telling = [asyncio.create_task(two_messages(responses, context)) for context in contexts]
         await asyncio.sleep(0)
         refused = Context()
-        with pytest.raises(Aborted, match="2 tales are in progress already"):
+        with pytest.raises(ReplyAborted, match="2 tales are in progress already"):
             await two_messages(responses, refused)
-        assert (refused.code, refused.sent) == (grpc.StatusCode.RESOURCE_EXHAUSTED, [])
+        assert refused.sent == []
         contexts[0].may_go_on.set()
         await telling[0]
         await two_messages(responses, Context())
@@ -56,7 +58,9 @@ def test_a_client_that_reads_slowly_leaves_replies_for_others() -> None:
         with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.VIEWER))):
             telling = asyncio.create_task(two_messages(responses, slow))
             await asyncio.sleep(0)
-            with pytest.raises(Aborted, match=r"ann has reached the limit of open calls \(1\)"):
+            with pytest.raises(
+                ReplyAborted, match=r"ann has reached the limit of open calls \(1\)"
+            ):
                 await two_messages(responses, Context())
         await two_messages(responses, Context())
         telling.cancel()
@@ -70,9 +74,8 @@ def test_slow_readers_time_out_and_free_their_place() -> None:
         responses = StreamedReplies("tales", 1)
         context = Context()
         context.may_go_on.clear()
-        with pytest.raises(Aborted, match="the client reads too slowly"):
+        with pytest.raises(ReplyAborted, match="the client reads too slowly"):
             await two_messages(responses, context)
-        assert context.code is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert asyncio.get_running_loop().time() == READ_TIMEOUT_S
         await two_messages(responses, Context())
 

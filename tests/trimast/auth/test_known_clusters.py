@@ -32,7 +32,7 @@ def test_the_home_of_another_user_has_no_clusters_for_this_one(
     monkeypatch.delenv(MASTERS_VARIABLE, raising=False)
     monkeypatch.setattr(Path, "glob", refuse)
     monkeypatch.setattr(Path, "read_text", refuse)
-    assert choose_cluster().masters == ("127.0.0.1:5052",)
+    assert choose_cluster().masters == ("127.0.0.1:5050", "127.0.0.1:5052")
 
 
 def test_the_address_of_a_replaced_master_still_names_its_cluster(
@@ -44,3 +44,4 @@ def test_the_address_of_a_replaced_master_still_names_its_cluster(
     for name in ("m1", "m2", "m3"):
         save_masters(login, {name: {"grpc": f"{name}:1", "http": f"{name}:2"}})
     assert [directory_for(each) for each in ("m1:1", "m3:1", "m4:1")] == [login, login, None]
+    assert directory_for("m1:2") == login

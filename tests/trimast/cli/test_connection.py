@@ -36,17 +36,17 @@ def test_flags_take_precedence_over_the_environment_and_a_local_cluster(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     a_cluster(tmp_path / "trimast", runs=True)
-    assert resolve_masters(Target()).addresses == ("127.0.0.1:2",)
+    assert resolve_masters(Target()).addresses == ("127.0.0.1:1",)
     monkeypatch.setenv("TRIMAST_MASTERS", "b:1, c:2")
     assert resolve_masters(Target()).addresses == ("b:1", "c:2")
     assert resolve_masters(Target(master="a:1")).addresses == ("a:1",)
-    assert resolve_masters(Target(directory=tmp_path / "trimast")).addresses == ("127.0.0.1:2",)
+    assert resolve_masters(Target(directory=tmp_path / "trimast")).addresses == ("127.0.0.1:1",)
 
 
 def test_without_a_local_cluster_the_default_port_is_used(tmp_path: Path) -> None:
-    assert resolve_masters(Target()).addresses == ("127.0.0.1:5052",)
+    assert resolve_masters(Target()).addresses == ("127.0.0.1:5050", "127.0.0.1:5052")
     a_cluster(tmp_path / "trimast", runs=False)
-    assert resolve_masters(Target()).addresses == ("127.0.0.1:5052",)
+    assert resolve_masters(Target()).addresses == ("127.0.0.1:5050", "127.0.0.1:5052")
 
 
 def test_an_unreadable_cluster_file_is_named(tmp_path: Path) -> None:
@@ -62,7 +62,7 @@ def test_commands_start_without_the_code_for_certificates() -> None:
 
 
 def a_login(directory: Path, address: str, authority: bytes = b"one") -> Path:
-    masters = {"m1": {"grpc": address, "http": ""}}
+    masters = {"m1": {"grpc": f"{address}0", "http": address}}
     write_identity(
         directory, authorities_pem=authority, certificate_pem=b"", key_pem=b"", masters=masters
     )

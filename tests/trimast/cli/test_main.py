@@ -57,7 +57,7 @@ class _Master(BaseHTTPRequestHandler):
         job = a_job(state="done")
         shown = details(job, successes=[an_instance(**instance)])
         documents = {"/v1/jobs": {"items": [job], "next": None}, "/v1/jobs/web": shown}
-        documents["/health"] = {"id": "m1"}
+        documents["/health"] = {"id": "m1", "leader": "m1", "term": 1}
         documents["/jobs/web/files"] = {"fence": 1, "path": "stdout"}
         self._respond(documents.get(self.path.partition("?")[0]))
 
@@ -129,7 +129,7 @@ def test_a_group_without_a_command_prints_its_help(group: list[str]) -> None:
         (["role", "set", "ml", "--cpus", "4"], "use --limit 'cpus:8"),
         (["run"], "Missing argument '-- CMD ...'"),
         (["run", "--cpus", "none", "--", "true"], "'--cpus'"),
-        (["run", "--master", "here", "--", "true"], "should look like 127.0.0.1:5052"),
+        (["run", "--master", "here", "--", "true"], "should look like 127.0.0.1:5050"),
         (["run", "--name", "a/b", "--", "true"], "may contain only letters, digits"),
         (["up", "--masters", "0"], "'--masters'"),
         (["up", "--agent-resources", "lots"], "write them like cpus:4"),
@@ -168,7 +168,7 @@ def test_without_a_leader_the_exit_code_is_3(command: list[str]) -> None:
         assert result.code == 3
         assert "no master leads" in result.err
         assert "see: trimast status" in result.err
-        assert master.address in result.err
+        assert master.http in result.err
         assert len(result.err.splitlines()) == 1
 
     run(story())

@@ -147,7 +147,7 @@ def test_masters_that_were_replaced_are_known(monkeypatch: pytest.MonkeyPatch) -
     with pytest.raises(EOFError):
         asyncio.run(subject.refresh_addresses(Masters(("a:1",), 1.0), known))
     assert known == ["b:2"]
-    assert asked == [("a:1",), ("b:1",), ("b:1",)]
+    assert asked == [("a:1",), ("b:2",), ("b:2",)]
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::1", "proxy.example"])

@@ -103,7 +103,8 @@ async def check_hung_writes(name: str, arguments: str) -> None:
         ]
         master.api.hung_methods = {"POST", "PUT", "PATCH", "DELETE"}
         result = await run_in_time(name, arguments, master.address)
-    routes = {request.route for request in master.api.received} - {"POST /v1/job-states"}
+    reads = {"POST /v1/job-states", "POST /v1/backups"}
+    routes = {request.route for request in master.api.received} - reads
     if routes == {"POST /v1/leader/confirm"}:
         assert NO_EFFECT in result.err, result.err
     elif any(not route.startswith("GET") for route in routes):

@@ -45,7 +45,8 @@ def test_other_commands_say_where_they_searched_for_the_leader(
             name, *tail = command
             options = ("--master", two.address, "--timeout", "1")
             result = await trimast(name, *options, *tail)
-        assert (result.code, result.err) == (
+        # Either follower may respond first.
+        assert (result.code, result.err.replace("m3", "m2")) == (
             3,
             f"trimast: {problem}; {NO_EFFECT}; for the cause, see: trimast status\n",
         )

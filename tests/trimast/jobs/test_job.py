@@ -61,6 +61,6 @@ def test_without_any_cluster_the_error_says_how_to_start_one(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr("trimast.jobs.masters.ADDRESS_DEFAULT", "127.0.0.1:1")
+    monkeypatch.setattr("trimast.jobs.masters.GUESSED_ADDRESSES", ("127.0.0.1:1",))
     with pytest.raises(NoLeader, match="start one with `trimast up`"):
         submit("true")

@@ -13,7 +13,7 @@ from tests.harness.clients.fake_master import FakeMaster
 from tests.harness.clients.fake_quorum import told
 from trimast.auth import renewal
 from trimast.auth.identity_directory import MASTERS_FILE, MASTERS_HEADER, write_masters
-from trimast.net import api_client
+from trimast.net import master_locator
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import (
     NO_EFFECT,
@@ -123,8 +123,8 @@ def test_a_client_with_one_address_leaves_a_hung_leader(api: ApiClient, leader: 
     [successor] = leader.peers
     leader.api.hung_methods = {"POST"}
     successor.api.responses["POST /v1/things"] = {"by": "m2"}
-    with ApiClient([leader.address], 3) as client:
-        with pytest.raises(NotFound):  # Only a successful response names the other masters.
+    with ApiClient([leader.http], 3) as client:
+        with pytest.raises(NotFound):  # This response does not name the other masters.
             client.get("/v1/things")
         leader.peers = []
         successor.leads = True  # The old leader does not know that, and still answers probes.
@@ -141,12 +141,12 @@ def test_frequent_requests_do_not_postpone_the_renewal_of_a_certificate(
 
     def respond() -> float:
         headers = {MASTERS_HEADER: '{"m1": {"grpc": "a:1", "http": "a:2"}}'}
-        ApiClient([], 1, tmp_path)._learn(headers)
+        master_locator.MasterLocator([], tmp_path, {}).learn(headers, 1)
         return (tmp_path / MASTERS_FILE).stat().st_mtime
 
     due: Any = SimpleNamespace(is_renewal_due=lambda: True)
     monkeypatch.setattr(renewal, "renew_now", renew_now)
-    monkeypatch.setattr(api_client, "load_identity", lambda _directory: due)
+    monkeypatch.setattr(master_locator, "load_identity", lambda _directory: due)
     write_masters(tmp_path, {"m1": {"grpc": "a:1", "http": "a:2"}})
     earlier_s = (tmp_path / MASTERS_FILE).stat().st_mtime - 60
     os.utime(tmp_path / MASTERS_FILE, (earlier_s, earlier_s))

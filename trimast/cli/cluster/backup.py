@@ -2,28 +2,31 @@
 
 import asyncio
 import hashlib
+import json
 import os
 import sys
-from collections.abc import AsyncIterable, AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from random import Random
 from typing import Final
 
+import aiohttp
 import click
+from google.protobuf.json_format import ParseDict, ParseError
 
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors, run_async
-from trimast.cli.leader import connect_to_leader, poll_masters
 from trimast.cli.servers import exec_module
-from trimast.net.errors import NoLeader, OutcomeUnknown
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.errors import NoLeader, OutcomeUnknown, error_from_response
 from trimast.process.durable_files import sync_directory
-from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.protos.trimast.v1 import cluster_pb2
 
 _MIB: Final = 1024 * 1024
+LINE_BYTES_MAX: Final = _MIB
+_INCOMPLETE: Final = "the master stopped before the backup was complete; try again"
+_CORRUPTED: Final = "the backup was corrupted in transit and has been deleted; try again"
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +123,8 @@ def backup(
             f"{out} already exists; choose another name, or pass --force to overwrite it"
         )
     masters = resolve_masters(target, waits=True)
-    written = run_async(lambda: _fetch(masters, out, any_master=any_master))
+    address = _choose_master(masters, any_master=any_master)
+    written = run_async(lambda: _fetch(masters, address, out, any_master=any_master))
     head = written.head
     current = "current" if head.leading else "possibly stale"
     encryption = "encrypted" if head.is_encrypted else "not encrypted"
@@ -150,15 +154,12 @@ def replace_recovery_key(masters: Masters) -> None:
     click.echo(key.format_notice())
 
 
-async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSummary:
+async def _fetch(masters: Masters, address: str, out: Path, *, any_master: bool) -> BackupSummary:
     """Download a backup. It gets the name `out` only once it is verified and on disk."""
     draft = out.with_name(out.name + ".partial")
     try:
-        connection = _any_master(masters) if any_master else connect_to_leader(masters)
-        async with connection as stub:
-            written = await _receive(
-                stub, draft, any_master=any_master, timeout_s=masters.response_timeout_s
-            )
+        async with aclosing(_download(masters, address, any_master=any_master)) as replies:
+            written = await _receive(replies, draft, masters.response_timeout_s)
         draft.rename(out)
         sync_directory(out.parent)
     except OSError as error:
@@ -172,30 +173,67 @@ async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSumm
     return written
 
 
-@asynccontextmanager
-async def _any_master(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.ClusterStub]:
-    """Connect to the reachable master with the highest applied index."""
-    finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
+def _choose_master(masters: Masters, *, any_master: bool) -> str:
+    """Return the address of the leader, or of the master with the highest applied index."""
+    with cli_errors(), masters.api() as api:
+        if not any_master:
+            return api.find_leader()
+        reports = api.poll_masters(is_patient=masters.is_patient)
+    if not reports:
+        raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
+    return max(reports, key=lambda address: reports[address]["applied_index"])
+
+
+async def _download(
+    masters: Masters, address: str, *, any_master: bool
+) -> AsyncGenerator[cluster_pb2.BackupReply, None]:
+    """Yield the parts of a backup of the master at this address. The caller sets a timeout."""
+    master = masters.master_at(address)
+    path = "/v1/backups/local" if any_master else "/v1/backups"
+    session = aiohttp.ClientSession(
+        headers=master.headers, timeout=aiohttp.ClientTimeout(), read_bufsize=LINE_BYTES_MAX
+    )
     try:
-        replies = await poll_masters(finder, masters)
-        applied = {address: reply.applied_index for address, reply in replies.items() if reply}
-        if not applied:
-            raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
-        yield finder.stub(max(applied, key=applied.__getitem__))
-    finally:
-        await finder.close()
+        async with (
+            session,
+            session.post(master.url(path), allow_redirects=False, **master.options) as response,
+        ):
+            if response.status == 200:
+                async for line in response.content:
+                    yield _parse_line(line)
+            elif response.status == 404:
+                from trimast.net.compat.grpc_transfers import read_backup
+
+                identity = masters.certificate_directory()
+                async for reply in read_backup(master, identity, any_master=any_master):
+                    yield reply
+            elif response.status == 307:
+                raise Failed("the leader has changed, so no backup was written; try again")
+            else:
+                raise error_from_response(response.status, await response.read())
+    except aiohttp.ClientError as error:
+        raise Failed(_INCOMPLETE) from error
+
+
+def _parse_line(line: bytes) -> cluster_pb2.BackupReply:
+    try:
+        document = json.loads(line)
+        if "error" in document:
+            raise Failed(document["error"])
+        return ParseDict(document, cluster_pb2.BackupReply(), ignore_unknown_fields=True)
+    except (ValueError, ParseError):
+        raise Failed(_CORRUPTED) from None
 
 
 async def _receive(
-    stub: cluster_pb2_grpc.ClusterStub, draft: Path, *, any_master: bool, timeout_s: float
+    replies: AsyncIterable[cluster_pb2.BackupReply], draft: Path, timeout_s: float
 ) -> BackupSummary:
     head: cluster_pb2.BackupHead | None = None
     digest = hashlib.sha256()
     size_bytes = 0
-    call = stub.Backup(cluster_pb2.BackupRequest(any_master=any_master))
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     with os.fdopen(descriptor, "wb") as file:
-        async for reply in _read_replies(call, timeout_s):
+        async for reply in _read_replies(replies, timeout_s):
             match reply.WhichOneof("part"):
                 case "head":
                     head = reply.head
@@ -211,9 +249,7 @@ async def _receive(
                         and head is not None
                     )
                     if not is_complete:
-                        raise Failed(
-                            "the backup was corrupted in transit and has been deleted; try again"
-                        )
+                        raise Failed(_CORRUPTED)
                     file.flush()
                     os.fsync(file.fileno())
                     assert head is not None
@@ -223,7 +259,7 @@ async def _receive(
                     raise Failed(
                         "cannot read the response of the master, which is newer than this client"
                     )
-    raise Failed("the master stopped before the backup was complete; try again")
+    raise Failed(_INCOMPLETE)
 
 
 async def _read_replies(

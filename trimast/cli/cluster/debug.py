@@ -18,8 +18,8 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.machines.directories import machine
 from trimast.model.status import RECENT_LOG_PATH
-from trimast.net.api_client import MASTER_STATUS_PATH
 from trimast.net.http_peer import HttpPeer
+from trimast.net.master_locator import MASTER_STATUS_PATH
 from trimast.net.responses import AgentRow, JobRow
 from trimast.process.build import build_version
 

@@ -12,7 +12,6 @@ import click
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, run_async
-from trimast.cli.leader import connect_to_leader
 from trimast.model.strings import printable
 from trimast.net.http_peer import HttpPeer
 
@@ -81,14 +80,14 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
                         return
                 except aiohttp.WSServerHandshakeError as error:
                     if error.status == 401:
-                        async with connect_to_leader(masters):  # Raises with the reason, from gRPC.
-                            pass
+                        with masters.api() as api:  # This raises with the reason.
+                            await asyncio.to_thread(api.get, "/v1/permissions")
                     raise Failed(f"{address} returned {error.status}: {error.message}") from error
                 except (aiohttp.ClientError, TimeoutError):
                     continue
             if time.monotonic() - last_received_s > masters.timeout_s:
-                async with connect_to_leader(masters):  # May raise a more specific error.
-                    raise LeaderMissing("no master is reachable over HTTP")
+                await asyncio.to_thread(masters.api().find_leader)  # Its error is more specific.
+                raise LeaderMissing("no master is reachable over HTTP")
             await asyncio.sleep(RETRY_S)
 
 

@@ -5,20 +5,18 @@ import os
 import ssl
 import time
 from contextlib import suppress
-from http.client import HTTPException
+from http import HTTPStatus
 from typing import Final
-from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
-from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import click
 
 from trimast.auth.known_clusters import IDENTITY_VARIABLE, default_machine_directory, read_settings
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.model.addresses import join_host_port, local_host
+from trimast.net.short_http import HttpResponse, ShortConnection
 
 MASTER: Final = "127.0.0.1:5050"
-RESPONSE_BYTES_MAX: Final = 10_000
 RETRY_INTERVAL_S: Final = 0.2
 
 
@@ -63,23 +61,35 @@ def _find_own_address() -> str:
 
 def _probe(url: str, timeout_s: float) -> None:
     """Print that the process is ready, or raise Failed."""
-    # Bypass proxies, which would resolve 127.0.0.1 to themselves.
-    opener = build_opener(ProxyHandler({}), HTTPSHandler(context=_unverified_context()))
     addresses = _endpoint_urls(url)
     for address in addresses:
         try:
-            with opener.open(address, timeout=timeout_s):
-                click.echo("ready")
-                return
-        except HTTPError as error:
-            with error:
-                raise Failed(f"not ready: {_reason(error)}") from None
-        except (HTTPException, OSError) as error:
-            reason = error.reason if isinstance(error, URLError) else error
-            is_unreachable = isinstance(reason, ConnectionRefusedError | TimeoutError)
+            response = _get(address, timeout_s)
+        except (OSError, ValueError) as error:
+            is_unreachable = isinstance(error, ConnectionRefusedError | TimeoutError)
             # The addresses differ only in their scheme, so none helps if the port is unreachable.
             if is_unreachable or address == addresses[-1]:
-                raise Failed(f"no response from {address}: {reason}") from None
+                raise Failed(f"no response from {address}: {error}") from None
+            continue
+        if response.status != 200:
+            raise Failed(f"not ready: {_reason(response)}")
+        click.echo("ready")
+        return
+
+
+def _get(url: str, timeout_s: float) -> HttpResponse:
+    """Send a GET request. Raises OSError, ValueError."""
+    parts = urlsplit(url)
+    host = parts.hostname or ""
+    context = None
+    default_port = 80
+    if parts.scheme == "https":
+        context = _unverified_context()
+        default_port = 443
+    address = join_host_port(host, parts.port or default_port)
+    target = f"{parts.path}?{parts.query}".removesuffix("?")
+    with ShortConnection(address, context, host, timeout_s) as connection:
+        return connection.ask("GET", target, timeout_s=timeout_s)
 
 
 def _unverified_context() -> ssl.SSLContext:
@@ -111,9 +121,9 @@ def _endpoint_urls(url: str) -> list[str]:
     return [parts._replace(scheme=scheme).geturl() for scheme in schemes]
 
 
-def _reason(error: HTTPError) -> str:
-    text = error.read(RESPONSE_BYTES_MAX).decode(errors="replace")
-    try:
-        return str(json.loads(text)["error"])
-    except (ValueError, KeyError, TypeError):
-        return f"{error.code} {error.reason}"
+def _reason(response: HttpResponse) -> str:
+    with suppress(ValueError, KeyError, TypeError):
+        return str(json.loads(response.body)["error"])
+    with suppress(ValueError):
+        return f"{response.status} {HTTPStatus(response.status).phrase}"
+    return str(response.status)

@@ -70,9 +70,7 @@ def master_rows(masters: Masters) -> list[Row]:
     else:
         directory = masters.certificate_directory()
         stored = {} if directory is None else masters_in(directory)
-        members = stored or {
-            address: {"grpc": address, "http": ""} for address in masters.addresses
-        }
+        members = stored or {address: {"grpc": "", "http": ""} for address in masters.addresses}
     by_id = {report["id"]: report for report in reports.values()}
     for name, report in by_id.items():  # A master that waits to be added is not a member yet.
         reporter = {member["id"]: member for member in report["members"] if member["id"] == name}

@@ -20,9 +20,8 @@ from trimast.local.lifecycle import cluster_in, kill_member, start_one
 from trimast.local.processes import launchers_under, send
 from trimast.local.startup import wait_until_serving
 from trimast.model.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
-from trimast.net.errors import UNKNOWN_EFFECT
+from trimast.net.errors import UNKNOWN_EFFECT, NoLeader
 from trimast.net.http_peer import detail_in
-from trimast.net.leader_finder import LeaderFinder, NoLeader
 from trimast.net.responses import DrillState
 
 POLL_S: Final = 0.2
@@ -130,11 +129,7 @@ class LeaderFault:
     async def _request(self, method: str, canary: str, **more: str) -> DrillState:
         """Send a request to the leader. Raises Failed, NoLeader or _NoResponse."""
         masters = self._masters
-        finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
-        try:
-            leader = masters.master_at((await finder.find(masters.timeout_s)).http)
-        finally:
-            await finder.close()
+        leader = masters.master_at(await asyncio.to_thread(masters.api().find_leader))
         query = {"canary": canary, **more}
         if self._fault is not None:
             query[self._fault] = str(self._duration_s)

@@ -175,7 +175,7 @@ async def run_demo(directory: Path, console: Console) -> Result:
     packages = packages_of_standard_library()
     ledger = directory / "words.ledger"
     start_s = time.monotonic()
-    api = ApiClient(cluster.master_addresses, WAIT_S, http=list(cluster.http_addresses.values()))
+    api = ApiClient(list(cluster.http_addresses.values()), WAIT_S)
     with api:
         await asyncio.to_thread(JobApi(api).submit, word_count(packages, ledger))
     # No client is connected from here on; the masters do the rest.

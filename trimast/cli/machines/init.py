@@ -110,7 +110,7 @@ def init(
         start(here)
         local = here.master_addresses(endpoint.local)
         masters = Masters(
-            (local["grpc"],),
+            (addresses["http"],),
             TIMEOUT_DEFAULT_S,
             clusters_directory() / cluster,
             local_http={addresses["http"]: local["http"]},

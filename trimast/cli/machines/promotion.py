@@ -38,10 +38,10 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
     local = here.master_addresses(endpoint.local)
     joiner = parse_member(name, "/".join(here.master_addresses(endpoint.advertised).values()))
     others = (
-        addresses["grpc"] for other, addresses in masters_in(here.identity).items() if other != name
+        addresses["http"] for other, addresses in masters_in(here.identity).items() if other != name
     )
     masters = Masters(
-        (*others, local["grpc"]),
+        (*others, joiner["http"]),
         TIMEOUT_DEFAULT_S,
         here.identity,
         local_http={joiner["http"]: local["http"]},

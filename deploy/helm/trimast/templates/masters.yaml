@@ -69,7 +69,7 @@ spec:
             - {name: TRIMAST_IDENTITY, value: /var/lib/trimast/master/identity}
             - {name: TRIMAST_DATA_DIR, value: /var/lib/trimast/master/data}
             # These two are for commands that run with `kubectl exec`.
-            - {name: TRIMAST_MASTERS, value: "{{ $name }}.{{ $domain }}:5052"}
+            - {name: TRIMAST_MASTERS, value: "{{ $name }}.{{ $domain }}:5050"}
             - {name: HOME, value: /tmp}
             {{- if $.Values.backup.enabled }}
             - {name: TRIMAST_BACKUP_DIR, value: /var/backups/trimast}

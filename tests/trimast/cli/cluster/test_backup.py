@@ -1,9 +1,12 @@
 """`trimast backup` writes a complete file, or none and a reason."""
 
 import hashlib
+import json
 from pathlib import Path
 
 import pytest
+from aiohttp import web
+from google.protobuf.json_format import MessageToDict
 
 from tests.harness.clients.command import trimast
 from tests.harness.clients.fake_master import FakeMaster, run
@@ -25,6 +28,12 @@ def replies(data: list[bytes], *, end: bool = True) -> list[cluster_pb2.BackupRe
     ]
 
 
+def serve(master: FakeMaster, parts: list[cluster_pb2.BackupReply]) -> None:
+    lines = "".join(f"{json.dumps(MessageToDict(part))}\n" for part in parts)
+    for path in ("/v1/backups", "/v1/backups/local"):
+        master.api.responses[f"POST {path}"] = web.Response(body=lines.encode())
+
+
 def names_in(directory: Path) -> list[str]:
     return [path.name for path in directory.iterdir()]
 
@@ -32,9 +41,9 @@ def names_in(directory: Path) -> list[str]:
 def test_the_file_has_the_data_that_the_leader_sent(tmp_path: Path) -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            master.cluster.backup = replies(DATA)
+            serve(master, replies(DATA))
             out = tmp_path / "b"
-            done = await trimast("backup", "--out", str(out), "--master", master.address)
+            done = await trimast("backup", "--out", str(out), "--master", master.http)
         assert done.code == 0, done.err
         assert "prod after entry 9 (current), by m1: 2 agents, 1 frameworks, 3 tasks" in done.err
         assert out.read_bytes() == b"somemore"
@@ -42,6 +51,17 @@ def test_the_file_has_the_data_that_the_leader_sent(tmp_path: Path) -> None:
 
     run(story())
     assert names_in(tmp_path) == ["b"]
+
+
+def test_a_leader_of_release_1_0_sends_its_backup_over_grpc(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with FakeMaster() as master:
+            master.cluster.backup = replies(DATA)
+            done = await trimast("backup", "--out", str(tmp_path / "b"), "--master", master.http)
+        assert done.code == 0, done.err
+
+    run(story())
+    assert (tmp_path / "b").read_bytes() == b"somemore"
 
 
 def test_a_damaged_or_incomplete_backup_is_deleted(tmp_path: Path) -> None:
@@ -54,8 +74,8 @@ def test_a_damaged_or_incomplete_backup_is_deleted(tmp_path: Path) -> None:
                 (replies(DATA, end=False), "stopped before the backup was complete"),
                 ([cluster_pb2.BackupReply()], "newer than this client"),
             ):
-                master.cluster.backup = wrong
-                done = await trimast("backup", "--out", str(out), "--master", master.address)
+                serve(master, wrong)
+                done = await trimast("backup", "--out", str(out), "--master", master.http)
                 assert done.code == 1
                 assert why in done.err
                 assert names_in(tmp_path) == []
@@ -67,8 +87,8 @@ def test_a_write_error_names_the_file_that_the_user_gave(tmp_path: Path) -> None
     async def story() -> None:
         out = tmp_path / "missing" / "b"
         async with FakeMaster() as master:
-            master.cluster.backup = replies(DATA)
-            done = await trimast("backup", "--out", str(out), "--master", master.address)
+            serve(master, replies(DATA))
+            done = await trimast("backup", "--out", str(out), "--master", master.http)
         assert done.code == 1
         assert f"{out}: No such file or directory" in done.err
 
@@ -80,10 +100,10 @@ def test_a_file_is_replaced_only_with_force(tmp_path: Path) -> None:
         out = tmp_path / "b"
         out.write_text("precious")
         async with FakeMaster() as master:
-            master.cluster.backup = replies(DATA)
-            refused = await trimast("backup", "--out", str(out), "--master", master.address)
+            serve(master, replies(DATA))
+            refused = await trimast("backup", "--out", str(out), "--master", master.http)
             assert (refused.code, out.read_text()) == (2, "precious")
-            flags = ("--force", "--any", "--master", master.address)
+            flags = ("--force", "--any", "--master", master.http)
             assert (await trimast("backup", "--out", str(out), *flags)).code == 0
         assert out.read_bytes() == b"somemore"
 

@@ -23,6 +23,7 @@ class _Master(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         code, text = RESPONSES[next(STARTING) if self.path == "/starting" else self.path]
         self.send_response(code)
+        self.send_header("Content-Length", str(len(text)))
         self.end_headers()
         self.wfile.write(text)
 

@@ -1,0 +1,41 @@
+"""Users find the leader over HTTP, also if they name a gRPC port."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.harness.clients.fake_master import FakeMaster, run
+from tests.harness.clients.fake_quorum import told
+from trimast.auth.identity_directory import write_masters
+from trimast.net.api_client import ApiClient
+from trimast.net.errors import NoLeader
+from trimast.net.master_locator import MasterLocator
+
+
+@told
+def test_the_leader_is_found_from_either_port_of_a_follower(
+    api: ApiClient, leader: FakeMaster
+) -> None:
+    [follower] = leader.peers
+    assert api.find_leader() == leader.http
+    for address in (follower.http, follower.address):
+        assert ApiClient([address], 10).find_leader() == leader.http
+        reports = ApiClient([address], 10).poll_masters(is_patient=True)
+        assert set(reports) == {follower.http, leader.http}
+
+
+def test_a_stored_grpc_address_is_translated_without_a_request(tmp_path: Path) -> None:
+    write_masters(tmp_path, {"m1": {"grpc": "a:5052", "http": "a:5050"}})
+    assert MasterLocator(["a:5052", "b:1"], tmp_path, {}).addresses == ["a:5050", "b:1"]
+
+
+def test_a_failed_search_reports_each_master() -> None:
+    async def story() -> None:
+        async with FakeMaster(leads=False) as master:
+            with pytest.raises(NoLeader, match="no master leads") as failure:
+                await asyncio.to_thread(ApiClient([master.http, "127.0.0.1:1"], 0).find_leader)
+        assert f"{master.http} is m1 and knows no leader (term 3)" in str(failure.value)
+        assert "127.0.0.1:1 cannot be reached" in str(failure.value)
+
+    run(story())

@@ -1,0 +1,434 @@
+"""Finds the masters and their leader for users, over HTTP alone.
+
+Agents and frameworks, which keep a gRPC stream to the leader, use `LeaderFinder` instead.
+"""
+
+import json
+import math
+import socket
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from errno import EHOSTUNREACH, ENETUNREACH
+from pathlib import Path
+from queue import Empty, SimpleQueue
+from threading import Thread
+from typing import Any, Final
+
+from trimast.auth.identity_directory import (
+    AUTHORITIES_HEADER,
+    MASTERS_HEADER,
+    are_fresh,
+    has_authorities,
+    masters_in,
+)
+from trimast.auth.known_clusters import load_identity, save_masters
+from trimast.model.identity import IdentityKind
+from trimast.net.compat.grpc_addresses import fetch_http_addresses, translate_stored
+from trimast.net.coroutine_thread import run_in_thread
+from trimast.net.errors import NoLeader, error_from_response
+from trimast.net.http_peer import HttpPeer
+from trimast.net.responses import MasterStatus
+from trimast.net.short_http import HttpResponse, ShortConnection
+from trimast.net.time_budget import time_left_s
+
+HEALTH_PATH: Final = "/health"
+MASTER_STATUS_PATH: Final = "/v1/status/master"
+PROBE_TIMEOUT_S: Final = 0.5
+NEXT_ADDRESS_S: Final = 0.05
+"""A master that takes longer to respond does not delay trying the next one, as in RFC 8305."""
+POLL_TIMEOUT_S: Final = 2.0
+STRAGGLERS_S: Final = 0.15
+"""The minimum time for which a poll waits for missing responses after the latest one."""
+ELECTION_RETRY_S: Final = 0.05
+OUTAGE_RETRY_S: Final = 0.25
+PATIENCE_MAX_S: Final = 8.0
+"""The longest time that a search gives to one response of an overloaded master."""
+RENEWAL_CHECK_S: Final = 3_600.0
+
+
+@dataclass(slots=True)
+class MasterConnection:
+    """A connection to a master that has responded.
+
+    Attributes:
+        health: Its response to `GET /health` when the connection was opened.
+    """
+
+    address: str
+    connection: ShortConnection
+    health: Mapping[str, Any]
+    used_at_s: float = 0.0
+
+
+class MasterLocator:
+    """Keeps the addresses of the masters and the user's certificate current, and connects.
+
+    Several threads may use it. There is no lock, since a forked process could inherit it locked;
+    a race costs at most one more probe. Deadlines are values of `time.monotonic`. Methods that
+    take a deadline raise `Denied` if the cluster refuses the user's certificate.
+
+    Args:
+        addresses, identity, local_http: See `ApiClient`.
+    """
+
+    def __init__(
+        self, addresses: Sequence[str], identity: Path | None, local_http: Mapping[str, str]
+    ) -> None:
+        self.identity: Final = identity
+        self._local_http = local_http
+        stored = {} if identity is None else masters_in(identity)
+        # The user's addresses are never forgotten: a DNS name may outlive all of today's masters.
+        self._seeds = translate_stored(addresses, stored)
+        self._members = [master["http"] for master in stored.values()]
+        self._outcomes: dict[str, str] = {}
+        # These ports have accepted a connection, but have not responded in HTTP.
+        self._rejecting: set[str] = set()
+        self._check_at_s = 0.0
+        self._headers = {AUTHORITIES_HEADER: "", MASTERS_HEADER: ""}
+
+    @property
+    def addresses(self) -> list[str]:
+        """All known addresses, the most promising one first."""
+        return list(dict.fromkeys([*self._members, *self._seeds]))
+
+    def peer(
+        self, address: str, kind: IdentityKind = IdentityKind.MASTER, key: str | None = None
+    ) -> HttpPeer:
+        """Return the means to connect to the HTTP port of a master or an agent."""
+        address = self._local_http.get(address, address)
+        if self.identity is None:
+            return HttpPeer(address, kind=kind)
+        from trimast.auth.client_context import ClientCertificate
+
+        return HttpPeer(address, ClientCertificate(self.identity), kind, key)
+
+    def try_last(self, address: str) -> None:
+        """Prefer the other masters to this one from now on."""
+        self._members = sorted(self._members, key=address.__eq__)
+        self._seeds = sorted(self._seeds, key=address.__eq__)
+
+    # Connections
+
+    def connect_to_any(self, deadline_s: float) -> MasterConnection | None:
+        """Connect to the first known master that responds, or return None."""
+        master = self.connect(self.addresses, stops_at_rejection=not self._members)
+        if master is None and self._rejecting:
+            with suppress(NoLeader):  # `search` tries again, and reports the error.
+                self._overcome_rejections(deadline_s)
+            master = self.connect(self.addresses)
+        if master is None or self._members or len(self._seeds) > 1:
+            return master
+        # If this master hangs during the first request, only the others can name its successor.
+        try:
+            response = master.connection.ask("GET", MASTER_STATUS_PATH, timeout_s=PROBE_TIMEOUT_S)
+        except (OSError, ValueError):
+            master.connection.close()
+            return None
+        if report := _parse_report(response):
+            self._add_members(_members_in(report))
+        return master
+
+    def connect(
+        self, addresses: Sequence[str], *, stops_at_rejection: bool = False
+    ) -> MasterConnection | None:
+        """Connect to the first of these masters that responds, or return None.
+
+        Args:
+            stops_at_rejection: Do not wait for frozen masters if the addresses may be gRPC ports.
+        """
+        results: SimpleQueue[MasterConnection | None] = SimpleQueue()
+
+        def probe(address: str) -> None:
+            master = None
+            try:
+                master = self._probe(address, PROBE_TIMEOUT_S)
+            finally:
+                results.put(master)
+
+        untried = list(addresses)
+        pending = 0
+        winner = None
+        while winner is None and (untried or pending):
+            if untried:
+                Thread(target=probe, args=(untried.pop(0),), daemon=True).start()
+                pending += 1
+            with suppress(Empty):
+                winner = results.get(timeout=NEXT_ADDRESS_S if untried else None)
+                pending -= 1
+            if stops_at_rejection and self._rejecting:
+                break
+        if pending:
+            Thread(target=_close_late, args=(results, pending), daemon=True).start()
+        return winner
+
+    def _probe(self, address: str, timeout_s: float) -> MasterConnection | None:
+        """Connect and wait for a response, since the kernel also accepts for a frozen master."""
+        opened = self._open(address, HEALTH_PATH, timeout_s)
+        if opened is None:
+            return None
+        connection, response = opened
+        health = _parse_report(response)
+        if health is None:
+            connection.close()
+            return None
+        return MasterConnection(address, connection, health)
+
+    def _open(
+        self, address: str, path: str, timeout_s: float
+    ) -> tuple[ShortConnection, HttpResponse] | None:
+        """Send a GET request on a new connection, and record the outcome for `search`."""
+        connection = None
+        try:
+            connection = self.peer(address).connect(timeout_s)
+            response = connection.ask("GET", path, timeout_s=timeout_s)
+        except (OSError, ValueError) as error:
+            if connection is not None:
+                connection.close()
+            self._record_failure(address, error)
+            return None
+        self._rejecting.discard(address)
+        self._outcomes[address] = _describe_response(response)
+        return connection, response
+
+    def _record_failure(self, address: str, error: OSError | ValueError) -> None:
+        if _is_unreachable(error):
+            self._rejecting.discard(address)
+            self._outcomes[address] = f"cannot be reached ({error})"
+            return
+        self._rejecting.add(address)
+        reason = str(error)
+        if self.identity is None:
+            reason = "if the cluster has certificates, run `trimast login`"
+        self._outcomes[address] = f"rejects the connection ({reason})"
+
+    # Requests to all masters
+
+    def search(self, deadline_s: float, *, accepts_follower: bool) -> MasterConnection:
+        """Wait for a leader, and connect to it.
+
+        Args:
+            accepts_follower: Return a master that knows a leader if no leader responds.
+
+        Raises:
+            NoLeader: The deadline has passed. The message has the last response of each master.
+        """
+        began_s = time.monotonic()
+        has_listed_members = False
+        while True:
+            # A frozen master must not delay the first rounds, but an overloaded or distant leader
+            # must be found in the end. So the patience grows with the duration of the search.
+            searched_s = time.monotonic() - began_s
+            patience_s = min(searched_s / 2, PATIENCE_MAX_S, time_left_s(deadline_s))
+            timeout_s = max(PROBE_TIMEOUT_S, patience_s)
+            stragglers_s = max(STRAGGLERS_S, patience_s)
+            reports = _parse_reports(self._ask_all(HEALTH_PATH, timeout_s, stragglers_s))
+            address = _choose_master(reports, accepts_follower=accepts_follower)
+            if address is not None and (master := self._probe(address, timeout_s)):
+                return master
+
+            if reports and not has_listed_members:
+                # The leader may be a master that this user does not know yet.
+                self._ask_all(MASTER_STATUS_PATH, timeout_s, stragglers_s)
+                has_listed_members = True
+                continue
+            failure = self._explain(reports)
+            if not reports:
+                try:
+                    self._overcome_rejections(deadline_s)
+                except NoLeader as error:
+                    failure = error
+            retry_s = ELECTION_RETRY_S if reports else OUTAGE_RETRY_S
+            time.sleep(min(retry_s, time_left_s(deadline_s)))
+            if time.monotonic() >= deadline_s:
+                raise failure
+
+    def _explain(self, reports: Mapping[str, Any]) -> NoLeader:
+        """Return the error for a search whose last round had these reports."""
+        problem = "no master leads"
+        responding = {report["id"] for report in reports.values()}
+        if any(report["leader"] not in {None, *responding} for report in reports.values()):
+            problem = "the leader cannot be reached from here"
+        details = [
+            f"{address} {self._outcomes.get(address, 'does not respond')}"
+            for address in self.addresses
+        ]
+        return NoLeader(f"{problem}: {'; '.join(details)}")
+
+    def poll(self, deadline_s: float, *, is_patient: bool) -> dict[str, MasterStatus]:
+        """Return the status of each master that responds; see `ApiClient.poll_masters`."""
+
+        def ask_all() -> dict[str, HttpResponse]:
+            timeout_s = max(time_left_s(deadline_s), PROBE_TIMEOUT_S)
+            if is_patient:
+                return self._ask_all(MASTER_STATUS_PATH, timeout_s, math.inf)
+            return self._ask_all(MASTER_STATUS_PATH, min(timeout_s, POLL_TIMEOUT_S), STRAGGLERS_S)
+
+        responses = ask_all()
+        if not responses and self._rejecting:
+            self._overcome_rejections(deadline_s)
+            responses = ask_all()
+        reports = _parse_reports(responses)
+        if responses and not reports:
+            refusal = next(iter(responses.values()))
+            raise error_from_response(refusal.status, refusal.body)
+        for address, report in reports.items():
+            if report["is_leader"]:
+                self.learn(responses[address].headers, time_left_s(deadline_s))
+        return reports
+
+    def _ask_all(self, path: str, timeout_s: float, stragglers_s: float) -> dict[str, HttpResponse]:
+        """Ask the known masters, and those that they name, at once.
+
+        Args:
+            stragglers_s: A master counts as unreachable if it is this much slower than the others,
+                and takes twice as long.
+        """
+        results: SimpleQueue[tuple[str, HttpResponse | None]] = SimpleQueue()
+
+        def ask(address: str) -> None:
+            response = None
+            try:
+                if opened := self._open(address, path, timeout_s):
+                    connection, response = opened
+                    connection.close()
+            finally:
+                results.put((address, response))
+
+        asked: set[str] = set()
+        responses: dict[str, HttpResponse] = {}
+        began_s = time.monotonic()
+        grace_s = None
+        pending = 0
+        while True:
+            for address in set(self.addresses) - asked:
+                Thread(target=ask, args=(address,), daemon=True).start()
+                asked.add(address)
+                pending += 1
+            if not pending:
+                return responses
+            try:
+                address, response = results.get(timeout=grace_s)
+            except Empty:
+                return responses
+            pending -= 1
+            report = None
+            if response is not None:
+                responses[address] = response
+                report = _parse_report(response)
+            if report is not None:
+                self._add_members(_members_in(report))
+                if report.get("leading"):  # Only a leader of a later term could still matter.
+                    stragglers_s = NEXT_ADDRESS_S
+            may_be_grpc = address in self._rejecting and not self._members
+            if (report is not None or may_be_grpc) and stragglers_s < math.inf:
+                grace_s = max(stragglers_s, time.monotonic() - began_s)
+
+    # Addresses and the certificate
+
+    def _add_members(self, addresses: Iterable[str]) -> None:
+        self._members = list(dict.fromkeys([*self._members, *filter(None, addresses)]))
+
+    def _overcome_rejections(self, deadline_s: float) -> None:
+        """Remove the two usual causes of rejections: an old certificate, and a gRPC address.
+
+        Raises:
+            NoLeader: The certificate has expired, and no master can renew it now.
+        """
+        timeout_s = max(time_left_s(deadline_s), PROBE_TIMEOUT_S)
+        rejecting = self._rejecting.copy()
+        if rejecting.intersection(self._members):
+            self._renew_certificate(timeout_s)
+        elif rejecting:
+            lookup = fetch_http_addresses(rejecting, self.identity, min(timeout_s, POLL_TIMEOUT_S))
+            http_by_grpc = run_in_thread(lookup, timeout_s)
+            self._add_members(http_by_grpc.values())
+            self._seeds = [address for address in self._seeds if address not in http_by_grpc]
+
+    def _renew_certificate(self, timeout_s: float) -> None:
+        credentials = None if self.identity is None else load_identity(self.identity)
+        if credentials is None:
+            return
+        from trimast.auth.renewal import renew_rejected
+
+        credentials.refresh()  # Other commands of this user may have followed a rotation.
+        run_in_thread(renew_rejected(credentials), timeout_s)
+        self._add_members(master["http"] for master in masters_in(credentials.directory).values())
+
+    def learn(self, headers: Mapping[str, str], timeout_s: float) -> None:
+        """Remember the masters that a response names, and follow a rotation of the authority."""
+        known = self._headers
+        self._headers = {n: headers.get(n, "") for n in self._headers}
+        masters = self._headers[MASTERS_HEADER]
+        authorities = self._headers[AUTHORITIES_HEADER]
+        if masters and masters != known[MASTERS_HEADER]:
+            self._members = [master["http"] for master in json.loads(masters).values()]
+        is_due = time.monotonic() >= self._check_at_s
+        if self.identity is None or not masters or (self._headers == known and not is_due):
+            return
+        self._check_at_s = time.monotonic() + RENEWAL_CHECK_S
+        # Reading the certificate is slow, so the age of the stored addresses says when to do it.
+        is_stale = not are_fresh(self.identity)
+        named = json.loads(masters)
+        stored = masters_in(self.identity).items()
+        if is_stale or named != {n: {k: m.get(k) for k in ("grpc", "http")} for n, m in stored}:
+            save_masters(self.identity, named)
+        is_rotated = bool(authorities) and not has_authorities(self.identity, authorities)
+        if not is_stale and not is_rotated:
+            return
+        identity = load_identity(self.identity)
+        if identity is not None and (is_rotated or identity.is_renewal_due()):
+            from trimast.auth.renewal import renew_now
+
+            with suppress(NoLeader):  # The request has succeeded, and a later one renews.
+                run_in_thread(renew_now(identity), timeout_s)
+
+
+def _is_unreachable(error: OSError | ValueError) -> bool:
+    """Return whether nothing has reacted at the address, as opposed to rejecting the request."""
+    if isinstance(error, ConnectionRefusedError | TimeoutError | socket.gaierror):
+        return True
+    return isinstance(error, OSError) and error.errno in {EHOSTUNREACH, ENETUNREACH}
+
+
+def _parse_report(response: HttpResponse) -> dict[str, Any] | None:
+    """Return the health or the status of a master, or None for any other response."""
+    with suppress(ValueError):
+        report = json.loads(response.body)
+        is_document = response.status == 200 and isinstance(report, dict)
+        if is_document and report.keys() >= {"id", "leader", "term"}:
+            return dict(report)
+    return None
+
+
+def _parse_reports(responses: Mapping[str, HttpResponse]) -> dict[str, Any]:
+    reports = {address: _parse_report(response) for address, response in responses.items()}
+    return {address: report for address, report in reports.items() if report is not None}
+
+
+def _members_in(report: Mapping[str, Any]) -> list[str]:
+    return [member["http"] for member in report.get("members", ())]
+
+
+def _choose_master(reports: Mapping[str, Any], *, accepts_follower: bool) -> str | None:
+    """Return the address of the leader of the latest term, or else that of a follower."""
+    candidates = [address for address, report in reports.items() if report.get("leading")]
+    if not candidates and accepts_follower:
+        candidates = [address for address, report in reports.items() if report["leader"]]
+    return max(candidates, key=lambda address: reports[address]["term"], default=None)
+
+
+def _describe_response(response: HttpResponse) -> str:
+    report = _parse_report(response)
+    if report is None:
+        return f"does not respond like a master (HTTP status {response.status})"
+    known = f"{report['leader']} to lead" if report["leader"] else "no leader"
+    return f"is {report['id']} and knows {known} (term {report['term']})"
+
+
+def _close_late(results: "SimpleQueue[MasterConnection | None]", pending: int) -> None:
+    """Close the connections of the probes that have lost the race."""
+    for _ in range(pending):
+        if master := results.get():
+            master.connection.close()
