@@ -63,8 +63,8 @@ from trimast.master.recovery.online_backups import (
     BackupScheduler,
     BackupSender,
     BackupSource,
-    LogPosition,
     add_backup_metrics,
+    read_log_position,
 )
 from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
@@ -324,7 +324,7 @@ def _start_leader_parts(config: MasterConfig, replica: _Replica) -> _LeaderParts
     backup_source = BackupSource(
         config=config,
         registry=registry_log.state,
-        position=lambda: _position(replica.replicated_log),
+        position=lambda: read_log_position(replica.replicated_log),
         seal_key=registry_key,
         leadership=leadership,
         find_secrets_key=cipher.find_key,
@@ -665,11 +665,6 @@ def _start_background_tasks(
     if config.zookeeper_port is not None:
         tasks.append(start_critical_task(servers.publisher.run()))
     return tasks
-
-
-def _position(replicated_log: RaftLog) -> LogPosition:
-    index, term = replicated_log.applied_position()
-    return LogPosition(index, term, replicated_log.membership().configuration)
 
 
 def _add_collector(replica: _Replica) -> None:

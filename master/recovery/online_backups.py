@@ -30,6 +30,7 @@ from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.fair_threads import FairThreads
 from trimast.protos.trimast.v1 import cluster_pb2
 from trimast.replication.membership import Configuration
+from trimast.replication.node.raft_log import RaftLog
 from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
 
 log = structlog.get_logger()
@@ -56,6 +57,11 @@ class LogPosition:
     index: int
     term: int
     configuration: Configuration
+
+
+def read_log_position(replicated_log: RaftLog) -> LogPosition:
+    index, term = replicated_log.applied_position()
+    return LogPosition(index, term, replicated_log.membership().configuration)
 
 
 @dataclass(frozen=True, slots=True)
