@@ -1,7 +1,7 @@
 """The permission that each command, gRPC method, HTTP route and framework call requires."""
 
 import dataclasses
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -31,14 +31,10 @@ from trimast.master.registry.ownership import (
 )
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import RequestKill
-from trimast.model.access import Verb, validate_run
-from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
 from trimast.model.status import RECENT_LOG_PATH
-from trimast.net.messages import BadMessage
-from trimast.protos.mesos.v1 import mesos_pb2
-from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 _CLUSTER_COMMANDS: Final = (
     *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),
@@ -161,40 +157,6 @@ MASTER_ROUTES: Final = Routes(
 )
 
 
-_Call: Final = scheduler_pb2.Call
-_MULTI_ROLE: Final = mesos_pb2.FrameworkInfo.Capability.MULTI_ROLE
-
-
-def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
-    """Raise BadMessage if a framework's call uses a role or Unix user that is not allowed."""
-    grant = principal.grant
-    if grant is None or not (grant.roles or grant.users):
-        return
-    # Calls that name no role use the granted ones. The framework's own roles were checked when it
-    # subscribed.
-    roles = list(grant.roles) or [DEFAULT_ROLE]
-    users = list(_unix_users(call))
-    if call.type in {_Call.SUBSCRIBE, _Call.UPDATE_FRAMEWORK}:
-        info = _info(call)
-        may_have_none = any(capability.type == _MULTI_ROLE for capability in info.capabilities)
-        if info.roles or not may_have_none:
-            roles = list(info.roles) or [info.role or DEFAULT_ROLE]
-        users.append(info.user)
-    elif not users:
-        return
-    for role in roles:
-        error = validate_run(principal.name, grant, role, users)
-        if error is not None:
-            record_refused_call(call, error)
-            raise BadMessage(error)
-
-
-def record_refused_call(call: scheduler_pb2.Call, error: str) -> None:
-    """Record in the access log that the current user may not make this call."""
-    framework = call.framework_id.value or _info(call).name
-    record_refused(f"{_Call.Type.Name(call.type)} of framework {framework}", error)
-
-
 def record_if_refused(closing: CloseFrameworkStream) -> None:
     """Record in the access log that the leader closed a stream, if the cause was a refusal."""
     if closing.is_refusal:
@@ -213,26 +175,3 @@ def attach_owner(event: LeaderEvent | None) -> LeaderEvent | None:
     if principal.kind is not None:
         info = replace(info, principal=principal.by)
     return dataclasses.replace(event, info=info, by=principal.by, is_enrolled=principal.is_enrolled)
-
-
-def _info(call: scheduler_pb2.Call) -> mesos_pb2.FrameworkInfo:
-    if call.type == _Call.SUBSCRIBE:
-        return call.subscribe.framework_info
-    return call.update_framework.framework_info
-
-
-def _unix_users(call: scheduler_pb2.Call) -> Iterator[str]:
-    """Yield the Unix users that the tasks and checks of an ACCEPT name.
-
-    Tasks that name none run as the framework's Unix user.
-    """
-    if call.type != _Call.ACCEPT:
-        return
-    for operation in call.accept.operations:
-        if operation.launch_group.executor.command.user:
-            yield operation.launch_group.executor.command.user
-        for task in (*operation.launch.task_infos, *operation.launch_group.task_group.tasks):
-            checks = (task.health_check.command, task.check.command.command)
-            for command in (task.command, task.executor.command, *checks):
-                if command.user:
-                    yield command.user

@@ -15,12 +15,7 @@ from aiohttp import web
 from trimast.auth.principal import current_principal
 from trimast.master.auth.basic_auth import request_principal
 from trimast.master.auth.interceptor import Caller, CallLimits
-from trimast.master.auth.permissions import (
-    attach_owner,
-    check_framework,
-    record_if_refused,
-    record_refused_call,
-)
+from trimast.master.auth.permissions import attach_owner, record_if_refused
 from trimast.master.leader.effects import CloseFrameworkStream, ConfirmStates
 from trimast.master.leader.events import (
     FrameworkDisconnected,
@@ -31,6 +26,7 @@ from trimast.master.leader.events import (
     TeardownRequested,
 )
 from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.call_permissions import check_framework, record_refused_call
 from trimast.master.mesos.forwarder import STREAM_ID, CallForwarder, hang_up, refuse_if_gone
 from trimast.master.mesos.live_stream import LiveStream
 from trimast.master.mesos.master_info import master_info

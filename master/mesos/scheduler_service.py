@@ -8,15 +8,11 @@ from typing import Any
 import grpc.aio
 
 from trimast.auth.principal import current_principal
-from trimast.master.auth.permissions import (
-    attach_owner,
-    check_framework,
-    record_if_refused,
-    record_refused_call,
-)
+from trimast.master.auth.permissions import attach_owner, record_if_refused
 from trimast.master.leader.effects import CloseFrameworkStream, ConfirmStates
 from trimast.master.leader.events import FrameworkDisconnected, FrameworkSubscribed, LeaderEvent
 from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.call_permissions import check_framework, record_refused_call
 from trimast.master.mesos.master_info import master_info
 from trimast.master.mesos.scheduler_codec import (
     StreamEffect,

@@ -2,7 +2,7 @@
 
 from tests.conformance.scenarios import OPERATOR, PROTOBUF, Served
 from tests.conformance.strict_client import Client
-from trimast.cli.auth.revoke import release_reservations, reservations_of
+from trimast.cli.mesos.reservations import release_reservations, reservations_of
 from trimast.framework.operations import create_volume, reserve
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.net.http_peer import HttpPeer

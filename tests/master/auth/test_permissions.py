@@ -17,7 +17,6 @@ from trimast.auth.principal import Principal, acting_for
 from trimast.master.auth.permissions import (
     MASTER_ROUTES,
     attach_owner,
-    check_framework,
     record_if_refused,
     validate_event_access,
 )
@@ -29,6 +28,7 @@ from trimast.master.leader.events import (
     PauseRequested,
 )
 from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.call_permissions import check_framework
 from trimast.master.registry.agents import DrainAgent, RemoveAgent
 from trimast.master.registry.apply import apply
 from trimast.master.registry.auth import EnrollIdentity, FinishRotation

@@ -1,0 +1,1 @@
+"""Requests of the command line that use the operator API of Mesos."""
