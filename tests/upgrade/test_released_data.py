@@ -2,9 +2,11 @@
 
 The archive has the directory of a master and the journal of its agent, copied from a running local
 cluster with the service `web`, the cron job `nightly` and one finished job. The snapshot is the one
-that the tests of that release had recorded.
+that the tests of that release had recorded. The launcher's journal has a record of each kind, which
+the class `Journal` of that release has written.
 """
 
+import shutil
 import subprocess
 from pathlib import Path
 from signal import SIGINT
@@ -16,6 +18,8 @@ from msgspec import Raw, msgpack
 from tests.harness.agent.job_tasks import order_for, over_the_link
 from tests.harness.agent.one_agent import INFO, RULES
 from trimast.agent.core.recovery import recover
+from trimast.agent.launcher.journal import Journal
+from trimast.agent.launcher.messages import LaunchPhase, Totals
 from trimast.agent.server.journal import read_journal
 from trimast.master.recovery.data_directories import inspect_directory, registry_after
 from trimast.master.server.registry_codec import SnapshotDecoder
@@ -58,6 +62,22 @@ def test_a_task_in_a_journal_keeps_its_options(cluster: Path) -> None:
     assert metadata.merges_stderr
     assert metadata.watch is not None
     assert metadata.watch.secret_variables == ("PASSWORD",)
+
+
+def test_a_launcher_finds_the_tasks_of_its_predecessor(tmp_path: Path) -> None:
+    shutil.copy(RECORDED / "launcher-journal-1.0.0", tmp_path / "journal")
+    journal = Journal(str(tmp_path))
+    journal.close()
+    assert journal.damage == []
+    running, killed, starting = journal.launches.values()
+    assert running.name == ((JOBS, "running.0.0"), 1)
+    assert (running.pid, running.start_ticks, running.boot_id) == (101, 5000, "boot-1")
+    assert (running.directory, running.cgroup) == ("/sandboxes/running.0.0", "running.0.0")
+    assert (running.is_live, running.has_new_cgroup, running.survives_oom) == (True, True, True)
+    assert (killed.phase, killed.signal, killed.mark) == (LaunchPhase.ENDED, 9, "kill")
+    assert killed.memory == (None, 2, 3)
+    assert killed.totals == Totals(run_ms=4, peak_bytes=5, cpu_ms=6)
+    assert (starting.pid, starting.cgroup, starting.launcher) == (0, "starting.0.0", "99-4000")
 
 
 def test_every_record_of_a_snapshot_is_read() -> None:
