@@ -43,9 +43,12 @@ def record_usage(
         key = use
         if use not in uses and len(uses) >= USES_MAX:
             key = use._replace(work="")
-        used = ((name, milli * ms // 1000) for name, milli in amounts.scalars)
-        total = uses.get(key, NOTHING) + Resources(tuple(row for row in used if row[1]))
-        uses[key] = Resources(tuple((name, min(milli, USED_MAX)) for name, milli in total.scalars))
+        # Every master runs this for every task, so it builds only one `Resources`.
+        totals = dict(uses.get(key, NOTHING).scalars)
+        for name, milli in amounts.scalars:
+            if used := milli * ms // 1000:
+                totals[name] = min(totals.get(name, 0) + used, USED_MAX)
+        uses[key] = Resources(tuple(sorted(totals.items())))
 
 
 def _split_by_day(start_ms: int, end_ms: int) -> Iterator[tuple[int, int]]:
