@@ -270,6 +270,22 @@ def test_only_entry_points_of_the_scheduler_see_the_whole_state() -> None:
     assert problems_in(scheduler, problems_of) == []
 
 
+def test_the_messages_of_mesos_stay_in_their_directories() -> None:
+    # The SDK for frameworks is a client of the Mesos API, and version 1 of the link contained it.
+    exceptions = ("trimast/framework/", "trimast/link/compat/")
+    messages = {"trimast.protos.mesos", "trimast.mesos.codecs"}
+
+    def problems_of(path: Path) -> Iterator[str]:
+        name = name_of(path)
+        if "/mesos/" in name or name.startswith(exceptions):
+            return
+        for module in imported_modules(path):
+            if is_allowed(module, messages):
+                yield f"only a mesos/ directory may import {module}"
+
+    assert problems_in(sources(), problems_of) == []
+
+
 def test_the_mesos_codecs_know_nothing_of_the_agent_link() -> None:
     def problems_of(path: Path) -> Iterator[str]:
         if path.parent.name == "codecs" and "agent_link" in path.read_text(encoding="utf-8"):

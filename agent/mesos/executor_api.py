@@ -32,22 +32,18 @@ from trimast.agent.mesos.executor_streams import ExecutorStream, ExecutorStreams
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.mesos.calls import JSON, Refusal, accepted_type, encoded, read_call
 from trimast.mesos.codecs.agents import agent_info_to_proto
-from trimast.mesos.codecs.resources import check_resource_count, resources_from_proto
-from trimast.mesos.codecs.statuses import (
-    EXIT_CODE_LABEL,
-    SIGNAL_LABEL,
-    UUID_BYTES,
-    status_from_proto,
-)
+from trimast.mesos.codecs.resources import resources_from_proto
+from trimast.mesos.codecs.statuses import status_from_proto
 from trimast.mesos.codecs.tasks import executor_info_to_proto, task_info_to_proto
 from trimast.mesos.listings import fit_attributes, listed_framework
 from trimast.mesos.recordio import to_record
 from trimast.mesos.resource_formats import fit_resources
 from trimast.model.addresses import address_in
 from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey, validate_id
+from trimast.model.status_update import RESERVED_LABELS, UUID_BYTES
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.messages import BadMessage, missing_fields
+from trimast.net.messages import BadMessage, check_resource_count, missing_fields
 from trimast.process.clock import wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.executor import executor_pb2
@@ -391,7 +387,7 @@ def _status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus, now_ms: int) 
     kept.labels.labels.extend(
         label
         for label in status.labels.labels
-        if label.key not in {EXIT_CODE_LABEL, SIGNAL_LABEL}  # Only the agent sets these.
+        if label.key not in RESERVED_LABELS  # Only the agent sets these.
     )
     update = status_from_proto(kept, FrameworkId(call.framework_id.value))
     address = "" if update.container is None else update.container.ip_address

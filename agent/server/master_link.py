@@ -70,7 +70,8 @@ _NOT_PROTOBUF: Final[Order] = UnreadableOrder(("a message that is not valid prot
 class _Outbox:
     """The unsent messages of one link. Reports of one event loop iteration share a message."""
 
-    def __init__(self) -> None:
+    def __init__(self, link_version: int) -> None:
+        self._link_version = link_version
         self._messages: deque[agent_link_pb2.AgentMessage] = deque()
         self._reports = UnsentReports()
         self._filled = asyncio.Event()
@@ -85,7 +86,7 @@ class _Outbox:
             case MessageFromExecutor() if len(self._messages) >= OUTBOX_MESSAGES_MAX:
                 return  # Delivery of executor messages is best effort.
             case _:
-                self._messages.extend(message_to_protos(message))
+                self._messages.extend(message_to_protos(message, self._link_version))
         self._filled.set()
 
     async def take(self) -> agent_link_pb2.AgentMessage:
@@ -94,7 +95,8 @@ class _Outbox:
             self._filled.clear()
             await self._filled.wait()
         if not self._messages:
-            self._messages.extend(reports_to_protos(self._reports.take(REPORTS_PER_MESSAGE_MAX)))
+            reports = self._reports.take(REPORTS_PER_MESSAGE_MAX)
+            self._messages.extend(reports_to_protos(reports, self._link_version))
         return self._messages.popleft()
 
 
@@ -214,7 +216,7 @@ class MasterLink:
         self._stop_searching()
         self._link_id = link_id = LinkId(self._link_id + 1)
         self._invitation = invitation
-        self._outbox = _Outbox()
+        self._outbox = _Outbox(invitation.link_version)
         self._standby.is_linked = True
         self.leader_host = host_in(invitation.address)
         log.info(

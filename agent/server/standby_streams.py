@@ -39,12 +39,14 @@ class Invitation:
     """A stream on which a leader expects the agent's hello.
 
     Attributes:
+        link_version: The newest version of the link that the master understands.
         messages: The rest of the stream. gRPC yields None for a message that is not protobuf.
     """
 
     master_id: str
     address: str
     epoch: int
+    link_version: int
     channel: grpc.aio.Channel
     call: Call
     messages: AsyncIterator[agent_link_pb2.MasterMessage | None]
@@ -170,6 +172,7 @@ class StandbyStreams:
                             master_id=master_id,
                             address=address,
                             epoch=message.epoch,
+                            link_version=greeting.link_version or 1,
                             channel=channel,
                             call=call,
                             messages=messages,

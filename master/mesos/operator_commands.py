@@ -27,7 +27,7 @@ from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.master.views.role_warnings import validate_guarantees
 from trimast.mesos.calls import Refusal
-from trimast.mesos.codecs.resources import check_resource_count, resources_from_proto, scalar_milli
+from trimast.mesos.codecs.resources import resources_from_proto, scalar_milli
 from trimast.model.addresses import address_in
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import AgentId, FrameworkId
@@ -35,7 +35,7 @@ from trimast.model.operation import Operation, OperationKind
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_kind import is_plain, kinds_in
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
-from trimast.net.messages import BadMessage
+from trimast.net.messages import BadMessage, check_resource_count
 from trimast.process.clock import wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.maintenance import maintenance_pb2

@@ -19,8 +19,7 @@ from trimast.mesos.codecs.offers import (
     operation_update_to_proto,
     resources_of,
 )
-from trimast.mesos.codecs.resources import check_resource_count
-from trimast.mesos.codecs.statuses import UUID_BYTES, status_to_proto, task_state_from_number
+from trimast.mesos.codecs.statuses import status_to_proto, task_state_from_number
 from trimast.mesos.codecs.tasks import (
     COMMAND_OR_EXECUTOR,
     executor_info_from_proto,
@@ -39,9 +38,10 @@ from trimast.model.ids import (
     validate_id,
 )
 from trimast.model.operation import Operation
+from trimast.model.status_update import UUID_BYTES
 from trimast.model.task import ExecutorInfo, TaskInfo, validate_task_settings
 from trimast.net.large_input import size_of
-from trimast.net.messages import BadMessage, missing_fields, reads_a_message
+from trimast.net.messages import BadMessage, check_resource_count, missing_fields, reads_a_message
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import scheduler_link_pb2

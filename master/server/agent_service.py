@@ -1,10 +1,10 @@
 """The gRPC service for agents: one stream per agent carries reports and orders."""
 
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import aclosing
 from functools import partial
 from secrets import token_bytes
-from typing import Any, Final, NoReturn, assert_never
+from typing import Any, Final, NoReturn
 
 import grpc.aio
 import structlog
@@ -13,18 +13,19 @@ from msgspec.structs import replace
 
 from trimast.auth.codec import access_rules_to_proto, split_access_rules
 from trimast.auth.principal import Principal, current_principal
+from trimast.link.agent_messages import NOTICES, hello_from_proto
+from trimast.link.compat.mesos_messages import FRAMEWORK_CHANGED, RUN_TASK, salvage_status_report
 from trimast.link.compat.option_variables import downgrade_order
-from trimast.link.instances import RUN_INSTANCE
+from trimast.link.launches import put_launch
 from trimast.link.orders import (
-    INSTANCES_SINCE,
     KILL,
     LINK_VERSION,
+    OWN_MESSAGES_SINCE,
     PAUSE,
-    RUN_TASK,
     SINGLE_ORDERS,
     held_volume_from_proto,
 )
-from trimast.link.reports import status_report_from_proto
+from trimast.link.reports import report_from_proto
 from trimast.master.auth.grpc_users import ip_address_of
 from trimast.master.leader import events as ev
 from trimast.master.leader.events import AgentDisconnected
@@ -33,12 +34,9 @@ from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.streams import IdleStreams, Streams
-from trimast.mesos.codecs.agents import agent_info_from_proto
-from trimast.mesos.codecs.resources import check_resource_count
-from trimast.mesos.codecs.statuses import UUID_BYTES
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
-from trimast.model.agent import BrokenGpu, HeldTask
+from trimast.model.agent import HeldTask
 from trimast.model.agent_link import (
     Hello,
     KeepVolumes,
@@ -51,9 +49,14 @@ from trimast.model.agent_link import (
     StatusReports,
 )
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import JOBS, AgentId, ExecutorId, FrameworkId, TaskId, validate_id
-from trimast.model.status_update import CallCounts, StatusReason, StatusSource, StatusUpdate
-from trimast.model.strings import printable
+from trimast.model.ids import AgentId, FrameworkId, TaskId
+from trimast.model.status_update import (
+    UUID_BYTES,
+    CallCounts,
+    StatusReason,
+    StatusSource,
+    StatusUpdate,
+)
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
@@ -143,7 +146,10 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         if message is None or monotonic_ms() - created_ms > GREETING_CACHED_MS:
             agents = max(self._cluster_size(), self._admission.waiting + len(self._links))
             greeting = pb.Greeting(
-                master=self._describe_master(), agents=agents, is_invitation=bool(epoch)
+                master=self._describe_master(),
+                agents=agents,
+                is_invitation=bool(epoch),
+                link_version=LINK_VERSION,
             )
             message = pb.MasterMessage(epoch=epoch, greeting=greeting)
             if epoch:  # Invitations to earlier epochs are never sent again.
@@ -188,13 +194,15 @@ async def _in_parts(
 ) -> AsyncIterator[agent_link_pb2.AgentMessage]:
     """Split messages with many reports, so that other streams are served in between."""
     async for message in messages:
-        reports = message.reports.reports
+        field = "reports" if message.HasField("reports") else "updates"
+        reports = getattr(message, field).reports
         if len(reports) <= REPORTS_PER_BATCH_MAX:
             yield message
             continue
         for begin in range(0, len(reports), REPORTS_PER_BATCH_MAX):
-            part = reports[begin : begin + REPORTS_PER_BATCH_MAX]
-            yield agent_link_pb2.AgentMessage(reports=agent_link_pb2.StatusReports(reports=part))
+            part = pb.AgentMessage()
+            getattr(part, field).reports.extend(reports[begin : begin + REPORTS_PER_BATCH_MAX])
+            yield part
 
 
 class _Receiver:
@@ -265,11 +273,6 @@ _FIELD_OF: Final = {codec.value_type: name for name, codec in SINGLE_ORDERS.item
 _MERGEABLE: Final = (RunTask, KillTask, PauseTask, ReportsTaken)
 """Consecutive orders of these types are merged into one message."""
 _VOLUMES_PER_ORDER_MAX: Final = 1_000
-_BROKEN_GPUS_MAX: Final = 256
-_GPU_CHARS_MAX: Final = 10
-_REASON_CHARS_MAX: Final = 200
-_DETAILS: Final = ("timestamp", "labels", "limitation", "check_status", "container_status")
-"""Optional fields of a status, which are dropped if the status cannot be decoded."""
 
 
 class CannotSend(Exception):
@@ -286,43 +289,31 @@ def event_from_message(
         ip_address: The agent's IP address, or "" if it is unknown.
     """
     match message.WhichOneof("what"):
+        case "updates":
+            updates = message.updates.reports
+            return agent_link.StatusReports(link_id, tuple(map(report_from_proto, updates)))
         case "reports":
             reports = message.reports.reports
-            return agent_link.StatusReports(link_id, tuple(map(_report_from_proto, reports)))
-        case "goodbye":
-            return agent_link.Goodbye(link_id)
+            return agent_link.StatusReports(link_id, tuple(map(salvage_status_report, reports)))
         case "pong":
             return agent_link.Pong(link_id, tuple(map(_sample_from_proto, message.pong.samples)))
         case "hello":
-            return _hello_from_proto(link_id, message.hello, ip_address)
+            return hello_from_proto(message.hello, link_id, ip_address)
         case "inventory":
             held = (
                 HeldTask(FrameworkId(t.framework_id), TaskId(t.task_id), t.fence)
                 for t in message.inventory.tasks
             )
             return agent_link.Inventory(link_id, tuple(held))
-        case "disk_space":
-            return agent_link.DiskSpace(link_id, message.disk_space.is_short)
-        case "stall":
-            return agent_link.Stall(link_id, _displayable(message.stall.reason))
-        case "broken_gpus":
-            return agent_link.BrokenGpus(link_id, _broken_gpus(message.broken_gpus.gpus))
-        case "from_executor":
-            received = message.from_executor
-            framework_id, executor_id = _executor(received.framework_id, received.executor_id)
-            return agent_link.MessageFromExecutor(link_id, framework_id, executor_id, received.data)
-        case "executor_ended":
-            exited = message.executor_ended
-            framework_id, executor_id = _executor(exited.framework_id, exited.executor_id)
-            return agent_link.ExecutorExited(link_id, framework_id, executor_id, exited.status)
         case "volumes_destroyed":
             check_text(message.volumes_destroyed)
             gone = map(held_volume_from_proto, message.volumes_destroyed.volumes)
             return agent_link.VolumesDestroyed(link_id, tuple(gone))
         case None:
             raise BadMessage("the agent's message has no content that this master knows")
-        case never:
-            assert_never(never)
+        case name:
+            notice: ev.LeaderEvent = NOTICES[name].read(getattr(message, name), link_id=link_id)
+            return notice
 
 
 class _AccessMessages:
@@ -408,78 +399,20 @@ def _split_order(orders: Iterable[Order]) -> Iterator[Order]:
             yield replace(order, volumes=order.volumes[begin : begin + _VOLUMES_PER_ORDER_MAX])
 
 
-def _report_from_proto(message: pb.StatusReport) -> StatusUpdate:
-    """Decode a status report, dropping its optional details if they are malformed.
-
-    Raises:
-        BadMessage: The report is malformed even without its details.
-    """
-    try:
-        return status_report_from_proto(message)
-    except (ValueError, KeyError, OverflowError) as error:
-        for detail in _DETAILS:
-            message.status.ClearField(detail)
-        message.status.message = f"The report of the agent cannot be read completely: {error}"
-        return status_report_from_proto(message)
-
-
-def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.Hello:
-    check_text(hello)
-    check_resource_count(hello.info.attributes)
-    check_resource_count(hello.info.resources)
-    error = validate_id(hello.agent_id) if hello.agent_id else None
-    if error is not None:
-        raise BadMessage(f"agent id: {error}")
-    return agent_link.Hello(
-        link_id=link_id,
-        agent_id=AgentId(hello.agent_id) or None,
-        info=agent_info_from_proto(hello.info, boot_id=hello.boot_id, version=hello.version),
-        digest=hello.inventory_digest,
-        epoch_seen=hello.epoch_seen,
-        is_short_of_space=hello.is_short_of_space,
-        ip_address=ip_address,
-        can_bridge=hello.can_bridge,
-        broken_gpus=_broken_gpus(hello.broken_gpus),
-        volume_roots=tuple(hello.volume_roots),
-        stall=_displayable(hello.stall),
-    )
-
-
 def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:
     calls = CallCounts(message.calls_done, message.calls_failed)
     cpu_milli = message.cpu_milli if message.HasField("cpu_milli") else None
     return agent_link.TaskSample(TaskId(message.task_id), calls, cpu_milli)
 
 
-def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
-    """Decode broken GPUs as bounded, printable strings, since they are stored and displayed."""
-    found = {
-        printable(message.gpu)[:_GPU_CHARS_MAX]: _displayable(message.why)
-        for message in messages[:_BROKEN_GPUS_MAX]
-    }
-    return tuple(BrokenGpu(gpu, reason) for gpu, reason in found.items())
-
-
-def _displayable(reason: str) -> str:
-    return printable(reason)[:_REASON_CHARS_MAX]
-
-
-def _executor(framework_id: str, executor_id: str) -> tuple[FrameworkId, ExecutorId]:
-    for what, text in (("framework", framework_id), ("executor", executor_id)):
-        error = validate_id(text)
-        if error is not None:
-            raise BadMessage(f"{what} id: {error}")
-    return FrameworkId(framework_id), ExecutorId(executor_id)
-
-
 def _put(message: pb.MasterMessage, order: Order, link_version: int) -> None:
     match order:
-        case RunTask() if order.framework_id != JOBS:
-            RUN_TASK.fill(message.run.tasks.add(), order)
-        case RunTask() if link_version < INSTANCES_SINCE:
-            RUN_TASK.fill(message.run.tasks.add(), downgrade_order(order))
+        case RunTask() if link_version >= OWN_MESSAGES_SINCE:
+            put_launch(message.launches.tasks.add(), order)
         case RunTask():
-            RUN_INSTANCE.fill(message.run_instances.instances.add(), order)
+            RUN_TASK.fill(message.run.tasks.add(), downgrade_order(order))
+        case agent_link.FrameworkChanged() if link_version < OWN_MESSAGES_SINCE:
+            FRAMEWORK_CHANGED.fill(message.framework_changed, order)
         case KillTask():
             KILL.fill(message.kill.tasks.add(), order)
         case PauseTask():

@@ -25,14 +25,18 @@ from trimast.master.registry.apply import apply
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.agent_service import event_from_message
 from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
+from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
+from trimast.mesos.codecs.statuses import status_from_proto, status_to_proto
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import message_to_json
 from trimast.mesos.recordio import BadRecord, RecordReader, to_record
 from trimast.mesos.zookeeper.nodes import nodes_for
 from trimast.mesos.zookeeper.server import Session
 from trimast.mesos.zookeeper.wire import BadRequest
+from trimast.model.agent_link import Hello, LinkId, StatusReports
 from trimast.model.command import Uri, validate_uri
 from trimast.model.jobs.routes import parse_routes
 from trimast.model.resource_syntax import resources_from_text
@@ -43,6 +47,7 @@ from trimast.protos.mesos.v1.agent import agent_pb2
 from trimast.protos.mesos.v1.executor import executor_pb2
 from trimast.protos.mesos.v1.master import master_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.protos.trimast.v1.agent_link_pb2 import AgentMessage
 from trimast.replication.storage import configuration_codec, entry, wal_format
 from trimast.replication.transport import wire
 
@@ -70,6 +75,19 @@ def scheduler_call(data: bytes) -> None:
     with contextlib.suppress(BadMessage):
         check_text(call)
         event_from_call(_STREAM, call)
+
+
+def agent_message(data: bytes) -> None:
+    """All that a master accepts from an agent can be passed on to frameworks."""
+    try:
+        event = event_from_message(LinkId(1), AgentMessage.FromString(data))
+    except (BadMessage, DecodeError):
+        return
+    if isinstance(event, Hello):
+        resources_from_proto(agent_info_to_proto(event.info).resources)
+    if isinstance(event, StatusReports):
+        for update in event.reports:
+            status_from_proto(status_to_proto(update), update.framework_id)
 
 
 def recordio(data: bytes) -> None:
@@ -208,6 +226,8 @@ _PARSERS: Final[Mapping[str, Target]] = {
     "json_master_call": json_call(master_pb2.Call),
     "json_agent_call": json_call(agent_pb2.Call),
     "scheduler_call": scheduler_call,
+    "agent_hello": agent_message,
+    "agent_reports": agent_message,
     "recordio": recordio,
     "resources_text": resources_text,
     "resource_arithmetic": resource_arithmetic,

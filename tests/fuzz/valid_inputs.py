@@ -6,14 +6,17 @@ from typing import Final
 
 from dns.message import make_query
 
+from tests.harness.agent.full_messages import FULL_HELLO, FULL_REPORT
 from tests.harness.mesos.zookeeper_requests import set_watches
 from trimast.agent.core.records import EpochSeen, records_to_bytes
 from trimast.agent.launcher.journal_format import frame
+from trimast.agent.server.link_codec import message_to_protos
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import ConfirmQuorum
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.recordio import to_record
+from trimast.model.agent_link import StatusReports
 from trimast.model.resource_syntax import resources_from_text
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
@@ -69,12 +72,15 @@ def a_log_record() -> bytes:
 
 
 MEMBERS: Final = Configuration(2, {"m1": Member("disk", PeerAddress("127.0.0.1", 5053))})
+REPORTS: Final = StatusReports(FULL_HELLO.link_id, (FULL_REPORT,))
 SOUND: Final[Mapping[str, bytes]] = {
     "json_scheduler_call": a_json_call(),
     "json_executor_call": b'{"type":"HEARTBEAT","executor_id":{"value":"e"}}',
     "json_master_call": b'{"type":"GET_STATE"}',
     "json_agent_call": b'{"type":"GET_CONTAINERS","get_containers":{"show_nested":"true"}}',
     "scheduler_call": a_call(),
+    "agent_hello": next(message_to_protos(FULL_HELLO)).SerializeToString(),
+    "agent_reports": next(message_to_protos(REPORTS)).SerializeToString(),
     "recordio": to_record(b"one") + to_record(b"") + to_record(b"three" * 9),
     "resources_text": RESOURCES.encode(),
     "resource_arithmetic": an_offer(),

@@ -2,21 +2,19 @@
 
 from typing import Any, Final
 
-from trimast.mesos.codecs.frameworks import framework_info_from_proto, framework_info_to_proto
-from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
+from trimast.link.launches import FRAMEWORK
 from trimast.model import agent_link
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import validate_id
-from trimast.model.task import TaskInfo
 from trimast.net.message_map import Converter, MessageMap
 from trimast.net.messages import BadMessage
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 LINK_VERSION: Final = 2
-"""The version of the link that agents of this release announce; see `Hello.link_version`."""
-INSTANCES_SINCE: Final = 2
-"""The first version of the link with `RunInstances`."""
+"""The version of the link that this release announces; see `Hello.link_version`."""
+OWN_MESSAGES_SINCE: Final = 2
+"""The first version of the link without messages of Mesos."""
 
 
 def held_volume_to_proto(volume: HeldVolume) -> pb.HeldVolume:
@@ -47,20 +45,13 @@ def kept_volume_from_proto(message: pb.KeptVolume) -> VolumeRecord:
 KILL: Final = MessageMap(agent_link.KillTask, pb.KillTask)
 PAUSE: Final = MessageMap(agent_link.PauseTask, pb.PauseTask)
 _VOLUMES: Final = {VolumeRecord: Converter(kept_volume_to_proto, kept_volume_from_proto)}
-_FRAMEWORKS: Final = {FrameworkInfo: Converter(framework_info_to_proto, framework_info_from_proto)}
-RUN_TASK: Final = MessageMap(
-    agent_link.RunTask,
-    pb.RunTask,
-    {TaskInfo: Converter(task_info_to_proto, task_info_from_proto), **_FRAMEWORKS},
-    exclude=("decode_error", "options"),
-)
-"""The order for a task of a framework. That for a job is in instances.py."""
+_FRAMEWORKS: Final = {FrameworkInfo: FRAMEWORK}
 SINGLE_ORDERS: Final[dict[str, MessageMap[Any, Any]]] = {
     "welcome": MessageMap(agent_link.Welcome, pb.Welcome),
     "taken": MessageMap(agent_link.ReportsTaken, pb.ReportsTaken),
     "to_executor": MessageMap(agent_link.ExecutorMessage, pb.ExecutorMessage),
     "shutdown": MessageMap(agent_link.ShutDownExecutor, pb.ShutDownExecutor),
-    "framework_changed": MessageMap(agent_link.FrameworkChanged, pb.FrameworkChanged, _FRAMEWORKS),
+    "framework_updated": MessageMap(agent_link.FrameworkChanged, pb.FrameworkUpdated, _FRAMEWORKS),
     "keep_volumes": MessageMap(agent_link.KeepVolumes, pb.KeepVolumes, _VOLUMES),
     "ping": MessageMap(agent_link.Ping, pb.Ping),
     "rejected": MessageMap(agent_link.AgentRejected, pb.AgentRejected),

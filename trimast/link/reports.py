@@ -1,66 +1,77 @@
 """Converts the status reports of an agent to their messages, and back."""
 
 from sys import intern
+from typing import Final
 
-from trimast.mesos.codecs.statuses import UUID_BYTES, status_from_proto, status_to_proto
-from trimast.model.ids import FrameworkId
+from trimast.link.values import LABELS, REPORTED_RESOURCES, Pairs
+from trimast.model.resources import Resources
 from trimast.model.status_update import (
     ERROR_LINE_CHARS_MAX,
-    CallCounts,
-    RunSummary,
+    RESERVED_LABELS,
+    TIMESTAMP_MS_MAX,
+    UUID_BYTES,
+    StatusReason,
     StatusUpdate,
     Upload,
 )
+from trimast.net.message_map import Converter, MessageMap
 from trimast.net.messages import BadMessage
-from trimast.protos.trimast.v1 import agent_link_pb2
+from trimast.protos.trimast.v1 import status_pb2, task_pb2
 
-_UPLOAD_TO_PROTO = {u: agent_link_pb2.RunSummary.Upload.Value(f"UPLOAD_{u.name}") for u in Upload}
-_UPLOAD_FROM_PROTO = {number: upload for upload, number in _UPLOAD_TO_PROTO.items()}
-
-
-def status_report_to_proto(update: StatusUpdate) -> agent_link_pb2.StatusReport:
-    return agent_link_pb2.StatusReport(
-        framework_id=update.framework_id,
-        status=status_to_proto(update),
-        sequence=update.sequence,
-        fence=update.fence,
-        summary=None if update.summary is None else _summary_to_proto(update.summary),
-    )
+INCOMPLETE_REPORT: Final = "The report of the agent cannot be read completely"
+_REASONS: Final = {reason.value: reason for reason in StatusReason}
+_UPLOADS: Final = {upload.value: upload for upload in Upload}
 
 
-def status_report_from_proto(message: agent_link_pb2.StatusReport) -> StatusUpdate:
-    """Convert a status report. Raise BadMessage if it has no uuid or no sequence number."""
-    if len(message.status.uuid) != UUID_BYTES or not message.sequence:
+def _read_labels(messages: list[task_pb2.Label]) -> Pairs:
+    if not messages:
+        return ()
+    labels = LABELS.read(messages)
+    return tuple((name, value) for name, value in labels if name not in RESERVED_LABELS)
+
+
+_REPORT: Final = MessageMap(
+    StatusUpdate,
+    status_pb2.StatusUpdate,
+    {
+        "framework_id": Converter(str, intern),
+        "agent_id": Converter(str, intern),
+        "timestamp_ms": Converter(int, lambda time_ms: min(max(time_ms, 0), TIMESTAMP_MS_MAX)),
+        "last_error_line": Converter(str, lambda line: line[:ERROR_LINE_CHARS_MAX]),
+        "labels": Converter(LABELS.write, _read_labels),
+        Resources: REPORTED_RESOURCES,
+        # A newer agent may know more of these, and the new state of its task must still arrive.
+        StatusReason: Converter(str, _REASONS.get),
+        Upload: Converter(str, lambda name: _UPLOADS.get(name, Upload.FAILED)),
+    },
+    exclude=("unreachable_ms",),
+)
+
+
+def report_to_proto(update: StatusUpdate) -> status_pb2.StatusUpdate:
+    return _REPORT.write(update)
+
+
+def report_from_proto(message: status_pb2.StatusUpdate) -> StatusUpdate:
+    """Convert a report, dropping its optional details if they are malformed.
+
+    Raises:
+        ValueError: The report is malformed even without its details.
+    """
+    try:
+        update = _REPORT.read(message)
+    except (ValueError, KeyError) as error:
+        message.ClearField("limitation")
+        message.ClearField("check")
+        message.message = f"{INCOMPLETE_REPORT}: {error}"
+        update = _REPORT.read(message)
+    check_report_identity(update.uuid, update.sequence)
+    return update
+
+
+def check_report_identity(uuid: bytes, sequence: int) -> None:
+    """Raise BadMessage for a report that could not be acknowledged or ordered."""
+    if len(uuid) != UUID_BYTES or not sequence:
         raise BadMessage(
             "an agent's report must have a uuid of 16 bytes and a positive sequence number"
         )
-    return status_from_proto(
-        message.status,
-        FrameworkId(intern(message.framework_id)),
-        sequence=message.sequence,
-        fence=message.fence,
-        summary=_summary_from_proto(message.summary) if message.HasField("summary") else None,
-    )
-
-
-def _summary_to_proto(summary: RunSummary) -> agent_link_pb2.RunSummary:
-    return agent_link_pb2.RunSummary(
-        run_ms=summary.run_ms,
-        peak_memory_bytes=summary.peak_memory_bytes,
-        cpu_ms=summary.cpu_ms,
-        last_error_line=summary.last_error_line,
-        upload=_UPLOAD_TO_PROTO[summary.upload],
-        calls_done=summary.calls.done,
-        calls_failed=summary.calls.failed,
-    )
-
-
-def _summary_from_proto(message: agent_link_pb2.RunSummary) -> RunSummary:
-    return RunSummary(
-        run_ms=message.run_ms,
-        peak_memory_bytes=message.peak_memory_bytes,
-        cpu_ms=message.cpu_ms,
-        last_error_line=message.last_error_line[:ERROR_LINE_CHARS_MAX],
-        upload=_UPLOAD_FROM_PROTO.get(message.upload, Upload.FAILED),
-        calls=CallCounts(message.calls_done, message.calls_failed),
-    )

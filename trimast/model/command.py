@@ -271,7 +271,11 @@ def validate_command(command: CommandInfo, *, has_image: bool = False) -> str | 
     """
     if not command.value and (command.shell or not has_image):
         return "has no value"
-    for text in (command.value, *command.arguments):
+    texts = (command.value, *command.arguments)
+    # If all parts are valid as one argument, each of them is. This is the usual case, and is fast.
+    if validate_argument("".join((*texts, *map("=".join, command.environment)))) is None:
+        return None
+    for text in texts:
         if error := validate_argument(text):
             return f"has an argument that {error}"
     for name, text in command.environment:

@@ -9,9 +9,13 @@ from functools import lru_cache
 from typing import Final
 from urllib.parse import quote, unquote
 
+from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.resources import Resources, Span
 from trimast.model.value import Value
 
+RESERVATION_CHARS_MAX: Final = 10_000
+"""The limit of a reservation's role, principal and labels, which are part of a resource's name."""
+RESERVATION_LABELS_MAX: Final = 100
 _MARKS: Final = frozenset("()[]{}:;,=%")
 _SHORT_CHARS_MAX: Final = 1_024
 
@@ -63,6 +67,20 @@ def validate_resource_name(name: str) -> str | None:
     if marks:
         return f"has {' '.join(marks)}, which a name must not contain"
     return None
+
+
+def validate_kind_text(text: str) -> str | None:
+    """Return an error unless `text` is the `Kind.text` of a kind that may exist, or None."""
+    if len(text) > RESERVATION_CHARS_MAX:
+        return f"has more than {RESERVATION_CHARS_MAX} characters"
+    kind = kind_of(text)
+    if not kind.name:
+        return "has no name"
+    if kind.text != text or kind.role == DEFAULT_ROLE:
+        return "has a malformed reservation"
+    if len(kind.labels) > RESERVATION_LABELS_MAX:
+        return f"has more than {RESERVATION_LABELS_MAX} labels"
+    return validate_resource_name(kind.name)
 
 
 def kind_of(text: str) -> Kind:

@@ -12,6 +12,14 @@ from trimast.model.value import Value
 
 GPUS_LABEL: Final = "trimast.gpus"
 """The label with the numbers of the GPUs that an agent has given to a task, like 0,2."""
+UUID_BYTES: Final = 16
+TIMESTAMP_MS_MAX: Final = 2**53
+"""Executors choose their timestamps, and the log stores only 64 bits."""
+EXIT_CODE_LABEL: Final = "trimast.exit_code"
+SIGNAL_LABEL: Final = "trimast.signal"
+PAUSED_LABEL: Final = "trimast.paused"
+RESERVED_LABELS: Final = {EXIT_CODE_LABEL, SIGNAL_LABEL, PAUSED_LABEL}
+"""Frameworks receive fields of an update in these labels, so no update has them itself."""
 
 
 class StatusSource(StrEnum):

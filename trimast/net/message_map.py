@@ -8,6 +8,7 @@ import types
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from enum import Enum
+from functools import cache
 from textwrap import indent
 from typing import Any, Final, Generic, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
@@ -43,7 +44,8 @@ class MessageMap(Generic[ValueT, MessageT]):
 
     Args:
         converters: Custom converters for nested types. Other nested values are mapped by name.
-        exclude: Fields that only one side has, and that the caller handles.
+        exclude: Fields that only one side has, and that the caller handles. Those that
+            the value requires become keyword arguments of `read`.
 
     Attributes:
         value_type: The type of the values.
@@ -69,8 +71,12 @@ class MessageMap(Generic[ValueT, MessageT]):
             sent.pop(name, None)
         statements = ["pass"]
         arguments = []
+        parameters = ["message"]
         for field in _fields_of(value_type):
             if field.name in exclude:
+                if field.default in (MISSING, NODEFAULT):
+                    parameters.append(field.name)
+                    arguments.append(f"{field.name}={field.name}")
                 continue
             target = sent.pop(field.name, None)
             if target is None:
@@ -81,10 +87,11 @@ class MessageMap(Generic[ValueT, MessageT]):
         if sent:
             raise TypeError(f"{value_type.__name__} lacks {', '.join(sent)}")
         source = "def fill(message, value):\n" + indent("\n".join(statements), "    ") + "\n"
-        source += f"def read(message):\n    return Value({', '.join(arguments)})\n"
+        source += f"def read({', '.join(parameters)}):\n"
+        source += f"    return Value({', '.join(arguments)})\n"
         exec(source, self._names)
         self.fill: Final[Callable[[MessageT, ValueT], None]] = self._names["fill"]
-        self.read: Final[Callable[[MessageT], ValueT]] = self._names["read"]
+        self.read: Final[Callable[..., ValueT]] = self._names["read"]
 
     def write(self, value: ValueT) -> MessageT:
         message = self._message_type()
@@ -117,7 +124,10 @@ class MessageMap(Generic[ValueT, MessageT]):
             value = f"{self._named(_numbers(kind, target))}[{value}]"
         if target.message_type is not None:
             return f"{field}.CopyFrom({value})"
-        return f"{field} = {value}"
+        if target.has_presence:
+            return f"{field} = {value}"
+        # An empty scalar is not sent, and the test is much cheaper than the assignment.
+        return f"if scalar := {value}:\n    {field} = scalar"
 
     def _write_repeated_source(self, kind: Any, value: str, target: FieldDescriptor) -> str:
         field = f"message.{target.name}"
@@ -161,7 +171,7 @@ class MessageMap(Generic[ValueT, MessageT]):
             numbers = _numbers(kind, target)
             return self._named({number: value for value, number in numbers.items()}.__getitem__)
         if isinstance(kind, type) and issubclass(kind, Enum):
-            return self._named(kind)
+            return self._named(cache(kind))  # Calling an enum is slow.
         return None
 
     def _nested(self, kind: Any, target: FieldDescriptor) -> "MessageMap[Any, Any] | None":

@@ -1,6 +1,6 @@
 """Validates incoming protobuf messages, and groups outgoing ones into batches."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from contextlib import suppress
 from functools import cache, wraps
 from itertools import count
@@ -11,6 +11,8 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError, Message
 from google.protobuf.message_factory import GetMessageClass
+
+RESOURCES_MAX: Final = 1_000
 
 _Arguments = ParamSpec("_Arguments")
 _Value = TypeVar("_Value")
@@ -37,6 +39,15 @@ def reads_a_message(read: Callable[_Arguments, _Value]) -> Callable[_Arguments, 
             raise BadMessage(text) from error
 
     return reading
+
+
+def check_resource_count(messages: Sized) -> None:
+    """Raise BadMessage for too many resources or attributes, which would stall a leader."""
+    if len(messages) > RESOURCES_MAX:
+        raise BadMessage(
+            f"too many resources or attributes: {len(messages)}; at most {RESOURCES_MAX} "
+            "are allowed"
+        )
 
 
 def missing_fields(message: Message) -> str:

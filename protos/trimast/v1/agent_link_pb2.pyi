@@ -5,6 +5,8 @@ Messages between agents and masters, over one stream for each link.
 
 An agent opens a stream to every master, and waits. When the leader invites it, the agent sends a
 hello, and the leader registers or rejects it. That stream is then the link.
+
+Each side announces its version of the link, and is sent only what that version has.
 """
 
 from collections import abc as _abc
@@ -15,7 +17,8 @@ from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from trimast.protos.mesos.v1 import mesos_pb2 as _mesos_pb2
 from trimast.protos.trimast.v1 import access_pb2 as _access_pb2
 from trimast.protos.trimast.v1 import cluster_pb2 as _cluster_pb2
-from trimast.protos.trimast.v1 import instance_pb2 as _instance_pb2
+from trimast.protos.trimast.v1 import status_pb2 as _status_pb2
+from trimast.protos.trimast.v1 import task_pb2 as _task_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -98,7 +101,7 @@ class AgentMessage(_message.Message):
 
     HELLO_FIELD_NUMBER: _builtins.int
     INVENTORY_FIELD_NUMBER: _builtins.int
-    REPORTS_FIELD_NUMBER: _builtins.int
+    UPDATES_FIELD_NUMBER: _builtins.int
     PONG_FIELD_NUMBER: _builtins.int
     FROM_EXECUTOR_FIELD_NUMBER: _builtins.int
     EXECUTOR_ENDED_FIELD_NUMBER: _builtins.int
@@ -107,12 +110,13 @@ class AgentMessage(_message.Message):
     BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     GOODBYE_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
+    REPORTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
     @_builtins.property
     def inventory(self) -> Global___Inventory: ...
     @_builtins.property
-    def reports(self) -> Global___StatusReports: ...
+    def updates(self) -> Global___StatusUpdates: ...
     @_builtins.property
     def pong(self) -> Global___Pong: ...
     @_builtins.property
@@ -129,12 +133,16 @@ class AgentMessage(_message.Message):
     def goodbye(self) -> Global___Goodbye: ...
     @_builtins.property
     def stall(self) -> Global___Stall: ...
+    @_builtins.property
+    def reports(self) -> Global___StatusReports:
+        """Only in version 1."""
+
     def __init__(
         self,
         *,
         hello: Global___Hello | None = ...,
         inventory: Global___Inventory | None = ...,
-        reports: Global___StatusReports | None = ...,
+        updates: Global___StatusUpdates | None = ...,
         pong: Global___Pong | None = ...,
         from_executor: Global___ExecutorMessage | None = ...,
         executor_ended: Global___ExecutorExited | None = ...,
@@ -143,12 +151,13 @@ class AgentMessage(_message.Message):
         broken_gpus: Global___BrokenGpus | None = ...,
         goodbye: Global___Goodbye | None = ...,
         stall: Global___Stall | None = ...,
+        reports: Global___StatusReports | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "stall", b"stall", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "stall", b"stall", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "stall", b"stall", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "stall", b"stall", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "reports", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "reports"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -160,7 +169,7 @@ class MasterMessage(_message.Message):
 
     EPOCH_FIELD_NUMBER: _builtins.int
     WELCOME_FIELD_NUMBER: _builtins.int
-    RUN_FIELD_NUMBER: _builtins.int
+    LAUNCHES_FIELD_NUMBER: _builtins.int
     KILL_FIELD_NUMBER: _builtins.int
     TAKEN_FIELD_NUMBER: _builtins.int
     PING_FIELD_NUMBER: _builtins.int
@@ -170,15 +179,16 @@ class MasterMessage(_message.Message):
     SHUTDOWN_FIELD_NUMBER: _builtins.int
     KEEP_VOLUMES_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
-    FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
-    RUN_INSTANCES_FIELD_NUMBER: _builtins.int
+    FRAMEWORK_UPDATED_FIELD_NUMBER: _builtins.int
     GREETING_FIELD_NUMBER: _builtins.int
+    RUN_FIELD_NUMBER: _builtins.int
+    FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The epoch of the leader. Agents reject lower epochs than they have seen."""
     @_builtins.property
     def welcome(self) -> Global___Welcome: ...
     @_builtins.property
-    def run(self) -> Global___RunTasks: ...
+    def launches(self) -> Global___Launches: ...
     @_builtins.property
     def kill(self) -> Global___KillTasks: ...
     @_builtins.property
@@ -198,17 +208,21 @@ class MasterMessage(_message.Message):
     @_builtins.property
     def access(self) -> Global___AccessRules: ...
     @_builtins.property
-    def framework_changed(self) -> Global___FrameworkChanged: ...
-    @_builtins.property
-    def run_instances(self) -> Global___RunInstances: ...
+    def framework_updated(self) -> Global___FrameworkUpdated: ...
     @_builtins.property
     def greeting(self) -> Global___Greeting: ...
+    @_builtins.property
+    def run(self) -> Global___RunTasks:
+        """Only in version 1."""
+
+    @_builtins.property
+    def framework_changed(self) -> Global___FrameworkChanged: ...
     def __init__(
         self,
         *,
         epoch: _builtins.int = ...,
         welcome: Global___Welcome | None = ...,
-        run: Global___RunTasks | None = ...,
+        launches: Global___Launches | None = ...,
         kill: Global___KillTasks | None = ...,
         taken: Global___ReportsTaken | None = ...,
         ping: Global___Ping | None = ...,
@@ -218,15 +232,16 @@ class MasterMessage(_message.Message):
         shutdown: Global___ShutDownExecutor | None = ...,
         keep_volumes: Global___KeepVolumes | None = ...,
         access: Global___AccessRules | None = ...,
-        framework_changed: Global___FrameworkChanged | None = ...,
-        run_instances: Global___RunInstances | None = ...,
+        framework_updated: Global___FrameworkUpdated | None = ...,
         greeting: Global___Greeting | None = ...,
+        run: Global___RunTasks | None = ...,
+        framework_changed: Global___FrameworkChanged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "run_instances", b"run_instances", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "run_instances", b"run_instances", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_changed", "run_instances", "greeting"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "greeting", "run", "framework_changed"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -243,9 +258,12 @@ class Greeting(_message.Message):
     MASTER_FIELD_NUMBER: _builtins.int
     AGENTS_FIELD_NUMBER: _builtins.int
     IS_INVITATION_FIELD_NUMBER: _builtins.int
+    LINK_VERSION_FIELD_NUMBER: _builtins.int
     agents: _builtins.int
     """The size of the cluster, by which agents scale their pauses."""
     is_invitation: _builtins.bool
+    link_version: _builtins.int
+    """The newest version of the link that the master understands; see Hello."""
     @_builtins.property
     def master(self) -> _cluster_pb2.GetLeaderReply: ...
     def __init__(
@@ -254,10 +272,11 @@ class Greeting(_message.Message):
         master: _cluster_pb2.GetLeaderReply | None = ...,
         agents: _builtins.int = ...,
         is_invitation: _builtins.bool = ...,
+        link_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["master", b"master"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "is_invitation", b"is_invitation", "master", b"master"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "is_invitation", b"is_invitation", "link_version", b"link_version", "master", b"master"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -270,9 +289,7 @@ class Hello(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     AGENT_ID_FIELD_NUMBER: _builtins.int
-    INFO_FIELD_NUMBER: _builtins.int
-    BOOT_ID_FIELD_NUMBER: _builtins.int
-    VERSION_FIELD_NUMBER: _builtins.int
+    DESCRIPTION_FIELD_NUMBER: _builtins.int
     EPOCH_SEEN_FIELD_NUMBER: _builtins.int
     INVENTORY_DIGEST_FIELD_NUMBER: _builtins.int
     IS_SHORT_OF_SPACE_FIELD_NUMBER: _builtins.int
@@ -281,10 +298,11 @@ class Hello(_message.Message):
     VOLUME_ROOTS_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
     LINK_VERSION_FIELD_NUMBER: _builtins.int
+    INFO_FIELD_NUMBER: _builtins.int
+    BOOT_ID_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
-    boot_id: _builtins.str
-    version: _builtins.str
     epoch_seen: _builtins.int
     """The highest epoch that the agent has seen; 0 for none."""
     inventory_digest: _builtins.bytes
@@ -299,10 +317,10 @@ class Hello(_message.Message):
     """The newest version of the link that the agent understands. It also understands all earlier
     ones, so the master chooses. Release 1.0 has version 1, and omits this field.
     """
+    boot_id: _builtins.str
+    version: _builtins.str
     @_builtins.property
-    def info(self) -> _mesos_pb2.AgentInfo:
-        """The hostname, port, resources and attributes; `id` is omitted."""
-
+    def description(self) -> Global___AgentDescription: ...
     @_builtins.property
     def broken_gpus(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokenGpu]:
         """As in BrokenGpus."""
@@ -311,13 +329,15 @@ class Hello(_message.Message):
     def volume_roots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The directories that images may mount."""
 
+    @_builtins.property
+    def info(self) -> _mesos_pb2.AgentInfo:
+        """Only in version 1, instead of the description."""
+
     def __init__(
         self,
         *,
         agent_id: _builtins.str = ...,
-        info: _mesos_pb2.AgentInfo | None = ...,
-        boot_id: _builtins.str = ...,
-        version: _builtins.str = ...,
+        description: Global___AgentDescription | None = ...,
         epoch_seen: _builtins.int = ...,
         inventory_digest: _builtins.bytes = ...,
         is_short_of_space: _builtins.bool = ...,
@@ -326,14 +346,75 @@ class Hello(_message.Message):
         volume_roots: _abc.Iterable[_builtins.str] | None = ...,
         stall: _builtins.str = ...,
         link_version: _builtins.int = ...,
+        info: _mesos_pb2.AgentInfo | None = ...,
+        boot_id: _builtins.str = ...,
+        version: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["info", b"info"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "link_version", b"link_version", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "description", b"description", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "link_version", b"link_version", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Hello: _TypeAlias = Hello  # noqa: Y015
+
+@_typing.final
+class AgentDescription(_message.Message):
+    """See AgentInfo in trimast/model/agent.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Attribute(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        NAME_FIELD_NUMBER: _builtins.int
+        TEXT_FIELD_NUMBER: _builtins.int
+        name: _builtins.str
+        text: _builtins.str
+        def __init__(
+            self,
+            *,
+            name: _builtins.str = ...,
+            text: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "text", b"text"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    HOSTNAME_FIELD_NUMBER: _builtins.int
+    HTTP_PORT_FIELD_NUMBER: _builtins.int
+    RESOURCES_FIELD_NUMBER: _builtins.int
+    ATTRIBUTES_FIELD_NUMBER: _builtins.int
+    BOOT_ID_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    hostname: _builtins.str
+    http_port: _builtins.int
+    boot_id: _builtins.str
+    version: _builtins.str
+    @_builtins.property
+    def resources(self) -> _task_pb2.Resources: ...
+    @_builtins.property
+    def attributes(self) -> _containers.RepeatedCompositeFieldContainer[Global___AgentDescription.Attribute]: ...
+    def __init__(
+        self,
+        *,
+        hostname: _builtins.str = ...,
+        http_port: _builtins.int = ...,
+        resources: _task_pb2.Resources | None = ...,
+        attributes: _abc.Iterable[Global___AgentDescription.Attribute] | None = ...,
+        boot_id: _builtins.str = ...,
+        version: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["resources", b"resources"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "boot_id", b"boot_id", "hostname", b"hostname", "http_port", b"http_port", "resources", b"resources", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AgentDescription: _TypeAlias = AgentDescription  # noqa: Y015
 
 @_typing.final
 class Stall(_message.Message):
@@ -522,98 +603,16 @@ class HeldTask(_message.Message):
 Global___HeldTask: _TypeAlias = HeldTask  # noqa: Y015
 
 @_typing.final
-class RunInstances(_message.Message):
-    """Tasks of jobs, since version 2 of the link."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    INSTANCES_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunInstance]: ...
-    def __init__(
-        self,
-        *,
-        instances: _abc.Iterable[Global___RunInstance] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["instances", b"instances"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___RunInstances: _TypeAlias = RunInstances  # noqa: Y015
-
-@_typing.final
-class RunInstance(_message.Message):
-    """The fields are as in RunTask. An agent refuses the task if it does not know one of them."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
-    TASK_FIELD_NUMBER: _builtins.int
-    FENCE_FIELD_NUMBER: _builtins.int
-    USER_FIELD_NUMBER: _builtins.int
-    ROLE_FIELD_NUMBER: _builtins.int
-    OWNER_FIELD_NUMBER: _builtins.int
-    PREDECESSOR_FIELD_NUMBER: _builtins.int
-    RESULTS_FIELD_NUMBER: _builtins.int
-    INPUTS_FIELD_NUMBER: _builtins.int
-    SECRETS_FIELD_NUMBER: _builtins.int
-    OPTIONS_FIELD_NUMBER: _builtins.int
-    framework_id: _builtins.str
-    fence: _builtins.int
-    user: _builtins.str
-    role: _builtins.str
-    owner: _builtins.str
-    predecessor: _builtins.str
-    @_builtins.property
-    def task(self) -> _instance_pb2.InstanceTask: ...
-    @_builtins.property
-    def results(self) -> Global___ResultPlan: ...
-    @_builtins.property
-    def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInput]: ...
-    @_builtins.property
-    def secrets(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSecret]: ...
-    @_builtins.property
-    def options(self) -> _instance_pb2.ProcessOptions: ...
-    def __init__(
-        self,
-        *,
-        framework_id: _builtins.str = ...,
-        task: _instance_pb2.InstanceTask | None = ...,
-        fence: _builtins.int = ...,
-        user: _builtins.str = ...,
-        role: _builtins.str = ...,
-        owner: _builtins.str = ...,
-        predecessor: _builtins.str | None = ...,
-        results: Global___ResultPlan | None = ...,
-        inputs: _abc.Iterable[Global___JobInput] | None = ...,
-        secrets: _abc.Iterable[Global___TaskSecret] | None = ...,
-        options: _instance_pb2.ProcessOptions | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "options", b"options", "predecessor", b"predecessor", "results", b"results", "task", b"task"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "fence", b"fence", "framework_id", b"framework_id", "inputs", b"inputs", "options", b"options", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "secrets", b"secrets", "task", b"task", "user", b"user"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
-    _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__predecessor) -> _WhichOneofReturnType__predecessor | None: ...
-
-Global___RunInstance: _TypeAlias = RunInstance  # noqa: Y015
-
-@_typing.final
-class RunTasks(_message.Message):
-    """Tasks of frameworks. In version 1 of the link, also those of jobs."""
-
+class Launches(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     TASKS_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunTask]: ...
+    def tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___Launch]: ...
     def __init__(
         self,
         *,
-        tasks: _abc.Iterable[Global___RunTask] | None = ...,
+        tasks: _abc.Iterable[Global___Launch] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
@@ -621,84 +620,126 @@ class RunTasks(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___RunTasks: _TypeAlias = RunTasks  # noqa: Y015
+Global___Launches: _TypeAlias = Launches  # noqa: Y015
 
 @_typing.final
-class RunTask(_message.Message):
+class Launch(_message.Message):
+    """See RunTask in trimast/model/agent_link.py. An agent refuses a task with an unknown field."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
-    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
-    TASK_FIELD_NUMBER: _builtins.int
+    TEMPLATE_FIELD_NUMBER: _builtins.int
+    TASK_ID_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    AGENT_ID_FIELD_NUMBER: _builtins.int
     FENCE_FIELD_NUMBER: _builtins.int
-    USER_FIELD_NUMBER: _builtins.int
-    ENDS_WITH_AGENT_FIELD_NUMBER: _builtins.int
-    FRAMEWORK_FIELD_NUMBER: _builtins.int
-    ROLE_FIELD_NUMBER: _builtins.int
-    OWNER_FIELD_NUMBER: _builtins.int
-    GROUP_SIZE_FIELD_NUMBER: _builtins.int
     PREDECESSOR_FIELD_NUMBER: _builtins.int
+    COMMAND_FIELD_NUMBER: _builtins.int
+    ARGUMENTS_FIELD_NUMBER: _builtins.int
+    ENVIRONMENT_FIELD_NUMBER: _builtins.int
+    OPTIONS_FIELD_NUMBER: _builtins.int
     RESULTS_FIELD_NUMBER: _builtins.int
-    INPUTS_FIELD_NUMBER: _builtins.int
     SECRETS_FIELD_NUMBER: _builtins.int
-    framework_id: _builtins.str
+    template: _builtins.bytes
+    """A serialized LaunchTemplate. The instances of a job mostly share it, so both sides cache its
+    conversion. The other fields are those in which instances differ.
+    """
+    task_id: _builtins.str
+    name: _builtins.str
+    agent_id: _builtins.str
     fence: _builtins.int
     """The log index of the launch. A task is started only once for each fence."""
-    user: _builtins.str
-    """The framework's Unix user, for commands that do not name one."""
-    ends_with_agent: _builtins.bool
-    """The framework does not checkpoint, so an agent restart kills the task."""
-    role: _builtins.str
-    """The role to which its resources were offered, for the environment of the task."""
-    owner: _builtins.str
-    """The user who started the framework or job, and who may read the task's files."""
-    group_size: _builtins.int
-    """The number of tasks in the task group; 0 for a single task."""
     predecessor: _builtins.str
     """For a prefetched task, the task of the same framework that must terminate first."""
+    command: _builtins.str
+    """The value, arguments and environment of the task's command."""
     @_builtins.property
-    def task(self) -> _mesos_pb2.TaskInfo: ...
+    def arguments(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
-    def framework(self) -> _mesos_pb2.FrameworkInfo:
-        """Set for tasks with an executor, which receives it in SUBSCRIBED."""
+    def environment(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def options(self) -> _task_pb2.ProcessOptions:
+        """Unset for the defaults."""
 
     @_builtins.property
-    def results(self) -> Global___ResultPlan:
-        """Set for a task of a job with `outputs` or a result store."""
-
-    @_builtins.property
-    def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInput]:
-        """The results of other jobs, to download into the sandbox."""
-
+    def results(self) -> Global___ResultPlan: ...
     @_builtins.property
     def secrets(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSecret]:
-        """The secrets of a job. Agents keep them only in memory and on a tmpfs."""
+        """Agents keep secrets only in memory and on a tmpfs."""
 
     def __init__(
         self,
         *,
-        framework_id: _builtins.str = ...,
-        task: _mesos_pb2.TaskInfo | None = ...,
+        template: _builtins.bytes = ...,
+        task_id: _builtins.str = ...,
+        name: _builtins.str = ...,
+        agent_id: _builtins.str = ...,
         fence: _builtins.int = ...,
-        user: _builtins.str = ...,
-        ends_with_agent: _builtins.bool = ...,
-        framework: _mesos_pb2.FrameworkInfo | None = ...,
-        role: _builtins.str = ...,
-        owner: _builtins.str = ...,
-        group_size: _builtins.int = ...,
-        predecessor: _builtins.str | None = ...,
+        predecessor: _builtins.str = ...,
+        command: _builtins.str = ...,
+        arguments: _abc.Iterable[_builtins.str] | None = ...,
+        environment: _abc.Iterable[_builtins.str] | None = ...,
+        options: _task_pb2.ProcessOptions | None = ...,
         results: Global___ResultPlan | None = ...,
-        inputs: _abc.Iterable[Global___JobInput] | None = ...,
         secrets: _abc.Iterable[Global___TaskSecret] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "framework", b"framework", "predecessor", b"predecessor", "results", b"results", "task", b"task"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["options", b"options", "results", b"results"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "secrets", b"secrets", "task", b"task", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "arguments", b"arguments", "command", b"command", "environment", b"environment", "fence", b"fence", "name", b"name", "options", b"options", "predecessor", b"predecessor", "results", b"results", "secrets", b"secrets", "task_id", b"task_id", "template", b"template"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
-    _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__predecessor) -> _WhichOneofReturnType__predecessor | None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___RunTask: _TypeAlias = RunTask  # noqa: Y015
+Global___Launch: _TypeAlias = Launch  # noqa: Y015
+
+@_typing.final
+class LaunchTemplate(_message.Message):
+    """The rest of a RunTask. New fields belong here, unless they differ for each instance."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
+    TASK_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
+    ROLE_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    INPUTS_FIELD_NUMBER: _builtins.int
+    ENDS_WITH_AGENT_FIELD_NUMBER: _builtins.int
+    FRAMEWORK_FIELD_NUMBER: _builtins.int
+    GROUP_SIZE_FIELD_NUMBER: _builtins.int
+    framework_id: _builtins.str
+    user: _builtins.str
+    role: _builtins.str
+    owner: _builtins.str
+    ends_with_agent: _builtins.bool
+    group_size: _builtins.int
+    @_builtins.property
+    def task(self) -> _task_pb2.Task:
+        """The fields that Launch has are empty."""
+
+    @_builtins.property
+    def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInput]: ...
+    @_builtins.property
+    def framework(self) -> _task_pb2.Framework: ...
+    def __init__(
+        self,
+        *,
+        framework_id: _builtins.str = ...,
+        task: _task_pb2.Task | None = ...,
+        user: _builtins.str = ...,
+        role: _builtins.str = ...,
+        owner: _builtins.str = ...,
+        inputs: _abc.Iterable[Global___JobInput] | None = ...,
+        ends_with_agent: _builtins.bool = ...,
+        framework: _task_pb2.Framework | None = ...,
+        group_size: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework", "task", b"task"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ends_with_agent", b"ends_with_agent", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LaunchTemplate: _TypeAlias = LaunchTemplate  # noqa: Y015
 
 @_typing.final
 class TaskSecret(_message.Message):
@@ -974,18 +1015,18 @@ class PauseTask(_message.Message):
 Global___PauseTask: _TypeAlias = PauseTask  # noqa: Y015
 
 @_typing.final
-class StatusReports(_message.Message):
+class StatusUpdates(_message.Message):
     """Reports are sent in order, and repeated until they are acknowledged."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     REPORTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___StatusReport]: ...
+    def reports(self) -> _containers.RepeatedCompositeFieldContainer[_status_pb2.StatusUpdate]: ...
     def __init__(
         self,
         *,
-        reports: _abc.Iterable[Global___StatusReport] | None = ...,
+        reports: _abc.Iterable[_status_pb2.StatusUpdate] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
@@ -993,98 +1034,7 @@ class StatusReports(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___StatusReports: _TypeAlias = StatusReports  # noqa: Y015
-
-@_typing.final
-class StatusReport(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
-    STATUS_FIELD_NUMBER: _builtins.int
-    SEQUENCE_FIELD_NUMBER: _builtins.int
-    FENCE_FIELD_NUMBER: _builtins.int
-    SUMMARY_FIELD_NUMBER: _builtins.int
-    framework_id: _builtins.str
-    sequence: _builtins.int
-    """The sequence number among the reports of this task, starting at 1."""
-    fence: _builtins.int
-    """The fence of the task's launch, since a task id can be reused after the task terminates."""
-    @_builtins.property
-    def status(self) -> _mesos_pb2.TaskStatus: ...
-    @_builtins.property
-    def summary(self) -> Global___RunSummary:
-        """Only in the terminal report of a job's task whose process has started."""
-
-    def __init__(
-        self,
-        *,
-        framework_id: _builtins.str = ...,
-        status: _mesos_pb2.TaskStatus | None = ...,
-        sequence: _builtins.int = ...,
-        fence: _builtins.int = ...,
-        summary: Global___RunSummary | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["status", b"status", "summary", b"summary"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fence", b"fence", "framework_id", b"framework_id", "sequence", b"sequence", "status", b"status", "summary", b"summary"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___StatusReport: _TypeAlias = StatusReport  # noqa: Y015
-
-@_typing.final
-class RunSummary(_message.Message):
-    """What the agent has measured about a task. A value that is not known is 0 or empty."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    class _Upload:
-        ValueType = _typing.NewType("ValueType", _builtins.int)
-        V: _TypeAlias = ValueType  # noqa: Y015
-
-    class _UploadEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[RunSummary._Upload.ValueType], _builtins.type):
-        DESCRIPTOR: _descriptor.EnumDescriptor
-        UPLOAD_NONE: RunSummary._Upload.ValueType  # 0
-        UPLOAD_STORED: RunSummary._Upload.ValueType  # 1
-        UPLOAD_FAILED: RunSummary._Upload.ValueType  # 2
-
-    class Upload(_Upload, metaclass=_UploadEnumTypeWrapper): ...
-    UPLOAD_NONE: RunSummary.Upload.ValueType  # 0
-    UPLOAD_STORED: RunSummary.Upload.ValueType  # 1
-    UPLOAD_FAILED: RunSummary.Upload.ValueType  # 2
-
-    RUN_MS_FIELD_NUMBER: _builtins.int
-    PEAK_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
-    CPU_MS_FIELD_NUMBER: _builtins.int
-    LAST_ERROR_LINE_FIELD_NUMBER: _builtins.int
-    UPLOAD_FIELD_NUMBER: _builtins.int
-    CALLS_DONE_FIELD_NUMBER: _builtins.int
-    CALLS_FAILED_FIELD_NUMBER: _builtins.int
-    run_ms: _builtins.int
-    peak_memory_bytes: _builtins.int
-    cpu_ms: _builtins.int
-    last_error_line: _builtins.str
-    upload: Global___RunSummary.Upload.ValueType
-    calls_done: _builtins.int
-    calls_failed: _builtins.int
-    def __init__(
-        self,
-        *,
-        run_ms: _builtins.int = ...,
-        peak_memory_bytes: _builtins.int = ...,
-        cpu_ms: _builtins.int = ...,
-        last_error_line: _builtins.str = ...,
-        upload: Global___RunSummary.Upload.ValueType = ...,
-        calls_done: _builtins.int = ...,
-        calls_failed: _builtins.int = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls_done", b"calls_done", "calls_failed", b"calls_failed", "cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___RunSummary: _TypeAlias = RunSummary  # noqa: Y015
+Global___StatusUpdates: _TypeAlias = StatusUpdates  # noqa: Y015
 
 @_typing.final
 class ReportsTaken(_message.Message):
@@ -1188,7 +1138,7 @@ class ShutDownExecutor(_message.Message):
 Global___ShutDownExecutor: _TypeAlias = ShutDownExecutor  # noqa: Y015
 
 @_typing.final
-class FrameworkChanged(_message.Message):
+class FrameworkUpdated(_message.Message):
     """A framework with tasks on the agent has updated itself. Only for the agent's listings."""
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1197,12 +1147,12 @@ class FrameworkChanged(_message.Message):
     FRAMEWORK_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     @_builtins.property
-    def framework(self) -> _mesos_pb2.FrameworkInfo: ...
+    def framework(self) -> _task_pb2.Framework: ...
     def __init__(
         self,
         *,
         framework_id: _builtins.str = ...,
-        framework: _mesos_pb2.FrameworkInfo | None = ...,
+        framework: _task_pb2.Framework | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
@@ -1210,7 +1160,7 @@ class FrameworkChanged(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___FrameworkChanged: _TypeAlias = FrameworkChanged  # noqa: Y015
+Global___FrameworkUpdated: _TypeAlias = FrameworkUpdated  # noqa: Y015
 
 @_typing.final
 class HeldVolume(_message.Message):
@@ -1423,3 +1373,223 @@ class AgentRejected(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AgentRejected: _TypeAlias = AgentRejected  # noqa: Y015
+
+@_typing.final
+class RunTasks(_message.Message):
+    """The remaining messages belong to version 1 of the link; see trimast/link/compat."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TASKS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunTask]: ...
+    def __init__(
+        self,
+        *,
+        tasks: _abc.Iterable[Global___RunTask] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["tasks", b"tasks"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RunTasks: _TypeAlias = RunTasks  # noqa: Y015
+
+@_typing.final
+class RunTask(_message.Message):
+    """See Launch. The options of a job are among the variables of its command."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
+    TASK_FIELD_NUMBER: _builtins.int
+    FENCE_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
+    ENDS_WITH_AGENT_FIELD_NUMBER: _builtins.int
+    FRAMEWORK_FIELD_NUMBER: _builtins.int
+    ROLE_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    GROUP_SIZE_FIELD_NUMBER: _builtins.int
+    PREDECESSOR_FIELD_NUMBER: _builtins.int
+    RESULTS_FIELD_NUMBER: _builtins.int
+    INPUTS_FIELD_NUMBER: _builtins.int
+    SECRETS_FIELD_NUMBER: _builtins.int
+    framework_id: _builtins.str
+    fence: _builtins.int
+    user: _builtins.str
+    ends_with_agent: _builtins.bool
+    role: _builtins.str
+    owner: _builtins.str
+    group_size: _builtins.int
+    predecessor: _builtins.str
+    @_builtins.property
+    def task(self) -> _mesos_pb2.TaskInfo: ...
+    @_builtins.property
+    def framework(self) -> _mesos_pb2.FrameworkInfo: ...
+    @_builtins.property
+    def results(self) -> Global___ResultPlan: ...
+    @_builtins.property
+    def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInput]: ...
+    @_builtins.property
+    def secrets(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSecret]: ...
+    def __init__(
+        self,
+        *,
+        framework_id: _builtins.str = ...,
+        task: _mesos_pb2.TaskInfo | None = ...,
+        fence: _builtins.int = ...,
+        user: _builtins.str = ...,
+        ends_with_agent: _builtins.bool = ...,
+        framework: _mesos_pb2.FrameworkInfo | None = ...,
+        role: _builtins.str = ...,
+        owner: _builtins.str = ...,
+        group_size: _builtins.int = ...,
+        predecessor: _builtins.str | None = ...,
+        results: Global___ResultPlan | None = ...,
+        inputs: _abc.Iterable[Global___JobInput] | None = ...,
+        secrets: _abc.Iterable[Global___TaskSecret] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "framework", b"framework", "predecessor", b"predecessor", "results", b"results", "task", b"task"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "secrets", b"secrets", "task", b"task", "user", b"user"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
+    _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__predecessor) -> _WhichOneofReturnType__predecessor | None: ...
+
+Global___RunTask: _TypeAlias = RunTask  # noqa: Y015
+
+@_typing.final
+class StatusReports(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPORTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___StatusReport]: ...
+    def __init__(
+        self,
+        *,
+        reports: _abc.Iterable[Global___StatusReport] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reports", b"reports"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StatusReports: _TypeAlias = StatusReports  # noqa: Y015
+
+@_typing.final
+class StatusReport(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    SEQUENCE_FIELD_NUMBER: _builtins.int
+    FENCE_FIELD_NUMBER: _builtins.int
+    SUMMARY_FIELD_NUMBER: _builtins.int
+    framework_id: _builtins.str
+    sequence: _builtins.int
+    """The sequence number among the reports of this task, starting at 1."""
+    fence: _builtins.int
+    """The fence of the task's launch, since a task id can be reused after the task terminates."""
+    @_builtins.property
+    def status(self) -> _mesos_pb2.TaskStatus: ...
+    @_builtins.property
+    def summary(self) -> Global___RunSummary:
+        """Only in the terminal report of a job's task whose process has started."""
+
+    def __init__(
+        self,
+        *,
+        framework_id: _builtins.str = ...,
+        status: _mesos_pb2.TaskStatus | None = ...,
+        sequence: _builtins.int = ...,
+        fence: _builtins.int = ...,
+        summary: Global___RunSummary | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["status", b"status", "summary", b"summary"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fence", b"fence", "framework_id", b"framework_id", "sequence", b"sequence", "status", b"status", "summary", b"summary"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StatusReport: _TypeAlias = StatusReport  # noqa: Y015
+
+@_typing.final
+class RunSummary(_message.Message):
+    """What the agent has measured about a task. A value that is not known is 0 or empty."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Upload:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _UploadEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[RunSummary._Upload.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        UPLOAD_NONE: RunSummary._Upload.ValueType  # 0
+        UPLOAD_STORED: RunSummary._Upload.ValueType  # 1
+        UPLOAD_FAILED: RunSummary._Upload.ValueType  # 2
+
+    class Upload(_Upload, metaclass=_UploadEnumTypeWrapper): ...
+    UPLOAD_NONE: RunSummary.Upload.ValueType  # 0
+    UPLOAD_STORED: RunSummary.Upload.ValueType  # 1
+    UPLOAD_FAILED: RunSummary.Upload.ValueType  # 2
+
+    RUN_MS_FIELD_NUMBER: _builtins.int
+    PEAK_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
+    CPU_MS_FIELD_NUMBER: _builtins.int
+    LAST_ERROR_LINE_FIELD_NUMBER: _builtins.int
+    UPLOAD_FIELD_NUMBER: _builtins.int
+    CALLS_DONE_FIELD_NUMBER: _builtins.int
+    CALLS_FAILED_FIELD_NUMBER: _builtins.int
+    run_ms: _builtins.int
+    peak_memory_bytes: _builtins.int
+    cpu_ms: _builtins.int
+    last_error_line: _builtins.str
+    upload: Global___RunSummary.Upload.ValueType
+    calls_done: _builtins.int
+    calls_failed: _builtins.int
+    def __init__(
+        self,
+        *,
+        run_ms: _builtins.int = ...,
+        peak_memory_bytes: _builtins.int = ...,
+        cpu_ms: _builtins.int = ...,
+        last_error_line: _builtins.str = ...,
+        upload: Global___RunSummary.Upload.ValueType = ...,
+        calls_done: _builtins.int = ...,
+        calls_failed: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls_done", b"calls_done", "calls_failed", b"calls_failed", "cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RunSummary: _TypeAlias = RunSummary  # noqa: Y015
+
+@_typing.final
+class FrameworkChanged(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
+    FRAMEWORK_FIELD_NUMBER: _builtins.int
+    framework_id: _builtins.str
+    @_builtins.property
+    def framework(self) -> _mesos_pb2.FrameworkInfo: ...
+    def __init__(
+        self,
+        *,
+        framework_id: _builtins.str = ...,
+        framework: _mesos_pb2.FrameworkInfo | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework", "framework_id", b"framework_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FrameworkChanged: _TypeAlias = FrameworkChanged  # noqa: Y015

@@ -5,6 +5,8 @@ Messages between agents and masters, over one stream for each link.
 
 An agent opens a stream to every master, and waits. When the leader invites it, the agent sends a
 hello, and the leader registers or rejects it. That stream is then the link.
+
+Each side announces its version of the link, and is sent only what that version has.
 """
 
 from collections import abc as _abc

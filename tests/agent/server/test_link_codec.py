@@ -9,7 +9,7 @@ from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MAST
 from tests.harness.recorded_bytes import assert_as_recorded
 from trimast.agent.core.events import KillTasks, RunTasks, UnreadableOrder
 from trimast.agent.server.link_codec import message_to_protos, order_from_proto, run_task_from_proto
-from trimast.link.reports import status_report_from_proto
+from trimast.link.compat.mesos_messages import status_report_from_proto
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord
@@ -151,7 +151,8 @@ def test_a_client_with_an_unknown_level_gets_no_access() -> None:
 
 
 def sole_message(said: AgentMessage) -> agent_link_pb2.AgentMessage:
-    [message] = message_to_protos(said)
+    """Return the message for a master of release 1.0."""
+    [message] = message_to_protos(said, link_version=1)
     return message
 
 
@@ -178,7 +179,7 @@ def test_reports_with_much_data_are_split_into_messages_that_grpc_accepts() -> N
     large = replace(RUNNING, data=bytes(64 * 1024))
     sent = list(message_to_protos(StatusReports(LINK, (large,) * 500)))
     assert max(message.ByteSize() for message in sent) < MESSAGE_BYTES_MAX // 4
-    assert sum(len(message.reports.reports) for message in sent) == 500
+    assert sum(len(message.updates.reports) for message in sent) == 500
 
 
 def test_an_inventory_and_a_pong_are_converted() -> None:

@@ -1,24 +1,28 @@
 """Messages of an agent that the fuzzer simulates."""
 
+from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Final
 
+from msgspec.structs import replace
+
 from tests.fuzz.end_to_end.requests import KnownIds
-from trimast.protos.mesos.v1 import mesos_pb2
+from tests.harness.agent.full_messages import FULL_HELLO, FULL_REPORT
+from trimast.agent.server.link_codec import message_to_protos
+from trimast.link.orders import LINK_VERSION
+from trimast.model.agent_link import StatusReports
+from trimast.model.task_lifecycle import TaskState
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 
 def hello(random: Random) -> pb.AgentMessage:
     """From a new agent. Its disk is nearly full, so that it gets no tasks, which would not run."""
-    message = pb.AgentMessage()
-    said = message.hello
-    said.version, said.boot_id, said.is_short_of_space = "0.1.0", "boot", True
-    said.info.hostname, said.info.port = f"host-{random.randrange(10**9)}", 5051
-    for name, amount in (("cpus", 1), ("mem", 64)):
-        said.info.resources.add(name=name, type=mesos_pb2.Value.SCALAR).scalar.value = amount
-    ports = said.info.resources.add(name="ports", type=mesos_pb2.Value.RANGES)
-    ports.ranges.range.add(begin=1_000, end=1_010)
-    said.info.attributes.add(name="rack", type=mesos_pb2.Value.TEXT).text.value = "r1"
+    info = replace(FULL_HELLO.info, hostname=f"host-{random.randrange(10**9)}")
+    new_agent = replace(
+        FULL_HELLO, agent_id=None, info=info, epoch_seen=0, stall="", broken_gpus=()
+    )
+    [message] = message_to_protos(new_agent, random.randint(1, LINK_VERSION))
     return message
 
 
@@ -26,12 +30,15 @@ def message_after_hello(random: Random, known: KnownIds) -> pb.AgentMessage:
     return random.choice(_MESSAGES)(known)
 
 
-def _reports(known: KnownIds) -> pb.AgentMessage:
-    message = pb.AgentMessage()
-    report = message.reports.reports.add(framework_id=known.framework_id, sequence=1, fence=5)
-    status = report.status
-    status.task_id.value, status.agent_id.value = known.task_id, known.agent_id
-    status.state, status.uuid, status.timestamp = mesos_pb2.TASK_RUNNING, b"x" * 16, 1.0
+def _reports(known: KnownIds, link_version: int = LINK_VERSION) -> pb.AgentMessage:
+    report = replace(
+        FULL_REPORT,
+        framework_id=known.framework_id,
+        task_id=known.task_id,
+        agent_id=known.agent_id,
+        state=TaskState.RUNNING,
+    )
+    [message] = message_to_protos(StatusReports(FULL_HELLO.link_id, (report,)), link_version)
     return message
 
 
@@ -63,7 +70,8 @@ def _pong(_known: KnownIds) -> pb.AgentMessage:
     return pb.AgentMessage(pong=pb.Pong())
 
 
-_MESSAGES: Final = (
+_MESSAGES: Final[tuple[Callable[[KnownIds], pb.AgentMessage], ...]] = (
+    partial(_reports, link_version=1),
     _reports,
     _inventory,
     _from_executor,

@@ -6,7 +6,7 @@ from typing import Any, Self
 
 import grpc.aio
 
-from trimast.link.reports import status_report_from_proto
+from trimast.link.compat.mesos_messages import status_report_from_proto
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
@@ -28,6 +28,8 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 
 class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
     """A master that sends the orders of a test, and records the agent's messages.
+
+    It announces no version of the link, so agents treat it as a master of release 1.0.
 
     Attributes:
         takes_reports: Acknowledge each report at once.

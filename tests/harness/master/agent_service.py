@@ -8,6 +8,7 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, SETTINGS
 from tests.harness.master.fake_context import FakeContext
+from trimast.link.orders import LINK_VERSION
 from trimast.master.leader.events import LeaderEvent
 from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
@@ -56,4 +57,5 @@ class Master:
         context: Any = FakeContext[agent_link_pb2.MasterMessage]()
         invitation, *rest = [each async for each in self.service.Connect(requests(), context)]
         assert (invitation.epoch, invitation.greeting.is_invitation) == (3, True)
+        assert invitation.greeting.link_version == LINK_VERSION
         return rest

@@ -17,11 +17,10 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.master.agent_service import HELLO, Master
 from tests.harness.master.fake_context import Aborted
-from trimast.link.reports import status_report_to_proto
+from trimast.link.compat.mesos_messages import status_report_to_proto
+from trimast.link.launches import launch_from_proto
 from trimast.master.server.agent_service import event_from_message, messages_from_orders
 from trimast.mesos.codecs.agents import agent_info_to_proto
-from trimast.mesos.codecs.statuses import EXIT_CODE_LABEL
-from trimast.mesos.codecs.tasks import task_info_from_proto
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
@@ -36,7 +35,7 @@ from trimast.model.agent_link import (
     RunTask,
     StatusReports,
 )
-from trimast.model.status_update import StatusReason
+from trimast.model.status_update import EXIT_CODE_LABEL, StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.messages import BadMessage
@@ -164,14 +163,12 @@ def test_consecutive_orders_of_one_kind_share_a_message() -> None:
         ReportsTaken((b"2",)),
     )
     kinds = [message.WhichOneof("what") for message in sent]
-    assert kinds == ["run", "kill", "run", "taken"]
+    assert kinds == ["launches", "kill", "launches", "taken"]
     assert {message.epoch for message in sent} == {7}
-    assert len(sent[0].run.tasks) == 2
-    assert task_info_from_proto(sent[0].run.tasks[0].task) == a_task()
-    assert not sent[0].run.tasks[0].ends_with_agent
-    assert (sent[0].run.tasks[0].group_size, sent[0].run.tasks[0].role) == (2, "web")
+    assert len(sent[0].launches.tasks) == 2
+    assert launch_from_proto(sent[0].launches.tasks[0]) == run
     [alone] = messages(replace(run, ends_with_agent=True))
-    assert alone.run.tasks[0].ends_with_agent
+    assert launch_from_proto(alone.launches.tasks[0]).ends_with_agent
     assert list(sent[3].taken.uuids) == [b"1", b"2"]
 
 
@@ -192,7 +189,7 @@ def test_other_orders_have_their_own_message() -> None:
 def test_orders_share_a_message_up_to_a_size() -> None:
     large = replace(a_task(), data=bytes(100 * 1024))
     sent = messages(*(RunTask(FRAMEWORK, large, fence, "u") for fence in range(1, 101)))
-    assert [run.fence for message in sent for run in message.run.tasks] == list(range(1, 101))
+    assert [run.fence for message in sent for run in message.launches.tasks] == list(range(1, 101))
     assert max(message.ByteSize() for message in sent) < MESSAGE_BYTES_MAX // 4
 
 
@@ -211,7 +208,7 @@ def test_an_order_that_cannot_be_sent_does_not_hold_up_the_others() -> None:
     assert [order for order, _ in unsendable] == [too_large, no_text]
     assert "4194304 are allowed" in unsendable[0][1]
     assert "surrogates not allowed" in unsendable[1][1]
-    assert [len(message.run.tasks) for message in sent] == [2]
+    assert [len(message.launches.tasks) for message in sent] == [2]
 
 
 def test_very_many_volumes_are_split_into_messages() -> None:

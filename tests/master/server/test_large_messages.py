@@ -2,13 +2,16 @@
 
 import asyncio
 
+import pytest
+
+from tests.harness.agent.one_agent import RUNNING
 from tests.harness.leader.led_cluster import FRAMEWORK, LINK
 from tests.harness.master.agent_service import HELLO, Master
 from trimast.agent.server.link_codec import OrderDecoder, message_to_protos
-from trimast.master.server.agent_service import messages_from_orders
+from trimast.master.server.agent_service import REPORTS_PER_BATCH_MAX, messages_from_orders
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import HeldTask
-from trimast.model.agent_link import Inventory, Ping
+from trimast.model.agent_link import Inventory, LinkId, Ping, StatusReports
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskId
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
@@ -45,3 +48,12 @@ def test_orders_are_encoded_only_when_their_message_is_due() -> None:
     orders = iter([Ping()] * 10)
     next(messages_from_orders(orders, epoch=3))
     assert len(list(orders)) == 8
+
+
+@pytest.mark.parametrize("link_version", [1, 2])
+def test_many_reports_reach_the_leader_in_batches(link_version: int) -> None:
+    reports = StatusReports(LinkId(1), (RUNNING,) * (REPORTS_PER_BATCH_MAX + 1))
+    master = Master()
+    asyncio.run(master.talk(HELLO, *message_to_protos(reports, link_version)))
+    sizes = [len(event.reports) for event in master.events if isinstance(event, StatusReports)]
+    assert sizes == [REPORTS_PER_BATCH_MAX, 1]

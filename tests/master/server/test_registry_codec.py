@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from tests.harness.leader.led_cluster import ONE_CORE, TASK, a_report, a_task
 from tests.harness.mesos.full_task import DISCOVERY
 from tests.harness.registry.every_command import EVERY_COMMAND
-from trimast.link.reports import status_report_from_proto, status_report_to_proto
+from trimast.link.compat.mesos_messages import status_report_from_proto, status_report_to_proto
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks import AdmitFramework

@@ -16,11 +16,13 @@ from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 
 
 def downgrade_order(order: RunTask) -> RunTask:
-    """Return the order of a job as an agent of release 1.0 expects it.
+    """Return an order as an agent of release 1.0 expects it.
 
     Raises:
         ValueError: That release would ignore one of the options.
     """
+    if order.framework_id != JOBS:
+        return order
     # The peers are in a documented variable, which the task has already.
     options = replace(order.options, peers=())
     variables = _variables_from_options(options)

@@ -7,19 +7,12 @@ from trimast.mesos.codecs.resources import (
     resources_to_proto,
 )
 from trimast.model.agent import AgentInfo
-from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
-
-_PORT_MAX = 65_535
 
 
 def agent_info_from_proto(
     message: mesos_pb2.AgentInfo, *, boot_id: str = "", version: str = ""
 ) -> AgentInfo:
-    if not message.hostname:
-        raise BadMessage("an agent's hostname must not be empty")
-    if not 0 <= message.port <= _PORT_MAX:
-        raise BadMessage(f"an agent's port must be between 0 and {_PORT_MAX}, not {message.port}")
     return AgentInfo(
         hostname=message.hostname,
         http_port=message.port,

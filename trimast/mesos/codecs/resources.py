@@ -1,7 +1,7 @@
 """Converts resources and attributes to and from their Mesos messages."""
 
 import math
-from collections.abc import Iterable, Sequence, Sized
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from itertools import chain
 from typing import Final
@@ -9,25 +9,22 @@ from typing import Final
 from trimast.mesos.codecs.labels import labels_from_proto, labels_to_proto
 from trimast.model.attributes import Attribute
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.resource_kind import Kind, VolumeName, kind_of, validate_resource_name
+from trimast.model.resource_kind import (
+    RESERVATION_CHARS_MAX,
+    RESERVATION_LABELS_MAX,
+    Kind,
+    VolumeName,
+    kind_of,
+    validate_resource_name,
+)
 from trimast.model.resources import RANGE_END_MAX, SCALAR_MILLI_MAX, Resources, Span, milli_text
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
-RESOURCES_MAX: Final = 1_000
 _CACHE_SIZE: Final = 1_024
 _CACHED_BYTES_MAX: Final = 1_024
 """Conversions up to this size are cached, since similar tasks request the same resources."""
 _UNSUPPORTED = {"revocable", "shared", "provider_id"}
-
-
-def check_resource_count(messages: Sized) -> None:
-    """Raise BadMessage for too many resources or attributes, which would stall a leader."""
-    if len(messages) > RESOURCES_MAX:
-        raise BadMessage(
-            f"too many resources or attributes: {len(messages)}; at most {RESOURCES_MAX} "
-            "are allowed"
-        )
 
 
 def resources_from_proto(messages: Iterable[mesos_pb2.Resource]) -> Resources:
@@ -170,9 +167,6 @@ def _attribute_text(message: mesos_pb2.Attribute) -> str:
 # supports.
 
 _DYNAMIC: Final = mesos_pb2.Resource.ReservationInfo.DYNAMIC
-RESERVATION_CHARS_MAX: Final = 10_000
-"""The limit of a reservation's role, principal and labels, which are part of a resource's name."""
-RESERVATION_LABELS_MAX: Final = 100
 _KNOWN_DISK_FIELDS: Final = {"persistence", "volume"}
 
 

@@ -7,18 +7,21 @@ from trimast.mesos.codecs.containers import container_status_from_proto, contain
 from trimast.mesos.codecs.labels import labels_from_proto, labels_to_proto
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
-from trimast.model.status_update import RunSummary, StatusReason, StatusSource, StatusUpdate
+from trimast.model.status_update import (
+    EXIT_CODE_LABEL,
+    PAUSED_LABEL,
+    RESERVED_LABELS,
+    SIGNAL_LABEL,
+    TIMESTAMP_MS_MAX,
+    UUID_BYTES,
+    RunSummary,
+    StatusReason,
+    StatusSource,
+    StatusUpdate,
+)
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage, valid_text
 from trimast.protos.mesos.v1 import mesos_pb2
-
-UUID_BYTES = 16
-_TIMESTAMP_MS_MAX = 2**53
-"""Executors choose their timestamps, and the log stores only 64 bits."""
-EXIT_CODE_LABEL = "trimast.exit_code"
-SIGNAL_LABEL = "trimast.signal"
-PAUSED_LABEL = "trimast.paused"
-_OUR_LABELS = {EXIT_CODE_LABEL, SIGNAL_LABEL, PAUSED_LABEL}
 
 _STATE_TO_PROTO = {s: mesos_pb2.TaskState.Value(f"TASK_{s.name}") for s in TaskState}
 _STATE_FROM_PROTO = {number: state for state, number in _STATE_TO_PROTO.items()}
@@ -103,7 +106,7 @@ def status_from_proto(
         agent_id=AgentId(intern(message.agent_id.value)),
         state=_STATE_FROM_PROTO[message.state],
         source=_SOURCE_FROM_PROTO[message.source],
-        timestamp_ms=min(max(round(message.timestamp * 1000), 0), _TIMESTAMP_MS_MAX),
+        timestamp_ms=min(max(round(message.timestamp * 1000), 0), TIMESTAMP_MS_MAX),
         uuid=message.uuid,
         sequence=sequence,
         fence=fence,
@@ -130,7 +133,7 @@ def status_from_proto(
             if message.HasField("container_status")
             else None
         ),
-        labels=tuple(label for label in labels if label[0] not in _OUR_LABELS),
+        labels=tuple(label for label in labels if label[0] not in RESERVED_LABELS),
         summary=summary,
     )
 

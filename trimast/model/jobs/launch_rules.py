@@ -5,6 +5,8 @@ later. An agent also gets jobs that earlier releases have accepted: a rule that 
 new jobs belongs in validation.py.
 """
 
+from functools import lru_cache
+
 from trimast.model.checks import Probe, ProbeKind
 from trimast.model.command import validate_command, validate_uris
 from trimast.model.container import (
@@ -17,9 +19,9 @@ from trimast.model.container import (
 from trimast.model.jobs.choices import KILL_SIGNALS
 from trimast.model.jobs.image_reference import parse_image_reference
 from trimast.model.jobs.process_options import ProcessOptions
-from trimast.model.resources import SCALAR_MILLI_MAX
+from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.strings import validate_argument
-from trimast.model.task import TaskInfo, has_image
+from trimast.model.task import Limits, TaskInfo, has_image
 
 
 def check_launch(task: TaskInfo, options: ProcessOptions) -> None:
@@ -29,21 +31,24 @@ def check_launch(task: TaskInfo, options: ProcessOptions) -> None:
         raise ValueError(f"command: {error}")
     if error := validate_uris(task.command.uris):
         raise ValueError(f"uris: {error}")
-    _check_resources(task)
+    _check_resources(task.resources, task.limits)
     if task.container is not None:
         _check_container(task.container)
     if task.health_check is not None:
         _check_probe(task.health_check.check.probe, is_in_image=is_in_image)
+    if task.check is not None:
+        _check_probe(task.check.probe, is_in_image=is_in_image)
     _check_options(options)
 
 
-def _check_resources(task: TaskInfo) -> None:
-    if task.resources.is_empty:
+@lru_cache(maxsize=64)  # The instances of a job mostly have equal resources.
+def _check_resources(resources: Resources, limits: Limits) -> None:
+    if resources.is_empty:
         raise ValueError("resources: must not be empty")
-    amounts = task.resources.amounts
+    amounts = resources.amounts
     if amounts.scalar_milli("gpus") % 1000:
         raise ValueError("gpus: must be a whole number")
-    for name, limit_milli in task.limits:
+    for name, limit_milli in limits:
         request_milli = amounts.scalar_milli(name)
         if not request_milli:
             raise ValueError(f"resources: {name} has a limit, and so must be more than 0")

@@ -24,14 +24,6 @@ def test_an_agent_survives_encoding_and_decoding() -> None:
     assert agent_info_from_proto(message, boot_id="boot", version="1.0") == INFO
 
 
-@pytest.mark.parametrize(("field", "value"), [("hostname", ""), ("port", 70_000), ("port", -1)])
-def test_an_agent_without_a_reachable_address_is_refused(field: str, value: object) -> None:
-    message = agent_info_to_proto(INFO)
-    setattr(message, field, value)
-    with pytest.raises(BadMessage, match=field):
-        agent_info_from_proto(message, boot_id="", version="")
-
-
 @pytest.mark.parametrize("is_doomed", [True, False])
 def test_volumes_survive_encoding_and_decoding(is_doomed: bool) -> None:
     record = VolumeRecord(HeldVolume("eng/db", "files", 7), is_doomed)

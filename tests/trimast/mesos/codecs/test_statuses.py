@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from trimast.link.reports import status_report_from_proto, status_report_to_proto
+from trimast.link.compat.mesos_messages import status_report_from_proto, status_report_to_proto
 from trimast.mesos.codecs.statuses import status_from_proto, status_to_proto
 from trimast.model.checks import CheckResult, ProbeKind
 from trimast.model.container import ContainerStatus

@@ -1,0 +1,42 @@
+"""A hello and a status report that use all of their fields."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, LINK
+from trimast.model.agent import BrokenGpu
+from trimast.model.agent_link import Hello
+from trimast.model.attributes import Attribute
+from trimast.model.checks import CheckResult, ProbeKind
+from trimast.model.ids import ExecutorId
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.resources import Resources
+from trimast.model.status_update import CallCounts, RunSummary, StatusReason, Upload
+
+_RESOURCES: Final = resources_from_text("cpus:1;mem:64;ports:[1000-1010];zones:{a,b}")
+FULL_HELLO: Final = Hello(
+    link_id=LINK,
+    agent_id=AGENT,
+    info=replace(INFO, resources=_RESOURCES, attributes=(Attribute("rack", "r1"),)),
+    digest=b"digest",
+    epoch_seen=3,
+    is_short_of_space=True,
+    can_bridge=True,
+    broken_gpus=(BrokenGpu("0", "too hot"),),
+    volume_roots=("/srv",),
+    stall="its disk hangs",
+)
+FULL_REPORT: Final = replace(
+    FINISHED,
+    reason=StatusReason.CONTAINER_LIMITATION_DISK,
+    signal=9,
+    executor_id=ExecutorId("x"),
+    healthy=False,
+    data=b"\x00\xff",
+    labels=(("k", "v"),),
+    check=CheckResult(ProbeKind.HTTP, status_code=500),
+    limitation=Resources.of({"disk(db)[v,data]": 64_000}),
+    is_paused=True,
+    summary=RunSummary(1, 2, 3, "error", upload=Upload.STORED, calls=CallCounts(4, 5)),
+)

@@ -1,0 +1,121 @@
+"""Converts the hello of an agent and its short notices to their messages, and back."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from trimast.link.compat.mesos_messages import agent_info_of, put_agent_info
+from trimast.link.orders import LINK_VERSION, OWN_MESSAGES_SINCE
+from trimast.link.values import REPORTED_RESOURCES
+from trimast.model import agent_link
+from trimast.model.agent import AgentInfo, BrokenGpu
+from trimast.model.agent_link import Hello, LinkId
+from trimast.model.ids import validate_id
+from trimast.model.resources import Resources
+from trimast.model.strings import printable
+from trimast.net.message_map import Converter, Converters, MessageMap
+from trimast.net.messages import BadMessage, check_resource_count, check_text
+from trimast.protos.trimast.v1 import agent_link_pb2 as pb
+
+_PORT_MAX: Final = 65_535
+_BROKEN_GPUS_MAX: Final = 256
+_GPU_CHARS_MAX: Final = 10
+_REASON_CHARS_MAX: Final = 200
+
+
+def _write_broken_gpus(gpus: Sequence[BrokenGpu]) -> list[pb.BrokenGpu]:
+    return [pb.BrokenGpu(gpu=broken.gpu, why=broken.why) for broken in gpus]
+
+
+def _read_broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
+    """Decode broken GPUs as bounded, printable strings, since they are stored and displayed."""
+    found = {
+        printable(message.gpu)[:_GPU_CHARS_MAX]: _displayable(message.why)
+        for message in messages[:_BROKEN_GPUS_MAX]
+    }
+    return tuple(BrokenGpu(gpu, reason) for gpu, reason in found.items())
+
+
+def _displayable(reason: str) -> str:
+    return printable(reason)[:_REASON_CHARS_MAX]
+
+
+def _read_id(owner: str, text: str) -> str:
+    if error := validate_id(text):
+        raise BadMessage(f"{owner} id: {error}")
+    return text
+
+
+def _read_agent_id(text: str) -> str | None:
+    if not text:
+        return None
+    return _read_id("agent", text)
+
+
+_CHECKED: Final[Converters] = {
+    "agent_id": Converter(lambda agent_id: agent_id or "", _read_agent_id),
+    "framework_id": Converter(str, partial(_read_id, "framework")),
+    "executor_id": Converter(str, partial(_read_id, "executor")),
+    "reason": Converter(str, _displayable),
+    "stall": Converter(str, _displayable),
+    tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),
+    Resources: REPORTED_RESOURCES,
+}
+"""The fields that a master validates or bounds. It accepts any value of the others."""
+
+
+def _notice(value_type: Any, message_type: Any) -> MessageMap[Any, Any]:
+    return MessageMap(value_type, message_type, _CHECKED, exclude=("link_id",))
+
+
+NOTICES: Final = {
+    "goodbye": _notice(agent_link.Goodbye, pb.Goodbye),
+    "disk_space": _notice(agent_link.DiskSpace, pb.DiskSpace),
+    "stall": _notice(agent_link.Stall, pb.Stall),
+    "broken_gpus": _notice(agent_link.BrokenGpus, pb.BrokenGpus),
+    "from_executor": _notice(agent_link.MessageFromExecutor, pb.ExecutorMessage),
+    "executor_ended": _notice(agent_link.ExecutorExited, pb.ExecutorExited),
+}
+"""The messages that are never split, by field of `AgentMessage`. Their `read` needs a `link_id`."""
+
+_DESCRIPTION: Final = MessageMap(AgentInfo, pb.AgentDescription, _CHECKED)
+_HELLO: Final = MessageMap(
+    Hello,
+    pb.Hello,
+    _CHECKED,
+    exclude=(
+        *("link_id", "ip_address", "link_version"),
+        *("digest", "inventory_digest"),
+        *("info", "description", "boot_id", "version"),
+    ),
+)
+
+
+def hello_to_proto(hello: Hello, link_version: int) -> pb.Hello:
+    """Convert a hello for a master that understands this version of the link."""
+    message = _HELLO.write(hello)
+    message.inventory_digest = hello.digest
+    message.link_version = LINK_VERSION
+    if link_version < OWN_MESSAGES_SINCE:
+        put_agent_info(message, hello.info)
+    else:
+        _DESCRIPTION.fill(message.description, hello.info)
+    return message
+
+
+def hello_from_proto(message: pb.Hello, link_id: LinkId, ip_address: str) -> Hello:
+    """Convert a hello of any version of the link, or raise BadMessage."""
+    check_text(message)
+    if message.HasField("description"):
+        check_resource_count(message.description.attributes)
+        info = _DESCRIPTION.read(message.description)
+    else:
+        info = agent_info_of(message)
+    hello = _HELLO.read(message, link_id=link_id, info=info, digest=message.inventory_digest)
+    if not info.hostname:
+        raise BadMessage("an agent's hostname must not be empty")
+    if not 0 <= info.http_port <= _PORT_MAX:
+        raise BadMessage(f"an agent's port must be between 0 and {_PORT_MAX}, not {info.http_port}")
+    return replace(hello, ip_address=ip_address)
