@@ -44,11 +44,10 @@ def change_membership(
         _require_commits(api)
         done = _request(patient, api, {"add": add, "remove": remove}, end_s)
     # A commit of the new members proves that the old ones can be shut down.
-    addresses = tuple(member["grpc"] for member in done["members"])
-    http = {member["id"]: member["http"] for member in done["members"]}
+    addresses = tuple(member["http"] for member in done["members"])
     left_s = max(1.0, end_s - time.monotonic())
     try:
-        with replace(masters, addresses=addresses, http=http, timeout_s=left_s).api() as api:
+        with replace(masters, addresses=addresses, timeout_s=left_s).api() as api:
             api.write("POST", "/v1/leader/confirm")
     except (NoLeader, OutcomeUnknown) as error:
         raise LeaderMissing(
