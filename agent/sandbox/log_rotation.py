@@ -181,7 +181,7 @@ class LogRotation:
             if copy != -1:
                 stack.callback(os.close, copy)
             with self.lock:
-                self._remove_prefix(file, end, copy)
+                self._remove_prefix(file, end, copy, rest_max=max(self._bytes_max, block))
                 if copy != -1:
                     self._shift(sandbox_fd, name)
             self._rotations.inc()
@@ -203,14 +203,14 @@ class LogRotation:
             raise
         return copy
 
-    def _remove_prefix(self, file: int, end: int, copy: int) -> None:
+    def _remove_prefix(self, file: int, end: int, copy: int, *, rest_max: int) -> None:
         if _libc.fallocate(file, _COLLAPSE_RANGE, 0, end) != 0:
             number = ctypes.get_errno()
             if number not in {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}:
                 raise OSError(number, os.strerror(number))
             size = os.fstat(file).st_size
             if copy != -1:
-                _copy_range(file, copy, end, size)
+                _copy_rest(file, copy, begin=end, end=size, bytes_max=rest_max)
             os.ftruncate(file, 0)
             end = size
         _record_dropped(file, dropped_bytes(file) + end)
@@ -263,6 +263,20 @@ def _temporary_name(name: str) -> str:
 def _is_safe_to_truncate(info: os.stat_result, owner: int) -> bool:
     """Return whether a file is safe to truncate: regular, owned by `owner`, and with one link."""
     return stat.S_ISREG(info.st_mode) and info.st_nlink == 1 and info.st_uid == owner
+
+
+def _copy_rest(file: int, copy: int, *, begin: int, end: int, bytes_max: int) -> None:
+    """Append what the task wrote during the copy. Of too much output, keep only the newest.
+
+    The readers of all users wait meanwhile, and a task can give its file any size in an instant.
+    """
+    if end - begin > bytes_max:
+        begin = end - bytes_max
+        # Start the copy again, since its offsets cannot express a gap.
+        os.ftruncate(copy, 0)
+        os.lseek(copy, 0, os.SEEK_SET)
+        _record_dropped(copy, dropped_bytes(file) + begin)
+    _copy_range(file, copy, begin, end)
 
 
 def _copy_range(source: int, target: int, begin: int, end: int) -> None:

@@ -114,6 +114,28 @@ def test_of_too_much_output_the_newest_part_is_kept(box: Path, can: str) -> None
     assert came_before(box / "stdout.rotated.1") == len(data) - len(whole)
 
 
+def test_little_is_copied_under_the_lock(box: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    logs = rotation(box)
+    data = os.urandom(50 * MOST)
+    (box / "stdout").write_bytes(data[: 2 * MOST])
+    sizes_under_lock: list[int] = []
+
+    def write_while_output_grows(file: int, chunk: bytes) -> None:
+        if logs.lock.locked():
+            sizes_under_lock.append(len(chunk))
+        else:
+            (box / "stdout").write_bytes(data)
+        os.write(file, chunk)
+
+    monkeypatch.setattr(log_rotation, "_COLLAPSE_RANGE", 0x4000)
+    monkeypatch.setattr(log_rotation, "write_all", write_while_output_grows)
+    logs.rotate_all([box])
+    assert sum(sizes_under_lock) == MOST
+    assert (box / "stdout.rotated.1").read_bytes() == data[-MOST:]
+    assert came_before(box / "stdout.rotated.1") == len(data) - MOST
+    assert came_before(box / "stdout") == len(data)
+
+
 def test_the_number_of_rotated_files_is_limited(box: Path) -> None:
     for letter in b"abc":
         with open(box / "stdout", "ab") as file:
