@@ -5,7 +5,7 @@ import os
 import stat
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -67,6 +67,7 @@ class Sandboxes:
         is_complete: Set when all sandboxes are known. Until then, none may be reported as missing.
         has_work: Wakes the garbage collector, as when a released sandbox has copies of input.
         may_start: Cleared by the garbage collector while it is behind.
+        backlog_owners: The users who have caused that. Only their tasks wait for `may_start`.
         slowed_owners: The users with whose deletions the garbage collector is behind.
     """
 
@@ -95,30 +96,31 @@ class Sandboxes:
         self.has_work: Final = asyncio.Event()
         self.may_start: Final = threading.Event()
         self.may_start.set()
+        self.backlog_owners: Collection[str] = ()
         self.slowed_owners: Final[set[str]] = set()
         if not needs_recovery:
             self.is_complete.set()
 
     def create(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
         """Create a sandbox, in a worker thread. Raises OSError, including if it already exists."""
-        if not self.may_start.is_set():
+        owner = self._owner_of(key, fence)
+        if owner in self.backlog_owners:
             self.may_start.wait(START_DELAY_S)
-        elif self.slowed_owners and self._owner_of(key, fence) in self.slowed_owners:
+        elif owner in self.slowed_owners:
             time.sleep(START_DELAY_S)
         with self._removal_lock:
             self._creating.append(LaunchId(key, fence))
         try:
-            return self._create(self.path(agent_id, key, fence), key, fence)
+            return self._create(self.path(agent_id, key, fence), key, fence, owner)
         finally:
             self._creating.remove(LaunchId(key, fence))
 
-    def _create(self, path: Path, key: TaskKey, fence: int) -> Path:
+    def _create(self, path: Path, key: TaskKey, fence: int, owner: str) -> Path:
         runs = os.path.dirname(path)
         _make_passable(os.path.dirname(runs))
         if not _make_passable(runs) and stat.S_IMODE(os.stat(runs).st_mode) == PRIVATE:
             _close_to_containers(path.parent)
         path.mkdir(PRIVATE)
-        owner = self._owner_of(key, fence)
         try:
             if owner:
                 write_note(path, Note.OWNER, owner.encode())
@@ -231,9 +233,9 @@ class Sandboxes:
             self.has_work.set()
 
     @property
-    def released_count(self) -> int:
-        """The number of sandboxes that `take_released` would return."""
-        return len(self._released)
+    def released(self) -> Sequence[SandboxRecord]:
+        """The sandboxes that `take_released` would return."""
+        return self._released
 
     def take_released(self) -> list[SandboxRecord]:
         """Return the sandboxes that were released since the last call, oldest first."""

@@ -135,7 +135,7 @@ class Collector:
                 with suppress(TimeoutError):
                     async with asyncio.timeout_at(self._due_s):
                         await self._sandboxes.has_work.wait()
-                self._throttle(await self.take_released() > INPUTS_WAITING_MAX)
+                self._throttle(await self.take_released())
             else:
                 self._due_s = loop.time() + INTERVAL_S
                 await self._run(partial(record_running, self._sandboxes.root))
@@ -154,11 +154,11 @@ class Collector:
         self._backlog.close()
         self._pool.shutdown(wait=False, cancel_futures=True)
 
-    async def take_released(self) -> int:
+    async def take_released(self) -> set[str]:
         """Take over the newly released sandboxes, and delete the input of jobs from them.
 
         Returns:
-            The number of sandboxes whose input was deleted.
+            The users to slow down, because too much input was waiting to be deleted.
         """
         released = self._sandboxes.take_released()
         for number, sandbox in enumerate(released, 1):
@@ -172,8 +172,9 @@ class Collector:
             for sandbox in released
             if sandbox.has_input and sandbox.key.framework_id == JOBS
         ]
-        if len(copies) > INPUTS_WAITING_MAX:
-            self._throttle(is_behind=True)
+        backlog_owners = _find_backlog_owners(copies, tolerated=INPUTS_WAITING_MAX)
+        if backlog_owners:
+            self._throttle(backlog_owners)
         stored = [sandbox for sandbox in released if sandbox.is_stored and not sandbox.is_recovered]
         if stored:
             await self._run(partial(_mark_stored, stored))
@@ -181,11 +182,11 @@ class Collector:
         await self._backlog.run(
             {owner: partial(_delete_input, owned) for owner, owned in by_owner.items()}
         )
-        return len(copies)
+        return backlog_owners
 
     async def collect(self) -> bool:
         """Delete one batch of whatever exceeds a limit, and return whether to go on at once."""
-        is_behind = await self.take_released() > INPUTS_WAITING_MAX
+        backlog_owners = await self.take_released()
         finished = self._finished
         victims = Victims()
         if await self._is_short_of_space():
@@ -198,12 +199,14 @@ class Collector:
             victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
         if not victims and len(finished.group_of) > finished.limits.kept_max:
             victims = await self._choose(lambda: finished.choose_surplus(self._now_ms()))
-        before = self._sandboxes.released_count
+        before = len(self._sandboxes.released)
         await self.delete(victims)
         has_more = len(victims) == BATCH_MAX
-        # A backlog that shrinks, as after a large job, is no reason to delay other work.
-        is_growing = has_more and self._sandboxes.released_count - before > len(victims)
-        self._throttle(is_behind or is_growing)
+        if has_more:
+            # A backlog that shrinks, as after a large job, is no reason to delay other work.
+            added = self._sandboxes.released[before:]
+            backlog_owners |= _find_backlog_owners(added, tolerated=len(victims))
+        self._throttle(backlog_owners)
         return has_more
 
     async def delete(self, victims: Mapping[SandboxRecord, Reason]) -> None:
@@ -247,7 +250,7 @@ class Collector:
         await self._backlog.drain()
         while batch := list(islice(self._unmeasured, BATCH_MAX)):
             await self._measure(batch)
-            self._throttle(self._sandboxes.released_count > BATCH_MAX)
+            self._throttle(_find_backlog_owners(self._sandboxes.released, tolerated=BATCH_MAX))
         return any(self._finished.find_shortage(self._disk()[0]))
 
     async def _measure(self, batch: Sequence[SandboxRecord]) -> None:
@@ -315,15 +318,26 @@ class Collector:
                     group.seen_running_ms = now_ms
         return has_changed
 
-    def _throttle(self, is_behind: bool) -> None:
+    def _throttle(self, owners: Collection[str]) -> None:
+        """Slow down the starts of these users, and of no others."""
+        self._sandboxes.backlog_owners = frozenset(owners)
         may_start = self._sandboxes.may_start
-        if is_behind:
+        if owners:
             may_start.clear()
         else:
             may_start.set()
 
     async def _run(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._pool, work)
+
+
+def _find_backlog_owners(waiting: Sequence[SandboxRecord], *, tolerated: int) -> set[str]:
+    """If too many sandboxes wait, return the users who own at least an equal share of them."""
+    if len(waiting) <= tolerated:
+        return set()
+    counts = Tally(sandbox.owner for sandbox in waiting)
+    equal_share = len(waiting) / len(counts)
+    return {owner for owner, count in counts.items() if count >= equal_share}
 
 
 def _group_by_owner(sandboxes: Iterable[SandboxRecord]) -> dict[str, list[SandboxRecord]]:

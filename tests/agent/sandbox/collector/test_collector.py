@@ -279,6 +279,19 @@ def test_starts_slow_down_while_the_backlog_grows(
     assert (rig.boxes.may_start.is_set(), rig.boxes.all_launches()) == (True, [])
 
 
+def test_only_the_owner_of_a_backlog_waits(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collector_module, "INPUTS_WAITING_MAX", 2)
+    for owner in ("bob", "bob", "ann"):
+        rig.end(rig.start(f"job-{owner}", owner, data=1))
+    asyncio.run(rig.collector.collect())
+    waits_s: list[float] = []
+    monkeypatch.setattr(rig.boxes.may_start, "wait", waits_s.append)
+    rig.start("job-ann", "ann")
+    assert waits_s == []
+    rig.start("job-bob", "bob")
+    assert len(waits_s) == 1
+
+
 def test_no_sandbox_is_missing_before_recovery(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(file_routes, "RECOVERY_WAIT_S", 0)
     rig.run("job")
