@@ -419,7 +419,8 @@ def _build_servers(
     prometheus.register(QuorumCollector(replica.own_id, health.members))
     app = _new_guarded_application(config, replica, health)
     addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
-    _mount_api(app, config, replica, leader, health=health, addresses=addresses, content=content)
+    uploads = FileRoutes(content, limits)
+    _mount_api(app, config, replica, leader, health=health, addresses=addresses, uploads=uploads)
     _mount_web_ui(app, config, replica)
     _mount_mesos_api(app, replica, leader, limits)
 
@@ -534,7 +535,7 @@ def _mount_api(
     *,
     health: MasterHealth,
     addresses: AddressReader,
-    content: ContentStore,
+    uploads: FileRoutes,
 ) -> None:
     """Mount Trimast's own HTTP API, and the endpoints for service discovery."""
     access = replica.access
@@ -550,7 +551,7 @@ def _mount_api(
     route_owners = [
         AccessRoutes(access),
         BackupRoutes(access.unknown_identities, leader_check, leader.backup_sender),
-        FileRoutes(content),
+        uploads,
         MasterRoutes(leader_check),
         StatusRoutes(
             config=config,

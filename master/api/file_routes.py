@@ -8,6 +8,7 @@ from typing import Final
 from aiohttp import web
 
 from trimast.master.api.router import ApiError, Call, route
+from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.content.service import store_upload
 from trimast.master.content.store import ContentStore, NoSpace
 from trimast.model.access import Verb
@@ -32,6 +33,7 @@ class UploadedFile:
 @dataclass(frozen=True, slots=True)
 class FileRoutes:
     store: ContentStore
+    limits: CallLimits
 
     @route("POST", FILES_PATH, Verb.RUN, is_local=True, body_type="application/octet-stream")
     async def upload_file(self, call: Call) -> UploadedFile:
@@ -39,8 +41,13 @@ class FileRoutes:
 
         Send the file to a majority of the masters before you submit its job.
         """
+        open_now = self.limits.count_open(Caller.OPERATOR)
+        refusal = self.limits.refusal(Caller.OPERATOR, open_now, call.request.remote or "")
+        if refusal is not None:
+            raise ApiError(503, refusal)
         try:
-            return UploadedFile(await store_upload(self.store, _read_chunks(call.request)))
+            with self.limits.counting(Caller.OPERATOR):
+                return UploadedFile(await store_upload(self.store, _read_chunks(call.request)))
         except NoSpace as error:
             raise ApiError(413, str(error)) from None
         except OSError as error:

@@ -189,6 +189,15 @@ class CallLimits(grpc.aio.ServerInterceptor):
             return stream
         return unary
 
+    @contextmanager
+    def counting(self, caller: Caller) -> Iterator[None]:
+        """Count a call while it is open. Ask `refusal` first."""
+        self._open[caller] += 1
+        try:
+            yield
+        finally:
+            self._open[caller] -= 1
+
     def count_open(self, caller: Caller) -> int:
         return self._open[caller]
 
@@ -228,11 +237,8 @@ class CallLimits(grpc.aio.ServerInterceptor):
                     error = self.refusal(caller, self._open[caller], context.peer())
                     if error is not None:
                         await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, error)
-                self._open[caller] += 1
-                try:
+                with self.counting(caller):
                     yield
-                finally:
-                    self._open[caller] -= 1
         except NoFreeSlot as too_many:
             record_refused(await describe_call(method, request), str(too_many))
             self._count_refusal(caller, context.peer())

@@ -7,8 +7,6 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from random import Random
-from types import SimpleNamespace
-from typing import Any
 
 import grpc.aio
 import pytest
@@ -16,22 +14,20 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.conditions import until
 from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.master.http_port import http_port
 from trimast.master.api.file_routes import FileRoutes
-from trimast.master.api.router import Router
+from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentStore
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
-from trimast.master.registry.state import RegistryState
-from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.addresses import split_host_port
 from trimast.model.ids import MasterId
 from trimast.net.compat.grpc_transfers import put_file
 from trimast.net.content import ContentMissing, read_content
 from trimast.net.errors import ClusterError
-from trimast.net.http_server import HttpServer, new_application
 from trimast.net.leader_finder import LeaderFinder
 from trimast.net.master_locator import MasterLocator
 from trimast.net.responses import Member
@@ -43,6 +39,7 @@ from trimast.replication.replicated_log import LogStatus
 M2 = MasterId("m2")
 STATUS = LogStatus("m2", "m1", False, 1, 1, 1, 1, 0, 0, 1)
 DATA = b"x" * 3_000_000
+HALF_AN_UPLOAD = b"POST /v1/files HTTP/1.1\r\nHost: m1\r\nContent-Length: 8\r\n\r\nhalf"
 
 
 @asynccontextmanager
@@ -66,19 +63,11 @@ async def masters(
         yield addresses, [*servers]
 
 
-@asynccontextmanager
-async def http_port(*routes: FileRoutes) -> AsyncIterator[str]:
-    leader_check: Any = SimpleNamespace(
-        leadership=SimpleNamespace(leader=None), directory=SimpleNamespace(masters={})
+def file_routes(store: ContentStore) -> FileRoutes:
+    limits = CallLimits(
+        "m1", agents_max=1, frameworks_max=1, operator_calls_max=1, registry=CollectorRegistry()
     )
-    app = new_application()
-    Router(leader_check, RegistryState(), OperatorRequests()).mount(app, routes)
-    server = HttpServer(app, host="127.0.0.1", port=0)
-    await server.start()
-    try:
-        yield server.address
-    finally:
-        await server.stop()
+    return FileRoutes(store, limits)
 
 
 def a_member(http: str, grpc_address: str = "") -> Member:
@@ -102,7 +91,7 @@ def test_an_upload_needs_a_majority_of_old_or_new_masters(tmp_path: Path) -> Non
         async with (
             masters(tmp_path, 1) as (addresses, _),
             http_port() as old_http,
-            http_port(FileRoutes(ContentStore(tmp_path / "m2", 0))) as new_http,
+            http_port(file_routes(ContentStore(tmp_path / "m2", 0))) as new_http,
         ):
             old = a_member(old_http, addresses["m1"])
             new = a_member(new_http)
@@ -121,7 +110,7 @@ def test_a_refused_upload_names_the_limit(tmp_path: Path, monkeypatch: pytest.Mo
 
     async def story() -> None:
         store = ContentStore(tmp_path, 0)
-        async with http_port(FileRoutes(store)) as address:
+        async with http_port(file_routes(store)) as address:
             with pytest.raises(ClusterError, match="may have 1 MiB in all"):
                 await upload(a_member(address))
         assert store.held_bytes == 0
@@ -132,12 +121,28 @@ def test_a_refused_upload_names_the_limit(tmp_path: Path, monkeypatch: pytest.Mo
 def test_an_upload_is_stored_as_it_arrives_and_discarded_if_interrupted(tmp_path: Path) -> None:
     async def story() -> None:
         store = ContentStore(tmp_path, 0)
-        async with http_port(FileRoutes(store)) as address:
+        async with http_port(file_routes(store)) as address:
             _, writer = await asyncio.open_connection(*split_host_port(address))
-            writer.write(b"POST /v1/files HTTP/1.1\r\nHost: m1\r\nContent-Length: 8\r\n\r\nhalf")
+            writer.write(HALF_AN_UPLOAD)
             await until(lambda: store.held_bytes > 0)
             writer.close()
             await until(lambda: store.held_bytes == 0)
+
+    asyncio.run(story())
+
+
+def test_uploads_count_as_operator_calls(tmp_path: Path) -> None:
+    async def story() -> None:
+        routes = file_routes(ContentStore(tmp_path, 0))
+        async with http_port(routes) as address:
+            _, writer = await asyncio.open_connection(*split_host_port(address))
+            writer.write(HALF_AN_UPLOAD)
+            await until(lambda: routes.store.held_bytes > 0)
+            with pytest.raises(ClusterError, match="raise operator_calls_max"):
+                await upload(a_member(address), data=b"x")
+            writer.close()
+            await until(lambda: routes.limits.count_open(Caller.OPERATOR) == 0)
+            await upload(a_member(address), data=b"x")
 
     asyncio.run(story())
 

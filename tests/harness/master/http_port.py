@@ -1,0 +1,26 @@
+"""Serves some routes of a master that does not lead."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from typing import Any
+
+from trimast.master.api.router import Router
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.operator_requests import OperatorRequests
+from trimast.net.http_server import HttpServer, new_application
+
+
+@asynccontextmanager
+async def http_port(*routes: object) -> AsyncIterator[str]:
+    leader_check: Any = SimpleNamespace(
+        leadership=SimpleNamespace(leader=None), directory=SimpleNamespace(masters={})
+    )
+    app = new_application()
+    Router(leader_check, RegistryState(), OperatorRequests()).mount(app, routes)
+    server = HttpServer(app, host="127.0.0.1", port=0)
+    await server.start()
+    try:
+        yield server.address
+    finally:
+        await server.stop()
