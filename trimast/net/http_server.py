@@ -270,6 +270,9 @@ async def _errors_as_json(request: web.Request, handler: _Handler) -> web.Stream
     except Exception as error:
         # A failed request must not stop the server.
         log.error("http_request_failed", method=request.method, path=request.path, exc_info=error)
+        if request.writer.output_size > 0 and request.transport is not None:
+            # A second response would become part of the body that is being streamed.
+            request.transport.abort()
         return json_error(500, "internal error; see the log")
 
 

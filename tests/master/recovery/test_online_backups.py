@@ -3,18 +3,28 @@
 import asyncio
 import dataclasses
 import hashlib
+import itertools
+import json
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, cast
 
+import aiohttp
 import pytest
+from structlog.testing import capture_logs
 
+from tests.harness.conditions import until
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
 from tests.harness.master.fake_context import FakeContext
+from tests.harness.master.http_port import http_port
 from tests.harness.master.stored_cluster import THREE
 from trimast.auth.recovery_key import new_recovery_key
+from trimast.master.api.backup_routes import BackupRoutes
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested
 from trimast.master.recovery import online_backups as backups
+from trimast.master.recovery.archive import ArchiveWriter
 from trimast.master.recovery.online_backups import (
     BACKUPS_MAX,
     BackupScheduler,
@@ -131,6 +141,58 @@ def test_slow_backup_clients_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
         with pytest.raises(ReplyAborted, match="the client reads too slowly"):
             await sent(service, context)
         await sent(service, Context())
+
+    asyncio.run(story())
+
+
+@asynccontextmanager
+async def backup_over_http(parts: Iterator[bytes]) -> AsyncIterator[aiohttp.ClientResponse]:
+    routes = BackupRoutes((), cast(Any, None), a_service(a_registry(1)))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ArchiveWriter, "parts", lambda _writer: parts)
+        async with (
+            http_port(routes) as address,
+            aiohttp.ClientSession() as session,
+            session.post(f"http://{address}/v1/backups/local") as response,
+        ):
+            assert response.status == 200
+            yield response
+
+
+def failing_parts(error: Exception) -> Iterator[bytes]:
+    yield b"some"
+    raise error
+
+
+def test_a_disk_error_takes_the_place_of_the_end_over_http() -> None:
+    async def story() -> None:
+        async with backup_over_http(failing_parts(OSError("bad disk"))) as response:
+            lines = [json.loads(line) async for line in response.content]
+        assert [list(line) for line in lines] == [["head"], ["data"], ["error", "code"]]
+        assert "bad disk" in lines[-1]["error"]
+
+    asyncio.run(story())
+
+
+def test_an_internal_error_cuts_the_http_response() -> None:
+    async def story() -> None:
+        async with backup_over_http(failing_parts(RuntimeError("a bug"))) as response:
+            with pytest.raises(aiohttp.ClientPayloadError, match="not completed"):
+                await asyncio.wait_for(response.read(), 10)
+
+    asyncio.run(story())
+
+
+def test_a_slow_http_reader_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(streamed_replies, "READ_TIMEOUT_S", 0.05)
+
+    async def story() -> None:
+        endless = itertools.repeat(bytes(backups.PART_BYTES_MAX))
+        with capture_logs() as logs:
+            async with backup_over_http(endless) as response:
+                await until(lambda: "slow_reader_disconnected" in [line["event"] for line in logs])
+                with pytest.raises(aiohttp.ClientPayloadError):
+                    await response.read()
 
     asyncio.run(story())
 
