@@ -1,7 +1,7 @@
 """`trimast pool`: machines that are requested when work waits, and released when they idle."""
 
+import json
 from collections import Counter
-from collections.abc import Sequence
 from typing import Any, Final
 
 import click
@@ -30,10 +30,11 @@ def list_pools(target: Target, as_json: bool) -> None:
     """List the pools of machines on demand. With --json, all settings are shown."""
     with open_api(target) as api:
         pools: list[PoolRow] = list(api.list("/v1/pools"))
-    rows: Sequence[Row] = pools
-    if not as_json:
-        rows = [{**row, "machines": _count_stages(row)} for row in pools]
-    print_rows(rows, COLUMNS, as_json=as_json, empty_message="no pools; see: trimast pool set -h")
+    if as_json:
+        print(json.dumps(pools, indent=2))
+        return
+    rows: list[Row] = [{**row, "machines": _count_stages(row)} for row in pools]
+    print_rows(rows, COLUMNS, as_json=False, empty_message="no pools; see: trimast pool set -h")
 
 
 def _count_stages(row: PoolRow) -> str:
