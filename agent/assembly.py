@@ -35,8 +35,8 @@ from trimast.agent.sandbox.disk_usage import DiskLimits, DiskWatch
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.agent.sandbox.fetcher.settings import fetch_rules
-from trimast.agent.sandbox.file_routes import wait_for_recovery
 from trimast.agent.sandbox.log_rotation import LogRotation
+from trimast.agent.sandbox.output_routes import wait_for_recovery
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server import machine

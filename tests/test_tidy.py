@@ -24,6 +24,7 @@ _LAUNCHER_VALUES = ("trimast.agent.launcher.cgroups.interface", "trimast.agent.l
 """Pure modules that the agent's core shares with the launcher."""
 _SHARED = {
     "trimast.link",
+    "trimast.output",
     "trimast.protos",
     *(f"trimast.{name}" for name in ("model", "process", "net", "auth", "mesos", "stores")),
 }

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from trimast.agent.results.access import check_listed, find_listed
 from trimast.agent.results.directory import Destination, DirectoryWriter
-from trimast.agent.sandbox.job_files import read_results
 from trimast.agent.sandbox.log_rotation import NAMES
+from trimast.agent.sandbox.output_files import read_results
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
 from trimast.stores.result_store import (

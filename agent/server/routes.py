@@ -25,11 +25,12 @@ from trimast.agent.mesos.nested_calls import NestedCalls
 from trimast.agent.mesos.nested_containers import NestedContainers, Parents
 from trimast.agent.mesos.operator_api import OperatorApi
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
-from trimast.agent.sandbox.file_routes import FilesApi, add_sandbox_routes
+from trimast.agent.sandbox.file_routes import FilesApi
 from trimast.agent.sandbox.files import PathLookup
-from trimast.agent.sandbox.job_files import add_job_files_route
 from trimast.agent.sandbox.log_rotation import LogRotation
+from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.compat.output_route import add_legacy_output_route
 from trimast.agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
 from trimast.agent.server.input_routes import InputHandler
 from trimast.agent.server.metrics import AgentMetrics
@@ -88,8 +89,8 @@ def add_routes(
     add_health_routes(app, state)
     paths = PathLookup(sandboxes, work_dir)
     access.guard(app, registry, RequestOwners(sandboxes, paths))
-    add_sandbox_routes(app, sandboxes, logs.lock, logs.hold)
-    add_job_files_route(app, sandboxes, logs.lock, explain_deletion)
+    OutputRoutes(sandboxes, logs.lock, hold=logs.hold, explain_deletion=explain_deletion).mount(app)
+    add_legacy_output_route(app, sandboxes, logs.lock, logs.hold)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage)

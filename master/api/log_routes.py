@@ -17,7 +17,7 @@ from trimast.master.api.sandbox_routes import SandboxRoutes
 from trimast.master.views.attempts import InstanceStates, locate_attempt
 from trimast.master.views.failure_groups import hostname_of
 from trimast.model.access import Verb
-from trimast.net.file_range import FileRange
+from trimast.output.protocol import FileRange
 from trimast.process.fair_slots import FairSlots
 
 TAIL_BYTES: Final = 4 * 1024

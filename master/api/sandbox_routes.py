@@ -6,53 +6,40 @@ instance of a job. What an agent does not deliver of a job is read from the job'
 """
 
 import asyncio
-import errno
-import json
 from codecs import getincrementaldecoder
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import islice
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 from urllib.parse import quote
 
 import msgspec
-from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, web
+from aiohttp import web
 
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.call_limits import ClientCalls, usable_limit
-from trimast.auth.http_guard import on_behalf_of
 from trimast.auth.principal import current_principal
-from trimast.master.api.attempt_results import (
-    LocatedAttempt,
-    StoredAttempt,
-    find_instance,
-    find_task,
-    read_attempt,
-)
+from trimast.master.api.agent_reads import AgentReads
+from trimast.master.api.attempt_results import LocatedAttempt, find_instance
 from trimast.master.api.router import ApiError, Call, Count, route
 from trimast.master.registry.ownership import owner_of_task
 from trimast.model.access import Verb
-from trimast.model.ids import AgentId, FrameworkId, TaskId
-from trimast.model.jobs.choices import DELETED_HEADER
+from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.jobs.info import JOBS
-from trimast.model.jobs.patterns import escape_pattern
-from trimast.net.file_range import FileRange
-from trimast.net.http_peer import HttpPeer, detail_in
+from trimast.output.errors import ReadError
+from trimast.output.protocol import Entry, FileRange, Launch, as_plain_file
+from trimast.output.reader import Reader
 from trimast.process.fair_slots import NoFreeSlot
-from trimast.stores.result_store import NotStored, list_stored
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity
 
 PART_BYTES: Final = 64 * 1024
-"""The largest part of a file that is returned at once, which is also the agents' limit."""
+"""The largest part of a file that is returned at once."""
 ENTRIES_MAX: Final = 500
 DOWNLOADS_MAX: Final = 20
-TIMEOUT: Final = ClientTimeout(total=5)
-DOWNLOAD_TIMEOUT: Final = ClientTimeout(total=None, sock_connect=5, sock_read=60)
+DOWNLOAD_TIMEOUT_S: Final = 30.0
 READER_TIMEOUT_S: Final = 60.0
-OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
 REPLACEMENT_CHARACTER: Final = "\ufffd"
 
 _TASK: Final = "/v1/agents/{agent_id}/tasks/{framework_id}/{task_id}"
@@ -192,13 +179,12 @@ class SandboxRoutes:
 
     def __init__(self, identity: "OwnIdentity | None" = None) -> None:
         self._identity = identity
-        self._session: ClientSession | None = None
+        self._reads = AgentReads(identity)
         self._downloads = 0
         self._downloads_by_user = ClientCalls(pool_size=DOWNLOADS_MAX)
 
     async def close(self, _app: web.Application) -> None:
-        if self._session is not None:
-            await self._session.close()
+        self._reads.close()
 
     @route("GET", "/v1/agents/{agent_id}/isolation", Verb.VIEW, is_local=True)
     async def show_isolation(self, call: Call, agent_id: str) -> Isolation:
@@ -207,7 +193,7 @@ class SandboxRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        return msgspec.convert(await self._get_json(call, agent_id, "/isolation"), Isolation)
+        return msgspec.convert(await self._reads.get_json(call, agent_id, "/isolation"), Isolation)
 
     @route("GET", f"{_TASK}/usage", Verb.VIEW, is_local=True)
     async def show_task_usage(
@@ -218,8 +204,8 @@ class SandboxRoutes:
         Args:
             agent_id, framework_id, task_id: The task. That of a job has the framework `jobs`.
         """
-        endpoint = f"/usage/{_task_in_url(framework_id, task_id)}"
-        return msgspec.convert(await self._get_json(call, agent_id, endpoint), TaskUsage)
+        endpoint = f"/usage/{Launch(framework_id, task_id).in_url}"
+        return msgspec.convert(await self._reads.get_json(call, agent_id, endpoint), TaskUsage)
 
     @route("GET", f"{_TASK}/launches", Verb.LOGS, is_local=True)
     async def list_launches(
@@ -231,8 +217,8 @@ class SandboxRoutes:
             agent_id, framework_id, task_id: The task. That of a job has the framework `jobs`.
         """
         self._check_may_read(call, framework_id, task_id)
-        endpoint = f"/sandbox/{_task_in_url(framework_id, task_id)}"
-        return msgspec.convert(await self._get_json(call, agent_id, endpoint), Launches)
+        endpoint = f"/sandbox/{Launch(framework_id, task_id).in_url}"
+        return msgspec.convert(await self._reads.get_json(call, agent_id, endpoint), Launches)
 
     @route("GET", f"{_TASK}/directory", Verb.LOGS, is_local=True)
     async def list_directory(
@@ -252,42 +238,20 @@ class SandboxRoutes:
             path: The directory, relative to the sandbox.
             fence: The log index of a launch, or 0 for the latest one.
         """
-        # Without the slash, a file would look like an empty directory.
-        query = self._file_query(call, framework_id, task_id, f"{path}/", fence)
-
-        async def from_store(stored: StoredAttempt) -> Directory:
-            try:
-                found = await asyncio.to_thread(list_stored, await stored.read_manifest(), path)
-            except NotStored as error:
-                raise ApiError(404, str(error)) from None
-            entries = []
-            for name, file in islice(found.items(), ENTRIES_MAX):
-                if not file:
-                    entries.append(DirectoryEntry(name, 0, 0, "d"))
-                elif file.link:
-                    entries.append(DirectoryEntry(name, file.size, 0, "l"))
-                else:
-                    entries.append(DirectoryEntry(name, file.size, 0, "-"))
-            return Directory(entries, len(found) - len(entries))
-
-        attempt = find_task(call, agent_id, framework_id, task_id, fence)
-        return await read_attempt(attempt, lambda: self._browse(call, agent_id, query), from_store)
-
-    async def _browse(self, call: Call, agent_id: str, query: dict[str, str]) -> Directory:
-        query["limit"] = str(ENTRIES_MAX)
-        async with self._get(call, agent_id, "/files/browse", query) as response:
-            found = await response.json()
-            omitted = int(response.headers.get(OMITTED_HEADER, 0))
+        launch = Launch(framework_id, task_id, fence)
+        self._check_may_read(call, framework_id, task_id)
+        reader = self._reads.launch_reader(call, agent_id, launch)
+        listing = await self._reads.run(reader, lambda: reader.list_directory(path, ENTRIES_MAX))
         entries = [
             DirectoryEntry(
-                entry["path"].rpartition("/")[2],
-                entry["size"],
-                round(entry["mtime"] * 1000),
-                entry["mode"][:1],
+                name=entry["path"].rpartition("/")[2],
+                bytes=entry["size"],
+                changed_at_ms=round((entry["mtime"] or 0) * 1000),
+                kind=entry["mode"][:1],
             )
-            for entry in found
+            for entry in listing.entries
         ]
-        return Directory(entries, omitted)
+        return Directory(entries, listing.omitted)
 
     @route("GET", f"{_TASK}/file", Verb.LOGS, is_local=True)
     async def read_file(
@@ -309,24 +273,15 @@ class SandboxRoutes:
             fence: The log index of a launch, or 0 for the latest one.
             offset: Where the part begins, in bytes. By default, it is the end of the file.
         """
-        query = self._file_query(call, framework_id, task_id, path, fence)
+        launch = Launch(framework_id, task_id, fence)
+        self._check_may_read(call, framework_id, task_id)
+        reader = self._reads.launch_reader(call, agent_id, launch)
         wanted = FileRange(offset, PART_BYTES)
-
-        async def from_agent() -> FilePart:
-            size = (await self._get_json(call, agent_id, "/files/read", **query))["offset"]
-            begin, _ = wanted.clip(size)
-            part = query | {"offset": str(begin), "length": str(PART_BYTES)}
-            text = (await self._get_json(call, agent_id, "/files/read", **part))["data"]
-            return FilePart(_trim(text, begin), begin, size)
-
-        async def from_store(stored: StoredAttempt) -> FilePart:
-            file = await stored.find(path)
-            begin, end = wanted.clip(file.size)
-            text = (await stored.read_part(file, begin, end)).decode(errors="replace")
-            return FilePart(_trim(text, begin), begin, file.size)
-
-        attempt = find_task(call, agent_id, framework_id, task_id, fence)
-        return await read_attempt(attempt, from_agent, from_store)
+        file, data = await self._reads.run(
+            reader, lambda: reader.read_part(as_plain_file(path), wanted)
+        )
+        begin, _ = wanted.clip(file.size)
+        return FilePart(_trim(data.decode(errors="replace"), begin), begin, file.size)
 
     @route(
         "GET",
@@ -352,20 +307,11 @@ class SandboxRoutes:
             path: The file, relative to the sandbox.
             fence: The log index of a launch, or 0 for the latest one.
         """
-        query = self._file_query(call, framework_id, task_id, path, fence)
-
-        async def from_agent() -> web.StreamResponse:
-            async with self._get(
-                call, agent_id, "/files/download", query, DOWNLOAD_TIMEOUT
-            ) as file:
-                size = int(file.headers["Content-Length"])
-                return await _relay(call.request, path, size, file.content.iter_any())
-
-        attempt = find_task(call, agent_id, framework_id, task_id, fence)
+        launch = Launch(framework_id, task_id, fence)
+        self._check_may_read(call, framework_id, task_id)
+        reader = self._reads.launch_reader(call, agent_id, launch, DOWNLOAD_TIMEOUT_S)
         with self._count_download():
-            return await read_attempt(
-                attempt, from_agent, lambda stored: _relay_stored(call, stored, path)
-            )
+            return await self._relay(call.request, reader, as_plain_file(path))
 
     @route("GET", f"{_INSTANCE}/file", Verb.LOGS, is_local=True)
     async def read_instance_file(
@@ -396,37 +342,25 @@ class SandboxRoutes:
         self, call: Call, found: LocatedAttempt, path: str, wanted: FileRange
     ) -> AttemptFilePart:
         """Read a part of a file of an attempt whose output the caller may read."""
-
-        def describe(
-            data: bytes, size: int, dropped: int, source: Literal["agent", "store"]
-        ) -> AttemptFilePart:
-            begin, end = wanted.clip(size, dropped)
-            # A character that the end of the part splits is left to the next part.
-            decoder = getincrementaldecoder("utf-8")(errors="replace")
-            text = decoder.decode(data, final=end == size and found.location.state != "running")
-            if wanted.offset is None:
-                text = _trim(text, begin)
-            return AttemptFilePart(
-                text=text,
-                begin=dropped + begin,
-                end=dropped + end - len(decoder.getstate()[0]),
-                bytes=dropped + size,
-                dropped=dropped,
-                attempt=found.location.attempt or 0,
-                is_deciding=found.is_deciding,
-                source=source,
-            )
-
-        async def from_agent() -> AttemptFilePart:
-            async with self._open_file(call, found, path, wanted) as (size, dropped, chunks):
-                return describe(b"".join([chunk async for chunk in chunks]), size, dropped, "agent")
-
-        async def from_store(stored: StoredAttempt) -> AttemptFilePart:
-            file = await stored.find(path)
-            data = await stored.read_part(file, *wanted.clip(file.size, file.dropped))
-            return describe(data, file.size, file.dropped, "store")
-
-        return await read_attempt(found, from_agent, from_store)
+        _check_started(found)
+        reader = self._reads.attempt_reader(call, found)
+        file, data = await self._reads.run(reader, lambda: reader.read_part(path, wanted))
+        begin, end = wanted.clip(file.size, file.dropped)
+        # A character that the end of the part splits is left to the next part.
+        decoder = getincrementaldecoder("utf-8")(errors="replace")
+        text = decoder.decode(data, final=end == file.size and found.location.state != "running")
+        if wanted.offset is None:
+            text = _trim(text, begin)
+        return AttemptFilePart(
+            text=text,
+            begin=file.dropped + begin,
+            end=file.dropped + end - len(decoder.getstate()[0]),
+            bytes=file.end,
+            dropped=file.dropped,
+            attempt=file.attempt,
+            is_deciding=found.is_deciding,
+            source="store" if file.is_stored else "agent",
+        )
 
     @route(
         "GET",
@@ -459,16 +393,10 @@ class SandboxRoutes:
                 f"the instance has no result, since it is {found.location.state}; for what it has "
                 f"written so far, pass attempt={found.location.attempt}",
             )
-
-        async def from_agent() -> web.StreamResponse:
-            async with self._open_file(call, found, path, None) as (size, dropped, chunks):
-                _check_whole(path, dropped)
-                return await _relay(call.request, path, size, chunks)
-
+        _check_started(found)
+        reader = self._reads.attempt_reader(call, found, DOWNLOAD_TIMEOUT_S)
         with self._count_download():
-            return await read_attempt(
-                found, from_agent, lambda stored: _relay_stored(call, stored, path)
-            )
+            return await self._relay(call.request, reader, path)
 
     @contextmanager
     def _count_download(self) -> Iterator[None]:
@@ -483,106 +411,33 @@ class SandboxRoutes:
         finally:
             self._downloads -= 1
 
-    @asynccontextmanager
-    async def _open_file(
-        self, call: Call, found: LocatedAttempt, path: str, part: FileRange | None
-    ) -> AsyncIterator[tuple[int, int, AsyncIterator[bytes]]]:
-        """Yield the size, the dropped bytes and the contents of a file on the attempt's agent."""
-        job = found.job
-        location = found.location
-        agent_id = found.location.agent_id
-        if not location.has_output and location.state != "running":
-            raise ApiError(404, f"{found.task_id} never started; see: trimast job attempts")
-        remedy = ""
-        if location.state == "done" and not (location.is_stored or job.info.policy.is_service):
-            remedy = f"; to compute it again: trimast job retry --lost {job.info.name}"
-        if location.agent_state == "removed":
-            raise ApiError(404, f"agent {agent_id} was removed{remedy}")
-        query: dict[str, object] = {
-            "pattern": escape_pattern(path),
-            "since": job.index,
-            "numbers": location.numbers[0],
-            "attempt": location.attempt,
-        }
-        limits = DOWNLOAD_TIMEOUT
-        if part is not None:
-            query |= part._asdict()
-            limits = TIMEOUT
-        texts = {key: str(value) for key, value in query.items() if value is not None}
-        endpoint = f"/jobs/{quote(job.info.name, safe='')}/files"
-        async with self._get(call, agent_id, endpoint, texts, limits) as response:
-            line = await response.content.readline()
-            if not line and location.state == "running":
-                raise ApiError(404, f"agent {agent_id} has not created the sandbox yet; try again")
-            if not line:
-                cause = response.headers.get(DELETED_HEADER) or "see --sandboxes-max"
-                raise ApiError(404, f"agent {agent_id} no longer has the sandbox: {cause}{remedy}")
-            head = json.loads(line)
-            if "path" not in head:
-                raise ApiError(404, head["error"] or f"{found.task_id} has no file {path:.300}")
-            if head.get("link"):
-                raise ApiError(404, f"{path} is a symbolic link; name the file that it points to")
-            size = head["size"]
-            dropped = head.get("dropped", 0)
-            length = size
-            if part is not None:
-                begin, end = part.clip(size, dropped)
-                length = end - begin
-            yield size, dropped, _read_exactly(response, length)
+    async def _relay(self, request: web.Request, reader: Reader, path: str) -> web.StreamResponse:
+        """Stream a file at the client's pace. Only an error in its first chunk is raised."""
 
-    async def _get_json(self, call: Call, agent_id: str, endpoint: str, **query: str) -> Any:
-        async with self._get(call, agent_id, endpoint, query) as response:
-            return await response.json()
+        def begin(file: Entry, chunks: Iterator[bytes]) -> tuple[Entry, bytes, Iterator[bytes]]:
+            _check_whole(file.path, file.dropped)
+            return file, next(chunks, b""), chunks
 
-    @asynccontextmanager
-    async def _get(
-        self,
-        call: Call,
-        agent_id: str,
-        endpoint: str,
-        query: Mapping[str, str],
-        limits: ClientTimeout = TIMEOUT,
-    ) -> AsyncIterator[ClientResponse]:
-        """Send a GET request to the agent, and yield the response. `endpoint` is URL-quoted."""
-        agent = call.registry.agents.get(AgentId(agent_id))
-        if agent is None or not agent.info.http_port:
-            raise ApiError(404, f"no agent {agent_id!r} is registered; see: trimast agents")
-        if self._session is None:
-            self._session = ClientSession()
-        key = call.registry.access.key_of_agent(agent_id)
-        if key == "":  # A pooled connection may date from before the revocation.
-            raise ApiError(503, f"{agent_id} cannot be read: this agent was revoked")
-        peer = HttpPeer(agent.info.http_address, self._identity, key=key)
-        principal = current_principal()
-        url = peer.url(endpoint).with_query(query)
-        headers = on_behalf_of(principal.name) if principal.is_enrolled else {}
+        file, data, chunks = await self._reads.run(reader, lambda: reader.read_file(path, begin))
+        name = path.rpartition("/")[2]
+        response = web.StreamResponse(
+            headers={
+                "Content-Type": "application/octet-stream",
+                "Content-Disposition": f"attachment; filename*=UTF-8''{quote(name, safe='')}",
+                "Content-Length": str(file.size),
+            }
+        )
         try:
-            async with self._session.get(
-                url, headers=headers, allow_redirects=False, timeout=limits, **peer.options
-            ) as response:
-                if response.status != 200:
-                    status = response.status
-                    if status not in {400, 403, 404}:
-                        status = 503
-                    detail = detail_in(await response.read()) or f"status {response.status}"
-                    raise ApiError(status, f"the agent reported: {detail}")
-                yield response
-        except (ClientError, TimeoutError) as error:
-            if getattr(error, "errno", None) == errno.ECONNREFUSED:
-                reason = "connection refused"
-            else:
-                reason = str(error) or "no response in time"
-            raise ApiError(503, f"the agent at {peer} cannot be read: {reason}") from error
-
-    def _file_query(
-        self, call: Call, framework_id: str, task_id: str, path: str, fence: int
-    ) -> dict[str, str]:
-        """Check the permission to read a file, and return its query for the agent's files API."""
-        self._check_may_read(call, framework_id, task_id)
-        query = {"path": f"/frameworks/{framework_id}/executors/{task_id}/latest/{path}"}
-        if fence:
-            query["fence"] = str(fence)
-        return query
+            await response.prepare(request)
+            while data:
+                async with asyncio.timeout(READER_TIMEOUT_S):
+                    await response.write(data)
+                data = await self._reads.run(reader, lambda: next(chunks, b""))
+        except (ApiError, ConnectionError, TimeoutError):
+            # The headers are already sent. Abort, so that the client notices the truncation.
+            if request.transport is not None:
+                request.transport.abort()
+        return response
 
     def _check_may_read(self, call: Call, framework_id: str, task_id: str) -> None:
         # A slash could reach another task's files.
@@ -603,8 +458,10 @@ class SandboxRoutes:
             record_read(what, owner)
 
 
-def _task_in_url(framework_id: str, task_id: str) -> str:
-    return f"{quote(framework_id, safe='')}/{quote(task_id, safe='')}"
+def _check_started(found: LocatedAttempt) -> None:
+    location = found.location
+    if not (location.has_output or location.is_stored or location.state == "running"):
+        raise ApiError(404, f"{found.task_id} never started; see: trimast job attempts")
 
 
 def _trim(text: str, begin: int) -> str:
@@ -617,45 +474,4 @@ def _trim(text: str, begin: int) -> str:
 def _check_whole(path: str, dropped: int) -> None:
     if dropped:
         reason = f"its agent has deleted {dropped} bytes (see --log-files-max)"
-        raise ApiError(409, f"{path} is incomplete, since {reason}; read the rest in parts")
-
-
-async def _read_exactly(response: ClientResponse, left: int) -> AsyncIterator[bytes]:
-    while left:
-        data = await response.content.read(min(left, PART_BYTES))
-        if not data:
-            raise ClientError("the response was truncated")
-        left -= len(data)
-        yield data
-
-
-async def _relay_stored(call: Call, stored: StoredAttempt, path: str) -> web.StreamResponse:
-    file = await stored.find(path)
-    _check_whole(path, file.dropped)
-    return await _relay(call.request, path, file.size, stored.stream(file))
-
-
-async def _relay(
-    request: web.Request, path: str, size: int, chunks: AsyncIterator[bytes]
-) -> web.StreamResponse:
-    """Stream a file at the client's pace. Only an error in its first chunk is raised."""
-    data = await anext(chunks, b"")
-    name = path.rpartition("/")[2]
-    response = web.StreamResponse(
-        headers={
-            "Content-Type": "application/octet-stream",
-            "Content-Disposition": f"attachment; filename*=UTF-8''{quote(name, safe='')}",
-            "Content-Length": str(size),
-        }
-    )
-    try:
-        await response.prepare(request)
-        while data:
-            async with asyncio.timeout(READER_TIMEOUT_S):
-                await response.write(data)
-            data = await anext(chunks, b"")
-    except (ApiError, ClientError, ConnectionError, TimeoutError):
-        # The headers are already sent. Abort, so that the client notices the truncation.
-        if request.transport is not None:
-            request.transport.abort()
-    return response
+        raise ReadError(f"{path} is incomplete, since {reason}; read the rest in parts", 409)

@@ -199,11 +199,9 @@ def on_behalf_of(client: str) -> dict[str, str]:
 
 
 def _subject_of(request: web.Request) -> str:
-    """Describe the request for the access log. Of the query, only `path` is included."""
-    path = request.query.get("path", "")
-    if path:
-        return f"{request.path} {path}"
-    return request.path
+    """Describe the request for the access log. Of the query, only files are included."""
+    files = [request.query[name] for name in ("pattern", "path") if request.query.get(name)]
+    return " ".join([request.path, *files])
 
 
 def _unidentified(reason: str) -> web.Response:

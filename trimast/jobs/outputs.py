@@ -5,29 +5,52 @@ gap is an error. An instance is either complete or has a gap.
 """
 
 import os
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from trimast.jobs.agent_files import TIMEOUT_S, FilesRefused, JobFile, read_from_agent
 from trimast.jobs.api import JobApi
-from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, locate, require_same_job
-from trimast.jobs.stored_files import Consumer, find_lost, read_from_store
+from trimast.jobs.locations import Gaps, JobLocations, Location, locate, require_same_job
 from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError
 from trimast.net.responses import JobRow
-from trimast.stores.result_store import is_agent_asked
+from trimast.output.agent_client import AgentClient, ConnectionPool
+from trimast.output.errors import ReadError
+from trimast.output.protocol import Attempts, Entry, FileQuery
+from trimast.output.reader import Reader
+from trimast.output.stored_job import StoredJob
 
 PARALLEL_AGENTS_MAX: Final = 16
 STALE_SHOWN: Final = 3
-UNREACHABLE_TIMEOUT_S: Final = 3.0
-"""The timeout for an agent that the masters cannot reach. This client may still reach it."""
-STORED_TIMEOUT_S: Final = 10.0
-"""The timeout for an agent whose files are also in a store."""
+TIMEOUT_S: Final = 30.0
+
+Consumer = Callable[[Location, Entry, Iterator[bytes]], None]
+"""Receives a file and its contents, from several threads. A file may come again from a store."""
+
+
+def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = None) -> Reader:
+    """Return the reader of the attempts in a location, which uses the rights of this process."""
+    agent = None
+    if location.agent is not None:
+        agent = AgentClient(location.agent, pool, TIMEOUT_S)
+    store = None
+    if location.is_stored:
+        url, owner, directory = job["results"].rsplit("/", 2)
+        store = StoredJob(url, f"{owner}/{directory}")
+    return Reader(
+        agent=agent,
+        agent_id=location.agent_id,
+        agent_state=location.agent_state,
+        attempts=Attempts(job["name"], job["index"], location.numbers, location.attempt),
+        store=store,
+        has_output=location.has_output,
+        is_retryable=location.is_decided and not job["is_service"],
+        refusal=location.refusal,
+    )
 
 
 def read_files(
@@ -45,7 +68,9 @@ def read_files(
     started = [location for location in found.locations if location.attempt is not None]
 
     def read(location: Location) -> Gaps:
-        return _read_location(found.job, location, pattern, consume, is_listing=is_listing)
+        return _read_location(
+            found.job, location, FileQuery(pattern, is_listing=is_listing), consume
+        )
 
     with ThreadPoolExecutor(PARALLEL_AGENTS_MAX) as pool:
         if len(started) > 1:
@@ -57,101 +82,22 @@ def read_files(
     return gaps
 
 
-def _read_location(
-    job: JobRow, location: Location, pattern: str, consume: Consumer, *, is_listing: bool
-) -> Gaps:
-    """Read from the agent while it is active, and from the store what it does not deliver."""
-    gaps = Gaps()
-    first = Gaps()
-    if is_agent_asked(location.agent_state, is_stored=location.is_stored):
-        first = _read_agent(job, location, pattern, consume, is_listing=is_listing)
-        left = first.by_number.keys() - first.truncated
-        if left and location.refusal:  # Whatever else is wrong, trying again would not help.
-            return Gaps({location.refusal: sorted(left)}, is_refused=True)
-        if not (location.is_stored and left):
-            return first
-        location = replace(location, numbers=sorted(left))
-        gaps.is_transient = first.is_transient
-        for number in first.truncated:
-            gaps.add_truncated(number)
-    stored = read_from_store(job, location, pattern, consume, is_listing=is_listing)
-    if first.is_refused:  # Say why neither has delivered.
-        refusal = next(reversed(first.by_reason))
-        by_reason: dict[str, list[int]] = {}
-        for reason, numbers in stored.by_reason.items():
-            if reason == TRUNCATED:
-                by_reason[reason] = numbers
-            else:
-                by_reason[f"{refusal}; {reason}"] = numbers
-        stored.by_reason = by_reason
-    if first.is_transient or first.is_refused:
-        stored.lost.clear()  # The agent may still have them.
-    gaps.is_transient &= bool(stored.by_number.keys() - stored.truncated)
-    gaps.merge(stored)
-    return gaps
+def _read_location(job: JobRow, location: Location, query: FileQuery, consume: Consumer) -> Gaps:
+    truncated = set[int]()
 
+    def receive(file: Entry, contents: Iterator[bytes]) -> None:
+        if file.dropped:
+            truncated.add(file.number)
+        consume(location, file, contents)
 
-def _read_agent(
-    job: JobRow, location: Location, pattern: str, consume: Consumer, *, is_listing: bool
-) -> Gaps:
+    errors = reader_for(job, location).read_files(query, receive)
     gaps = Gaps()
-    left = dict.fromkeys(location.numbers)
-    name = f"agent {location.agent_id}"
-    if location.agent is None:
-        is_removed = location.agent_state == "removed"
-        if is_removed:
-            reason = f"{name} was removed"
-        else:
-            reason = f"{name} has no HTTP server"
-        gaps.add(left, reason, is_lost=is_removed and location.is_decided)
-        return gaps
-    is_active = location.agent_state == "active"
-    dropped = set[int]()
-    timeout_s: float = TIMEOUT_S
-    if not is_active:
-        timeout_s = UNREACHABLE_TIMEOUT_S
-    elif location.is_stored:
-        timeout_s = STORED_TIMEOUT_S
-    causes: list[str] = []
-    try:
-        for file, contents in read_from_agent(
-            location.agent,
-            job,
-            pattern,
-            location.numbers,
-            location.attempt,
-            is_listing=is_listing,
-            timeout_s=timeout_s,
-            on_deleted=causes.append,
-        ):
-            if file.number not in left or file.attempt != location.attempt:
-                raise ConnectionError("it has sent an attempt that was not requested")
-            if file.path:
-                if file.dropped:
-                    dropped.add(file.number)
-                consume(location, file, contents)
-                continue
-            del left[file.number]
-            if file.error:
-                gaps.add([file.number], f"on {name}, {file.error}")
-            elif file.number in dropped:
-                gaps.add_truncated(file.number)
-    except FilesRefused as error:
-        gaps.add(left, str(error))
-        gaps.is_refused = True
-    except ConnectionError as error:
-        state = "does not respond" if is_active else "is unreachable"
-        reason = f"{name} at {location.agent} {state} ({error})"
-        gaps.add(left, reason, is_lost=location.is_decided and not is_active)
-        gaps.is_transient = is_active and bool(left)
-    else:
-        if location.has_output:
-            if causes:
-                cause = f": {causes[-1]}"
-            else:
-                cause = "; see --sandboxes-max and the free disk"
-            reason = f"{name} no longer has its sandbox{cause}"
-            gaps.add(left, reason, is_lost=location.is_decided)
+    for number, error in sorted(errors.items()):
+        gaps.add([number], str(error), is_lost=error.is_lost and location.is_decided)
+        gaps.is_transient |= error.is_transient
+        gaps.is_refused |= error.is_refused
+    for number in sorted(truncated - errors.keys()):
+        gaps.add_truncated(number)
     return gaps
 
 
@@ -160,7 +106,7 @@ def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
     contents: dict[int, bytes] = {}
     links: list[int] = []
 
-    def consume(_location: Location, file: JobFile, data: Iterator[bytes]) -> None:
+    def consume(_location: Location, file: Entry, data: Iterator[bytes]) -> None:
         if file.link:
             links.append(file.number)
         else:
@@ -185,9 +131,9 @@ def fetch(found: JobLocations, pattern: str, directory: Path) -> tuple[list[Path
     Raises:
         OSError: A file cannot be written.
     """
-    written: dict[Path, JobFile] = {}
+    written: dict[Path, Entry] = {}
 
-    def consume(_location: Location, file: JobFile, data: Iterator[bytes]) -> None:
+    def consume(_location: Location, file: Entry, data: Iterator[bytes]) -> None:
         target = _prepare_target(directory / str(file.number), file.path)
         written[target] = file
         if not file.link:
@@ -246,7 +192,7 @@ def _prepare_target(root: Path, path: str) -> Path:
     """Create the parents of a file from an agent, and remove the links and file in its way."""
     parts = PurePosixPath(path).parts
     if not parts or parts[0].startswith("/") or ".." in parts:
-        raise ConnectionError(f"it has sent the path {path!r}")
+        raise ReadError(f"its agent has sent the path {path!r}", 503)
     root.mkdir(parents=True, exist_ok=True)
     for part in parts[:-1]:
         root /= part
@@ -271,7 +217,7 @@ def retry_lost(client: JobApi, name: str) -> tuple[list[int], bool]:
     """
     found = locate(client, name).in_states("done")
     gaps = read_files(found, "stdout", lambda *_: None, is_listing=True)
-    gaps.lost |= find_lost(found)  # Jobs that take them as input need those in the store.
+    gaps.lost |= _find_lost_in_store(found)  # Jobs that take them as input need those in the store.
     known = gaps.lost | gaps.truncated
     unknown = Gaps({r: ns for r, ns in gaps.by_reason.items() if not known.issuperset(ns)})
     if unknown:
@@ -289,3 +235,9 @@ def retry_lost(client: JobApi, name: str) -> tuple[list[int], bool]:
         for begin in range(0, len(lost) or 1, LOST_MAX)
     ]
     return sorted(gaps.lost), any(result["is_changed"] for result in results)
+
+
+def _find_lost_in_store(found: JobLocations) -> set[int]:
+    """Return the instances with a missing or corrupt object. This reads all stored results."""
+    stored = [replace(location, agent=None) for location in found.locations if location.is_stored]
+    return read_files(JobLocations(found.job, stored), "*", lambda *_: None).lost

@@ -1,12 +1,12 @@
 """A minimal HTTP client for short-lived commands.
 
 `http.client` and `urllib` take longer to import than such a command may run. This client only
-supports what masters and agents send: responses with a Content-Length.
+supports what masters and agents send: responses that have a Content-Length or are chunked.
 """
 
 import select
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 from trimast.model.addresses import split_host_port
@@ -14,6 +14,7 @@ from trimast.model.addresses import split_host_port
 if TYPE_CHECKING:  # Most commands need no certificates.
     import ssl
 
+CHUNK_BYTES_MAX: Final = 1024 * 1024
 LINE_BYTES_MAX: Final = 65_536
 FIRST_WRITE_BYTES: Final = 65_536
 
@@ -84,10 +85,22 @@ class ShortConnection:
         self.send(method, path, body, timeout_s=timeout_s)
         return self.receive()
 
-    def send(self, method: str, path: str, body: bytes = b"", *, timeout_s: float) -> None:
-        """Send a request; see `ask`."""
+    def send(
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        *,
+        timeout_s: float,
+        headers: Mapping[str, str] | None = None,
+    ) -> None:
+        """Send a request, with any additional headers; see `ask`."""
         self._socket.settimeout(timeout_s)
         head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}"
+        for name, value in (headers or {}).items():
+            if not value.isprintable():
+                raise ValueError(f"the header {name} has a control character")
+            head += f"\r\n{name}: {value}"
         if self.authorization:
             head += f"\r\nAuthorization: {self.authorization}"
         # A small request is one write, and a large body is not copied.
@@ -103,16 +116,35 @@ class ShortConnection:
 
     def receive(self) -> HttpResponse:
         """Read the response to the last request; see `ask`."""
+        status, headers = self.receive_head()
+        return HttpResponse(status, headers, b"".join(self.receive_body(headers)))
+
+    def receive_head(self) -> tuple[int, Mapping[str, str]]:
+        """Read the status and the headers of a response; see `ask`."""
         _, status, *_ = self._line().split()
         headers = dict[str, str]()
         while line := self._line():
             name, _, value = line.partition(":")
             headers[name.lower()] = value.strip()
-        length = int(headers.get("content-length", ""))
-        data = self._file.read(length)
-        if len(data) < length:
-            raise ConnectionError("the connection closed in the middle of the response")
-        return HttpResponse(int(status), headers, data)
+        return int(status), headers
+
+    def receive_body(self, headers: Mapping[str, str]) -> Iterator[bytes]:
+        """Yield the body that follows these headers, in chunks that are not empty; see `ask`."""
+        if headers.get("transfer-encoding") != "chunked":
+            yield from self._read_exactly(int(headers.get("content-length", "")))
+            return
+        while length := int(self._line(), 16):
+            yield from self._read_exactly(length)
+            self._line()
+        self._line()
+
+    def _read_exactly(self, left: int) -> Iterator[bytes]:
+        while left > 0:
+            data = self._file.read(min(left, CHUNK_BYTES_MAX))
+            if not data:
+                raise ConnectionError("the connection closed in the middle of the response")
+            left -= len(data)
+            yield data
 
     def _line(self) -> str:
         line = self._file.readline(LINE_BYTES_MAX)

@@ -94,11 +94,6 @@ class StoreReader(Protocol):
         """Yield the contents of an object. Raises StoreError."""
 
 
-def is_agent_asked(agent_state: str, *, is_stored: bool) -> bool:
-    """Return whether a reader tries the agent first. After any error, it reads what is stored."""
-    return agent_state == "active" or not is_stored
-
-
 def find_file(manifest: Manifest, path: str) -> StoredFile:
     """Return the regular file at a path. Raises NotStored."""
     wanted = "/".join(_split(path))

@@ -8,7 +8,7 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from trimast.agent.sandbox.job_files import add_job_files_route
+from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 
 
@@ -25,7 +25,7 @@ def make_deep(root: Path, depth: int) -> None:
 def get_file(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
     async def ask() -> tuple[int, bytes]:
         app = web.Application()
-        add_job_files_route(app, boxes, threading.Lock())
+        OutputRoutes(boxes, threading.Lock()).mount(app)
         async with TestClient(TestServer(app)) as client, client.get(path) as response:
             return response.status, await response.read()
 

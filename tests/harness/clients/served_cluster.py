@@ -15,7 +15,7 @@ from tests.harness.leader.led_cluster import SETTINGS, WALL_OFFSET_MS
 from tests.harness.master.job_api import JobEdge
 from trimast.agent.sandbox.collector.collector import Collector
 from trimast.agent.sandbox.collector.policy import Limits, Reason
-from trimast.agent.sandbox.job_files import add_job_files_route
+from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
@@ -158,7 +158,9 @@ class ServedCluster:
         collector = Collector(boxes, Limits(9, 10**9), self._find_running, CollectorRegistry())
         self._collectors[agent_id] = collector
         app = web.Application(middlewares=[identify])
-        add_job_files_route(app, boxes, threading.Lock(), collector.deletions.explain)
+        OutputRoutes(boxes, threading.Lock(), explain_deletion=collector.deletions.explain).mount(
+            app
+        )
         host, _, port = self._serve(app).partition(":")
         return replace(an_agent(), hostname=host, http_port=int(port))
 

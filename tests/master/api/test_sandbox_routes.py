@@ -27,6 +27,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resources import NOTHING
 from trimast.net.http_server import json_error
+from trimast.net.short_http import CHUNK_BYTES_MAX
 
 TASK = "/v1/agents/a1/tasks/f/t"
 FILE = {"path": "logs/a b.txt"}
@@ -46,7 +47,7 @@ def owned_by(client: str) -> FrameworkRecord:
 
 
 async def read(request: web.Request) -> web.Response:
-    """As the agent does; see `files_api`."""
+    """Respond like an agent of release 1.0, which serves a task's files only in the Mesos API."""
     assert request.query["path"] == f"{BOX}/logs/a b.txt"
     offset, length = int(request.query.get("offset", -1)), int(request.query.get("length", -1))
     if offset == -1:
@@ -65,11 +66,10 @@ async def download(_request: web.Request) -> web.Response:
 
 
 async def truncated_download(request: web.Request) -> web.StreamResponse:
-    response = web.StreamResponse(headers={"Content-Length": "1000"})
+    response = web.StreamResponse(headers={"Content-Length": str(3 * CHUNK_BYTES_MAX)})
     await response.prepare(request)
-    await response.write(DATA)
-    assert request.transport is not None
-    request.transport.abort()
+    await response.write(bytes(2 * CHUNK_BYTES_MAX))
+    response.force_close()
     return response
 
 
@@ -146,7 +146,7 @@ def test_errors_of_the_agent_are_passed_on() -> None:
     async def test(client: Client) -> None:
         for route in ("directory", "usage"):
             assert await get(client, f"{TASK}/{route}") == {
-                "error": "the agent reported: no such file or directory",
+                "error": "the agent returned 404: no such file or directory",
                 "code": "not_found",
             }
         assert "no agent 'gone'" in (await get(client, "/v1/agents/gone/isolation"))["error"]

@@ -58,16 +58,20 @@ class _Master(BaseHTTPRequestHandler):
         shown = details(job, successes=[an_instance(**instance)])
         documents = {"/v1/jobs": {"items": [job], "next": None}, "/v1/jobs/web": shown}
         documents["/health"] = {"id": "m1", "leader": "m1", "term": 1}
-        documents["/jobs/web/files"] = {"fence": 1, "path": "stdout"}
-        self._respond(documents.get(self.path.partition("?")[0]))
+        documents["/sandbox/jobs/web.0.0/changes"] = {"version": ""}
+        path = self.path.partition("?")[0]
+        if path == "/jobs/web/files":
+            end_mark = {"number": 0, "attempt": 0, "fence": 1}
+            self._respond({**end_mark, "path": "stdout"}, end_mark)
+        else:
+            self._respond(documents.get(path))
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
         self._respond({"name": "web", "is_changed": True, "warnings": [], "jobs": [a_job()]})
 
-    def _respond(self, document: object) -> None:
-        """None: a file without content."""
-        body = b"" if document is None else json.dumps(document).encode()
+    def _respond(self, *documents: object) -> None:
+        body = "\n".join(map(json.dumps, documents)).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Trimast-Index", "1")

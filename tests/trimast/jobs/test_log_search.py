@@ -41,6 +41,6 @@ def test_logs_name_what_was_not_read(
     [whole] = logs(search="needle", instance=2, attempt=0)["outputs"]
     assert whole["lines"] == [{"offset": 0, "text": "needle"}]
     served.down.add(served.agent_of("job.0.0"))
-    assert "cannot be read" in logs(search="line", stream="stdout")["outputs"][0]["error"]
+    assert "cannot be reached" in logs(search="line", stream="stdout")["outputs"][0]["error"]
     served.caller = EVE
     assert logs()["code"] == logs(instance=0)["code"] == "denied"

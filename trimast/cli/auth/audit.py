@@ -5,8 +5,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from http.client import HTTPException
-from typing import Any, Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 from urllib.parse import urlencode
 
 import click
@@ -15,10 +14,11 @@ from trimast.cli.cluster.member_changes import fetch_members
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.output import Row, json_option
-from trimast.cli.task.agent_http import open_from_agent
 from trimast.model.strings import printable
 from trimast.net.errors import error_from_response
 from trimast.net.responses import AgentRow, AuditCheck, Member
+from trimast.output.agent_client import AgentClient
+from trimast.output.errors import ReadError
 
 
 @click.command()
@@ -129,32 +129,30 @@ class AgentReplies(Generic[ReplyT]):
 
 def fetch_agent_access_logs(masters: Masters, by: str, last: int) -> AgentReplies[list[bytes]]:
     """Return the entries of all agents. See `ChainedFile.lines` for `by` and `last`."""
-    return _query_agents(
-        masters, "/audit", lambda reply: reply.read().splitlines(), by=by, last=last
-    )
+    return _query_agents(masters, "/audit", bytes.splitlines, by=by, last=last)
 
 
 def check_agents(masters: Masters) -> AgentReplies[tuple[int, tuple[str, ...]]]:
     """Return each agent's number of entries and any evidence of tampering."""
 
-    def read(reply: Any) -> tuple[int, tuple[str, ...]]:
-        document = json.load(reply)
+    def read(reply: bytes) -> tuple[int, tuple[str, ...]]:
+        document = json.loads(reply)
         return int(document["entries"]), tuple(map(str, document["errors"]))
 
     return _query_agents(masters, "/audit/check", read)
 
 
 def _query_agents(
-    masters: Masters, path: str, read: Callable[[Any], ReplyT], **query: str | int
+    masters: Masters, path: str, read: Callable[[bytes], ReplyT], **query: str | int
 ) -> AgentReplies[ReplyT]:
     replies = dict[str, ReplyT]()
     errors = dict[str, str]()
 
     def ask(agent_id: str, http: str, key: str | None) -> None:
         try:
-            with open_from_agent(masters.agent_at(http, key), path, **query) as reply:
-                replies[agent_id] = read(reply)
-        except (Failed, OSError, HTTPException, ValueError, KeyError) as error:
+            agent = AgentClient(masters.agent_at(http, key))
+            replies[agent_id] = read(agent.get(path, **query).body)
+        except (Failed, ReadError, ValueError, KeyError) as error:
             errors[agent_id] = str(error)
 
     with masters.api() as api:

@@ -11,11 +11,14 @@ from typing import Any, Final
 import click
 
 from trimast.cli.errors import Failed
-from trimast.jobs.agent_files import read_from_agent
+from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, has_finished
 from trimast.net.errors import ClusterError, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import AttemptRow, JobRow
+from trimast.output.agent_client import AgentClient
+from trimast.output.errors import AgentUnreachable, ReadError
+from trimast.output.protocol import Attempts, FileQuery
 
 POLL_S: Final = 0.2
 START_TIMEOUT_S: Final = 60.0
@@ -248,13 +251,17 @@ class Canary:
 
 def _read(agent: HttpPeer, job: JobRow) -> Sequence[tuple[int, Record]]:
     """Read the records of one agent, since a listing of all agents would hide duplicates."""
+    client = AgentClient(agent, timeout_s=outputs.TIMEOUT_S)
+    attempts = Attempts(job["name"], job["index"])
     try:
         return [
             (file.number, Record(tuple(b"".join(data).decode().split()), file.size))
-            for file, data in read_from_agent(agent, job, RECORD_FILE)
+            for file, data in client.read_files(attempts, FileQuery(RECORD_FILE))
             if file.path
         ]
-    except ConnectionError as error:
+    except AgentUnreachable as error:
+        raise ConnectionError(str(error)) from None
+    except ReadError as error:
         raise ConnectionError(f"the agent at {agent}: {error}") from None
 
 

@@ -13,18 +13,17 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.job.commands import parse_instance
-from trimast.cli.task.agent_http import AgentConnection
-from trimast.cli.task.output import TaskOutput
 from trimast.jobs import outputs
-from trimast.jobs.agent_files import JobFile
 from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.errors import ResultsMissing
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
-from trimast.jobs.stored_files import copy_rest
-from trimast.model.ids import JOBS
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize, printable_lines
 from trimast.net.responses import AgentRow, JobDetails, JobRow
+from trimast.output.agent_client import ConnectionPool
+from trimast.output.errors import ReadError
+from trimast.output.protocol import Entry
+from trimast.output.tail import Tail
 
 FOLLOW_INTERVAL_S: Final = 0.25
 LINE_BYTES_MAX: Final = 64 * 1024
@@ -159,7 +158,7 @@ def _report(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
 
 
 @dataclass(slots=True)
-class _Tail:
+class _FollowedFile:
     """A file that is being followed.
 
     Attributes:
@@ -167,9 +166,9 @@ class _Tail:
         error: Why the latest read failed, or "".
     """
 
-    file: JobFile
+    file: Entry
     agent_id: str
-    output: TaskOutput
+    output: Tail
     partial: bytes = b""
     error: str = ""
 
@@ -183,15 +182,12 @@ class _Follower:
         self._targets = {"stdout": sys.stdout, "stderr": sys.stderr}
         if is_stderr:
             self._targets = {"stderr": sys.stdout}
-        self._tails: dict[tuple[int, str], _Tail] = {}
-        self._copied: dict[tuple[int, int, str], str | None] = {}
-        """The files that were printed from the store, with what they lack."""
-        self._connections: dict[str, AgentConnection] = {}
+        self._tails: dict[tuple[int, str], _FollowedFile] = {}
+        self._pool = ConnectionPool()
         self._is_single = True
 
     def close(self) -> None:
-        for connection in self._connections.values():
-            connection.close()
+        self._pool.close()
 
     def follow(self, name: str) -> tuple[JobLocations, Gaps]:
         """Return when the job has finished, with the instances whose output is incomplete."""
@@ -226,52 +222,21 @@ class _Follower:
         raise AssertionError("`follow` ends only after the job")
 
     def _print_new(self, found: JobLocations) -> Gaps:
-        files: list[tuple[Location, JobFile]] = []
+        files: list[tuple[Location, Entry]] = []
 
-        def consume(location: Location, file: JobFile, _contents: Iterator[bytes]) -> None:
+        def consume(location: Location, file: Entry, _contents: Iterator[bytes]) -> None:
             if file.path in self._targets:
                 files.append((location, file))
 
         gaps = outputs.read_files(found, BOTH_STREAMS, consume, is_listing=True)
         gaps.by_reason.pop(TRUNCATED, None)  # What counts is what the tails have missed.
         for location, file in sorted(files, key=lambda e: (e[1].path != "stdout", e[1].number)):
-            key = (file.number, file.attempt, file.path)
-            tail = None
-            if file.fence and key not in self._copied:
-                tail = self._update(found.job["name"], location, file)
-            if tail is None or (tail.error and location.is_stored):
-                error = self._copy_stored(found.job, location, file)
-                if error:
-                    gaps.add([file.number], error)
-                continue
+            tail = self._update(found.job, location, file)
             if tail.error:
                 gaps.add([file.number], tail.error)
             if tail.output.missed_bytes:
                 gaps.add([file.number], TRUNCATED)
         return gaps
-
-    def _copy_stored(self, job: JobRow, location: Location, file: JobFile) -> str | None:
-        """Print from the result store what the agent has not delivered. Return any error."""
-        key = (file.number, file.attempt, file.path)
-        if key in self._copied:
-            return self._copied[key]
-        tail = self._tails.get((file.number, file.path))
-        position = 0
-        if tail is not None and tail.file.attempt == file.attempt:
-            position = tail.output.position
-        rest = bytearray()
-        location = replace(location, numbers=[file.number])
-        error = copy_rest(job, location, file.path, position, rest.extend)
-        if error not in (None, TRUNCATED):
-            return error
-        if tail is not None:
-            self._write(self._tails.pop((file.number, file.path)), b"", is_last=True)
-            if position and tail.output.missed_bytes:
-                error = TRUNCATED
-        self._targets[file.path].buffer.write(rest)
-        self._targets[file.path].flush()
-        self._copied[key] = error
-        return error
 
     def _finish(self, shown: JobDetails) -> None:
         name = shown["job"]["name"]
@@ -282,9 +247,15 @@ class _Follower:
         if shown["job"]["state"] == "cancelled":
             _print_message(f"{name} was cancelled")
 
-    def _update(self, name: str, location: Location, file: JobFile) -> _Tail:
+    def _update(self, job: JobRow, location: Location, file: Entry) -> _FollowedFile:
+        """Print what is new in a file, after the rest of any attempt that it replaces."""
+        name = job["name"]
+        location = replace(location, numbers=[file.number])
+        if file.is_stored:  # The agent has just failed to list this file.
+            location = replace(location, agent=None)
+        reader = outputs.reader_for(job, location, self._pool)
         tail = self._tails.get((file.number, file.path))
-        if tail is None or tail.file.fence != file.fence:
+        if tail is None or tail.output.reader.attempts != reader.attempts:
             if tail is not None:
                 agents: Iterator[AgentRow] = self._client.api.list("/v1/agents", name=tail.agent_id)
                 if any(row["state"] != "unreachable" for row in agents):
@@ -292,25 +263,24 @@ class _Follower:
                 self._write(tail, b"", is_last=True)
                 if file.path == next(iter(self._targets)):
                     _print_message(f"{name}.{file.number} was restarted")
-            assert location.agent is not None
-            address = location.agent.address
-            agent = self._connections.setdefault(address, AgentConnection(location.agent))
-            task_id = f"{name}.{file.number}.{file.attempt}"
-            output = TaskOutput(agent, JOBS, task_id, file.path, fence=file.fence)
-            tail = self._tails[file.number, file.path] = _Tail(file, location.agent_id, output)
-        self._copy(tail, file.dropped + file.size)
+            tail = _FollowedFile(file, location.agent_id, Tail(reader, file.path))
+            self._tails[file.number, file.path] = tail
+        tail.output.reader = reader  # The attempt may have been stored since the last update.
+        self._copy(tail, file.end)
+        if file.is_stored and not tail.error:
+            self._write(tail, b"", is_last=True)
         return tail
 
-    def _copy(self, tail: _Tail, end: float = float("inf")) -> None:
+    def _copy(self, tail: _FollowedFile, end: float = float("inf")) -> None:
         """Print up to a position, so that a fast writer does not starve the other instances."""
         try:
             while tail.output.position < end and (data := tail.output.read()):
                 self._write(tail, data, is_last=False)
             tail.error = ""
-        except Failed as error:
+        except ReadError as error:
             tail.error = str(error)
 
-    def _write(self, tail: _Tail, data: bytes, *, is_last: bool) -> None:
+    def _write(self, tail: _FollowedFile, data: bytes, *, is_last: bool) -> None:
         """Print data. Several instances print only whole lines, so that these do not mix."""
         data = tail.partial + data
         tail.partial = b""

@@ -3,6 +3,7 @@
 import re
 import sys
 import time
+from dataclasses import replace
 from typing import Final
 
 import click
@@ -193,7 +194,7 @@ class JobWatch:
             streams.stop()  # Do not make the next attempt wait for a timeout.
             return
         error = streams.finish()
-        if error and is_last and streams.positions:
+        if error and is_last and streams.has_found_output:
             error = self._print_rest(streams, error)
         if streams.has_found_output:
             self._shown_tasks.add(streams.task_id)
@@ -204,19 +205,13 @@ class JobWatch:
     def _print_rest(self, streams: TaskStreams, error: str) -> str | None:
         """Print from the result store what the agent has not delivered. Return any error."""
         from trimast.jobs.locations import locate
-        from trimast.jobs.stored_files import copy_rest
+        from trimast.jobs.outputs import reader_for
 
         found = locate(self._client, self._name)
         location = found.locations[0]
         if not location.is_stored or not streams.task_id.endswith(f".{location.attempt}"):
             return error
-        for file, name, stream in ((1, "stdout", sys.stdout), (2, "stderr", sys.stderr)):
-            position = streams.positions[file]
-            problem = copy_rest(found.job, location, name, position, stream.buffer.write)
-            stream.flush()
-            if problem:
-                return f"the output is incomplete: {problem}"
-        return None
+        return streams.finish_with(reader_for(found.job, replace(location, agent=None)))
 
     def _print_stored_output(self) -> None:
         """Print the output of a deciding attempt that could not be followed."""

@@ -10,9 +10,10 @@ from threading import Event, Lock
 from typing import Any, Final, Protocol
 
 from trimast.cli.errors import Failed
-from trimast.cli.task.agent_http import AgentConnection, AgentUnreachable
 from trimast.model.backoff import exponential_delay_ms
 from trimast.net.http_peer import detail_in
+from trimast.output.agent_client import AgentClient
+from trimast.output.errors import AgentUnreachable
 
 STDIN: Final = 0
 CHUNK_BYTES: Final = 512 * 1024
@@ -26,7 +27,7 @@ _END_OF_INPUT: Final = b"\x04"
 
 class TaskInput(Protocol):
     def forward(
-        self, agent: AgentConnection, path: str, stop: Event, on_sent: Callable[[], None]
+        self, agent: AgentClient, path: str, stop: Event, on_sent: Callable[[], None]
     ) -> None:
         """Send the input to one attempt, until it takes no more or `stop` is set. Raises Failed."""
 
@@ -88,7 +89,7 @@ def _read_available(file: int, stop: Event) -> bytes | None:
     return data
 
 
-def _post(agent: AgentConnection, path: str, data: bytes, stop: Event, **query: int) -> int | None:
+def _post(agent: AgentClient, path: str, data: bytes, stop: Event, **query: int) -> int | None:
     """Send input until the agent responds. Return the next offset, or None to stop sending."""
     attempt = 0
     while not stop.is_set():
@@ -123,7 +124,7 @@ class StreamInput:
         self._lock = Lock()
 
     def forward(
-        self, agent: AgentConnection, path: str, stop: Event, on_sent: Callable[[], None]
+        self, agent: AgentClient, path: str, stop: Event, on_sent: Callable[[], None]
     ) -> None:
         # The first request is empty, so that nothing is read before the task is running.
         offset = _post(agent, path, b"", stop)
@@ -175,7 +176,7 @@ class TerminalInput:
         self._lock = Lock()
 
     def forward(
-        self, agent: AgentConnection, path: str, stop: Event, on_sent: Callable[[], None]
+        self, agent: AgentClient, path: str, stop: Event, on_sent: Callable[[], None]
     ) -> None:
         if self._has_read_pipe:
             raise Failed("the restarted task cannot get its input again, because it has a terminal")

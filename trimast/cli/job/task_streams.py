@@ -3,22 +3,23 @@
 The connections go directly to the agent, so a failover of the masters does not interrupt them.
 """
 
-import json
 import os
 import select
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from threading import Event, Lock, Thread
 from typing import Final
-from urllib.parse import quote
 
 from trimast.cli.errors import Failed
 from trimast.cli.job.task_input import TaskInput
-from trimast.cli.task.agent_http import AgentConnection, AgentUnreachable
-from trimast.cli.task.output import TaskOutput
 from trimast.model.ids import JOBS
 from trimast.net.http_peer import HttpPeer
+from trimast.output.agent_client import AgentClient, ConnectionPool
+from trimast.output.errors import AgentUnreachable, ReadError
+from trimast.output.protocol import Attempts, Launch
+from trimast.output.reader import Reader
+from trimast.output.tail import Tail
 
 FIRST_PAUSE_S: Final = 0.02
 LONGEST_PAUSE_S: Final = 0.25
@@ -44,12 +45,14 @@ class TaskStreams:
     ) -> None:
         self.task_id = task_id
         self.connection_error = ""
-        self._agent = agent
-        self._task_path = f"{quote(JOBS, safe='')}/{quote(task_id, safe='')}"
-        self._connection = AgentConnection(agent)
-        self._job_index = job_index
+        self._launch = Launch(JOBS, task_id)
+        self._pool = ConnectionPool()
+        self._agent = AgentClient(agent, self._pool)
+        name, number, attempt = task_id.rsplit(".", 2)
+        attempts = Attempts(name, job_index, [int(number)], int(attempt))
+        self._reader = Reader(agent=self._agent, agent_id=agent.address, attempts=attempts)
         self._shows_output = shows_output
-        self._outputs: dict[int, TaskOutput] = {}
+        self._outputs: dict[int, Tail] = {}
         self._input: TaskInput | None = None
         self._copying = Lock()
         self._stop = Event()
@@ -58,13 +61,6 @@ class TaskStreams:
     @property
     def has_found_output(self) -> bool:
         return bool(self._outputs)
-
-    @property
-    def positions(self) -> dict[int, int]:
-        """How much of the output was printed, by file descriptor; {} if some was missed."""
-        if any(output.missed_bytes for output in self._outputs.values()):
-            return {}
-        return {file: output.position for file, output in self._outputs.items()}
 
     def start(self, task_input: TaskInput | None) -> None:
         self._input = task_input
@@ -81,6 +77,7 @@ class TaskStreams:
     def stop(self) -> None:
         """Tell the threads to exit, without waiting for them."""
         self._stop.set()
+        self._pool.close()
         if self._input is not None:
             self._input.release()
 
@@ -88,12 +85,12 @@ class TaskStreams:
         """Print the rest of the output. Return an error if the output is incomplete."""
         self._stop.set()
         try:
-            with self._copying, closing(self._connection):
+            with self._copying:
                 if isinstance(self._error, OSError):
                     raise self._error
                 while self._copy_once():
                     pass
-        except Failed as error:
+        except ReadError as error:
             if self._outputs or isinstance(error, AgentUnreachable):
                 return f"the output may be incomplete: {error}"
         finally:
@@ -105,47 +102,50 @@ class TaskStreams:
             )
         return None
 
-    def _start_thread(self, work: Callable[[AgentConnection], None]) -> None:
+    def finish_with(self, reader: Reader) -> str | None:
+        """Repeat `finish` with another reader of this attempt, such as one that knows its store."""
+        for output in self._outputs.values():
+            output.reader = reader
+        return self.finish()
+
+    def _start_thread(self, work: Callable[[], None]) -> None:
         def run() -> None:
             try:
-                with closing(AgentConnection(self._agent)) as connection:
-                    work(connection)
+                work()
             except Exception as error:  # `check` raises it in the main thread.
                 self._error = error
 
         Thread(target=run, daemon=True).start()
 
-    def _follow(self, connection: AgentConnection) -> None:
+    def _follow(self) -> None:
         version = ""
         pause_s = FIRST_PAUSE_S
         reached_s = time.monotonic()
         # Most tasks that finish quickly do so within the first pause, and need no blocking query.
         while not self._stop.wait(pause_s):
             try:
-                response = connection.fetch(
-                    f"/sandbox/{self._task_path}/changes", seen=version, hold=1
-                )
+                latest = self._agent.wait_for_output(self._launch, seen=version)
                 self._catch_up()
-                version = json.loads(response.body)["version"]
+                version = latest
                 pause_s = 0  # The next query blocks until something changes.
                 reached_s = time.monotonic()
-            except Failed as error:  # The task has not started yet, or the agent is restarting.
+            except ReadError as error:  # The task has not started yet, or the agent is restarting.
                 if not isinstance(error, AgentUnreachable):
                     reached_s = time.monotonic()
                 elif time.monotonic() - reached_s > UNREACHABLE_AFTER_S:
-                    self.connection_error = self.connection_error or error.message
+                    self.connection_error = self.connection_error or str(error)
                 pause_s = min(1.2 * pause_s or FIRST_PAUSE_S, LONGEST_PAUSE_S)
 
-    def _forward(self, connection: AgentConnection) -> None:
+    def _forward(self) -> None:
         def wait_for_output() -> None:
             """Keep a filter such as `cat` from writing faster than its output is read."""
-            with suppress(Failed):
+            with suppress(ReadError):
                 self._catch_up()
 
         assert self._input is not None
         try:
             self._input.forward(
-                connection, f"/stdin/{self._task_path}", self._stop, wait_for_output
+                self._agent, f"/stdin/{self._launch.in_url}", self._stop, wait_for_output
             )
         except Failed as error:
             raise InputFailed(error.message) from None
@@ -167,19 +167,10 @@ class TaskStreams:
         return has_copied
 
     def _find_output(self) -> None:
-        """Find the launch of this attempt, or raise Failed if it has no output yet."""
-        name, number, attempt = self.task_id.rsplit(".", 2)
-        query = {"numbers": number, "attempt": attempt, "since": str(self._job_index), "list": "1"}
-        path = f"/jobs/{quote(name, safe='')}/files"
-        lines = self._connection.fetch(path, pattern="stdout", **query).body.splitlines()
-        file = json.loads(lines[0]) if lines else {}
-        if "path" not in file:
-            raise Failed(f"{self.task_id} has no output")
-        fence = file["fence"]
-        self._outputs = {
-            file: TaskOutput(self._connection, JOBS, self.task_id, name, fence=fence, holds=True)
-            for file, name in {1: "stdout", 2: "stderr"}.items()
-        }
+        """Open both streams, or raise ReadError if the attempt has no output yet."""
+        stdout = Tail(self._reader, "stdout", holds=True)
+        stdout.written_bytes()
+        self._outputs = {1: stdout, 2: Tail(self._reader, "stderr", holds=True)}
 
 
 def _write_all(file: int, data: bytes) -> None:

@@ -2,8 +2,7 @@
 
 import sys
 import time
-from collections import deque
-from io import BytesIO
+from contextlib import closing
 from typing import Final
 
 import click
@@ -12,11 +11,9 @@ from trimast.cli.completion import complete_task
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.lazy_group import LazyGroup
-from trimast.cli.task.agent_http import AgentUnreachable
 from trimast.cli.task.exec import attach, execute
 from trimast.cli.task.files import files
 from trimast.cli.task.lookup import (
-    Launch,
     NotStarted,
     find_launches,
     format_framework_ids,
@@ -26,13 +23,15 @@ from trimast.cli.task.lookup import (
     query_has_ended,
     wait_for_start,
 )
-from trimast.cli.task.output import TaskOutput
-from trimast.cli.task.stored import StoredTask, read_task
+from trimast.cli.task.readers import find_reader
 from trimast.jobs.locations import TRUNCATED
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.api_client import ApiClient, Document, quote_name
 from trimast.net.responses import TaskRow
-from trimast.stores.result_store import find_file, read_verified
+from trimast.output.agent_client import ConnectionPool
+from trimast.output.errors import AgentUnreachable, ReadError
+from trimast.output.protocol import Launch
+from trimast.output.tail import Tail
 
 FOLLOW_POLL_S: Final = 0.25
 STATE_POLL_S: Final = 1.0
@@ -81,52 +80,15 @@ def logs(
     """
     masters = resolve_masters(target, waits=True)
     name = "stderr" if is_stderr else "stdout"
-    begun: list[tuple[str, TaskOutput]] = []
-    missed: list[int] = []
-
-    def from_agent() -> None:
-        row, output = _open_output(masters, task_id, framework_id, name, waits=follow)
-        if lines is not None:
-            output.skip_to_last(lines)
-        begun.append((row["id"], output))
-        # Determine the end first, because a task may write faster than this can print.
-        _copy(output, until=output.written_bytes())
-        is_over = not follow
-        looked_s = time.monotonic()
-        while not is_over:
-            time.sleep(FOLLOW_POLL_S)
-            if time.monotonic() - looked_s >= STATE_POLL_S:
-                is_over = has_ended(masters, row["id"], row["framework_id"])
-                looked_s = time.monotonic()
-            # Read after checking the state, so that a finished task's last output is included.
-            _copy(output)
-
-    def from_store(stored: StoredTask) -> None:
-        if begun:
-            # Continue where the agent has stopped. That position already accounts for --tail.
-            _, output = begun[0]
-            missed.append(_copy_stored(stored, name, output.position, None))
-        else:
-            missed.append(_copy_stored(stored, name, 0, lines))
-
-    def started_task_id() -> str | None:
-        if not begun:
-            return None
-        started_id, _ = begun[0]
-        return started_id
-
-    try:
-        read_task(
-            masters,
-            task_id,
-            framework_id,
-            from_agent=from_agent,
-            from_store=from_store,
-            started=started_task_id,
-        )
-    except KeyboardInterrupt:
-        sys.exit(130)
-    if lines is None and (any(missed) or any(output.missed_bytes for _, output in begun)):
+    with cli_errors(), closing(ConnectionPool()) as pool:
+        try:
+            launch, output = _open_output(masters, task_id, framework_id, name, pool, waits=follow)
+            if lines is not None:
+                output.skip_to_last(lines)
+            _print_output(masters, launch, output, follow=follow)
+        except KeyboardInterrupt:
+            sys.exit(130)
+    if lines is None and output.missed_bytes:
         raise Failed(f"the output is incomplete: {TRUNCATED}. To print only its end, add --tail")
 
 
@@ -207,8 +169,14 @@ def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> Task
 
 
 def _open_output(
-    masters: Masters, task_id: str, framework_id: str, name: str, *, waits: bool
-) -> tuple[Launch, TaskOutput]:
+    masters: Masters,
+    task_id: str,
+    framework_id: str,
+    name: str,
+    pool: ConnectionPool,
+    *,
+    waits: bool,
+) -> tuple[Launch, Tail]:
     """Return the task and a reader of its output.
 
     Args:
@@ -216,29 +184,58 @@ def _open_output(
         waits: Wait for a pending task to start.
 
     Raises:
-        Failed: There is no output.
+        Failed: The task is unknown.
+        ReadError: There is no output.
     """
     while True:
         try:
-            row, agent = locate_task(masters, task_id, framework_id)
+            launch, reader = find_reader(masters, task_id, framework_id, pool)
         except NotStarted as instance:
             if not waits:
                 raise
             wait_for_start(masters, instance)
             continue
-        output = TaskOutput(agent, row["framework_id"], row["id"], name, fence=row["fence"])
+        output = Tail(reader, name)
         try:
             output.written_bytes()
-            return row, output
+            return launch, output
         except AgentUnreachable:
             raise
-        except Failed:  # The agent may still be preparing the sandbox.
-            if not waits or has_ended(masters, row["id"], row["framework_id"]):
+        except ReadError as error:  # The agent may still be preparing the sandbox.
+            if (
+                error.is_refused
+                or not waits
+                or has_ended(masters, launch.task_id, launch.framework_id)
+            ):
                 raise
         time.sleep(FOLLOW_POLL_S)
 
 
-def _copy(output: TaskOutput, *, until: int | None = None) -> None:
+def _print_output(masters: Masters, launch: Launch, output: Tail, *, follow: bool) -> None:
+    """Print the existing output, or with `follow` all until the task exits. Raises ReadError."""
+    try:
+        # Determine the end first, because a task may write faster than this can print.
+        _copy(output, until=output.written_bytes())
+        is_over = not follow or output.reader.store is not None
+        looked_s = time.monotonic()
+        while not is_over:
+            time.sleep(FOLLOW_POLL_S)
+            if time.monotonic() - looked_s >= STATE_POLL_S:
+                is_over = has_ended(masters, launch.task_id, launch.framework_id)
+                looked_s = time.monotonic()
+            # Read after checking the state, so that a finished task's last output is included.
+            _copy(output)
+    except ReadError:
+        if output.reader.store is not None:
+            raise
+        # The task may have been stored meanwhile.
+        _, output.reader = find_reader(masters, launch.task_id, launch.framework_id)
+        if output.reader.store is None:
+            raise
+        _copy(output)
+
+
+def _copy(output: Tail, *, until: int | None = None) -> None:
     """Print the available output.
 
     Args:
@@ -252,23 +249,6 @@ def _copy(output: TaskOutput, *, until: int | None = None) -> None:
             _note_rotated(lost)
         sys.stdout.buffer.write(piece)
     sys.stdout.buffer.flush()
-
-
-def _copy_stored(stored: StoredTask, name: str, position: int, lines: int | None) -> int:
-    """Verify a stored output, and print it from a position on, or its last lines.
-
-    Returns:
-        How many bytes after the position were rotated away.
-    """
-    file = find_file(stored.manifest, name)
-    data = b"".join(read_verified(stored.store, stored.prefix, file))
-    if lines is not None:
-        data = b"".join(deque(BytesIO(data), lines))
-    elif position < file.dropped:
-        _note_rotated(file.dropped - position)
-    sys.stdout.buffer.write(data[max(0, position - file.dropped) :])
-    sys.stdout.buffer.flush()
-    return max(0, file.dropped - position)
 
 
 def _note_rotated(lost_bytes: int) -> None:

@@ -1,8 +1,6 @@
 """`trimast task files`: lists and downloads files of a task's sandbox."""
 
-import json
 import os
-import stat
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -12,22 +10,14 @@ from typing import Any, BinaryIO, Final
 import click
 
 from trimast.cli.connection import Target, masters_options, resolve_masters
-from trimast.cli.errors import Failed
+from trimast.cli.errors import Failed, cli_errors
 from trimast.cli.output import Row, json_option, print_rows
-from trimast.cli.task.agent_http import open_from_agent
-from trimast.cli.task.lookup import framework_option, locate_task
-from trimast.cli.task.stored import StoredTask, read_task
+from trimast.cli.task.lookup import framework_option
+from trimast.cli.task.readers import find_reader
 from trimast.jobs.locations import TRUNCATED
-from trimast.stores.result_store import (
-    CHUNK_BYTES,
-    StoredFile,
-    find_file,
-    list_stored,
-    read_verified,
-)
+from trimast.output.protocol import Entry, as_plain_file
 
 COLUMNS: Final = ("mode", "uid", "gid", "size", "mtime", "name")
-OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
 
 
 @click.command("files")
@@ -57,55 +47,18 @@ def files(
     sandbox, this reads the job's result store, which has only the results.
     """
     masters = resolve_masters(target, waits=True)
-    download = None if destination is None else _Download(destination)
-
-    def from_agent() -> None:
-        row, agent = locate_task(masters, task_id, framework_id)
-        full_path = f"/frameworks/{row['framework_id']}/executors/{row['id']}/latest"
-        if path:
-            full_path += f"/{path}"
-        launch = {"fence": row["fence"]} if row["fence"] else {}
-        if download is not None:
-            with open_from_agent(agent, "/files/download", path=full_path, **launch) as response:
-                chunks = iter(lambda: response.read(CHUNK_BYTES), b"")
-                download.write(chunks, int(response.headers["Content-Length"]))
+    _, reader = find_reader(masters, task_id, framework_id)
+    with cli_errors():
+        if destination is not None:
+            reader.read_file(as_plain_file(path), _Download(destination).write)
             return
-        with open_from_agent(agent, "/files/browse", path=f"{full_path}/", **launch) as response:
-            entries: list[dict[str, Any]] = json.load(response)
-            left_off = response.headers.get(OMITTED_HEADER)
-        _print_entries(entries, as_json)
-        if left_off is not None:
-            click.echo(f"trimast: {left_off} more entries are not listed", err=True)
-
-    def from_store(stored: StoredTask) -> None:
-        if download is not None:
-            file = find_file(stored.manifest, path)
-            if file.dropped:
-                raise Failed(f"{path} is incomplete: {TRUNCATED}")
-            download.write(read_verified(stored.store, stored.prefix, file), file.size)
-            return
-        entries = list_stored(stored.manifest, path).items()
-        _print_entries([_describe_stored(name, file) for name, file in entries], as_json)
-        click.echo("trimast: these are the results in the store, and not the sandbox", err=True)
-
-    read_task(masters, task_id, framework_id, from_agent, from_store)
-
-
-def _print_entries(entries: list[dict[str, Any]], as_json: bool) -> None:
-    rows = [_row(entry, as_json) for entry in entries]
+        listing = reader.list_directory(path)
+    rows = [_row(entry, as_json) for entry in listing.entries]
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="empty directory")
-
-
-def _describe_stored(name: str, file: StoredFile | None) -> dict[str, Any]:
-    """Return an entry like those of an agent. A store keeps neither owners nor times."""
-    if file is None:
-        mode = stat.S_IFDIR | 0o755
-        size = 0
-    else:
-        file_type = stat.S_IFLNK if file.link else stat.S_IFREG
-        mode = file_type | (file.mode & 0o777)
-        size = file.size
-    return {**dict.fromkeys(COLUMNS), "path": name, "mode": stat.filemode(mode), "size": size}
+    if listing.omitted:
+        click.echo(f"trimast: {listing.omitted} more entries are not listed", err=True)
+    if listing.is_stored:
+        click.echo("trimast: these are the results in the store, and not the sandbox", err=True)
 
 
 def _row(entry: dict[str, Any], as_json: bool) -> Row:
@@ -124,8 +77,10 @@ class _Download:
         self._is_stdout = str(destination) == "-"
         self._written = 0
 
-    def write(self, chunks: Iterable[bytes], size: int) -> None:
+    def write(self, file: Entry, chunks: Iterable[bytes]) -> None:
         """Write a whole file. Raises Failed, and the errors of `chunks`."""
+        if file.dropped:
+            raise Failed(f"{file.path} is incomplete: {TRUNCATED}")
         if self._is_stdout and self._written:
             raise Failed(f"the download broke off after {self._written} bytes; try again")
         self._written = 0
@@ -133,11 +88,6 @@ class _Download:
             with self._open() as out:
                 for chunk in chunks:
                     self._written += out.write(chunk)
-                if self._written != size:
-                    raise Failed(
-                        f"{self._destination}: only {self._written} of {size} bytes received; "
-                        "the file was truncated meanwhile"
-                    )
         except OSError as error:
             raise Failed(f"{self._destination}: {error.strerror or error}") from error
 

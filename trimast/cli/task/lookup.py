@@ -39,7 +39,7 @@ class NotStarted(Failed):
         self.number = number
 
 
-class Launch(TypedDict):
+class LaunchRow(TypedDict):
     """The keys of a `TaskRow` that identify one launch of a task."""
 
     id: str
@@ -47,7 +47,7 @@ class Launch(TypedDict):
     fence: int
 
 
-def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Launch, HttpPeer]:
+def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[LaunchRow, HttpPeer]:
     """Return the task's latest launch and its agent. Raises Failed or NotStarted.
 
     Args:
@@ -89,7 +89,7 @@ def locate_attempt(
         return None
 
 
-def _locate_instance(masters: Masters, text: str) -> tuple[Launch, HttpPeer] | None:
+def _locate_instance(masters: Masters, text: str) -> tuple[LaunchRow, HttpPeer] | None:
     """Locate the task that `_find_attempt` returns, and its agent."""
     found = _find_attempt(masters, text)
     if found is None:
@@ -97,7 +97,7 @@ def _locate_instance(masters: Masters, text: str) -> tuple[Launch, HttpPeer] | N
     job, location = found
     task_id = task_id_of(JobName(job["name"]), location.numbers[0], location.attempt or 0)
     # Fence 0 selects the latest launch with this id.
-    row: Launch = {"id": task_id, "framework_id": JOBS, "fence": 0}
+    row: LaunchRow = {"id": task_id, "framework_id": JOBS, "fence": 0}
     return row, _agent_of(masters, task_id, location.agent_id)
 
 

@@ -5,7 +5,6 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from trimast.jobs.agent_files import JobFile
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import unpack_outcomes
 from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, indexes_of
@@ -14,6 +13,7 @@ from trimast.jobs.locations import Gaps, JobLocations, Location, locate
 from trimast.jobs.outputs import collect, read_files
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
+from trimast.output.protocol import Entry
 
 POLL_FIRST_S: Final = 0.05
 POLL_MAX_S: Final = 0.5
@@ -38,7 +38,7 @@ class Receiver:
         self._cluster = cluster
         self._job = job
         self._missing = {n: set(indexes_of(total, count, n)) for n in range(count)}
-        self._read: dict[int, set[JobFile]] = {}
+        self._read: dict[int, set[Entry]] = {}
         self._agents = 0
         self.cancelled: set[int] = set()
 
@@ -80,13 +80,13 @@ class Receiver:
     def _read_new(self, found: JobLocations) -> tuple[list[Outcome], Gaps]:
         """Return the outcomes in files that are new, and the instances that cannot be read."""
         listed: dict[str, set[int]] = {}
-        files: list[tuple[JobFile, bytes]] = []
+        files: list[tuple[Entry, bytes]] = []
 
-        def note(_location: Location, file: JobFile, _data: Iterator[bytes]) -> None:
+        def note(_location: Location, file: Entry, _data: Iterator[bytes]) -> None:
             if file not in self._read[file.number]:
                 listed.setdefault(file.path, set()).add(file.number)
 
-        def keep(_location: Location, file: JobFile, data: Iterator[bytes]) -> None:
+        def keep(_location: Location, file: Entry, data: Iterator[bytes]) -> None:
             files.append((file, b"".join(data)))
 
         # A running instance on an unreachable agent will be replaced.

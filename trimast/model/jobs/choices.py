@@ -10,8 +10,6 @@ COUNT_MAX: Final = 1_000_000
 CALLS_MAX: Final = 1_000_000_000
 CALLERS_MAX: Final = 10_000
 """The most instances of a job with `calls`."""
-DELETED_HEADER: Final = "Trimast-Deleted"
-"""The HTTP header in which an agent says why it has deleted sandboxes of a job."""
 ROTATED: Final = ".rotated."
 """Older output is in `stdout.rotated.1` and so on. Tasks name their own files like `stdout.1`."""
 LOST_MAX: Final = 2_000

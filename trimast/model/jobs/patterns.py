@@ -59,3 +59,13 @@ def normalize_output(pattern: str) -> str:
 def escape_pattern(path: str) -> str:
     """Return a pattern that matches exactly this path."""
     return path.translate(str.maketrans({"*": "[*]", "?": "[?]", "[": "[[]"}))
+
+
+def unescape_pattern(pattern: str) -> str | None:
+    """Return the only path that a pattern matches, or None if it has wildcards."""
+    path = pattern
+    for escape in _ESCAPES:
+        path = path.replace(escape, escape[1])
+    if escape_pattern(path) != pattern:
+        return None
+    return path

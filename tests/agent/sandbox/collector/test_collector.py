@@ -14,14 +14,15 @@ from prometheus_client import CollectorRegistry
 from tests.harness import conditions
 from tests.harness.agent.one_agent import AGENT
 from tests.harness.agent.sandbox_files import get_file
-from trimast.agent.sandbox import file_routes
+from trimast.agent.sandbox import output_routes
 from trimast.agent.sandbox.collector import backlog, policy, trash
 from trimast.agent.sandbox.collector import collector as collector_module
 from trimast.agent.sandbox.collector.collector import UNLIMITED, Collector
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
 from trimast.agent.sandbox.collector.policy import READ_GRACE_MS, Limits
 from trimast.agent.sandbox.contents import Size, record_input, record_outputs
-from trimast.agent.sandbox.job_files import add_job_files_route, read_results
+from trimast.agent.sandbox.output_files import read_results
+from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import current_user
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
@@ -293,13 +294,13 @@ def test_only_the_owner_of_a_backlog_waits(rig: Rig, monkeypatch: pytest.MonkeyP
 
 
 def test_no_sandbox_is_missing_before_recovery(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(file_routes, "RECOVERY_WAIT_S", 0)
+    monkeypatch.setattr(output_routes, "RECOVERY_WAIT_S", 0)
     rig.run("job")
 
     async def story() -> None:
         boxes, app = Sandboxes(rig.root, needs_recovery=True), web.Application()
-        file_routes.wait_for_recovery(app, boxes)
-        add_job_files_route(app, boxes, threading.Lock())
+        output_routes.wait_for_recovery(app, boxes)
+        OutputRoutes(boxes, threading.Lock()).mount(app)
         async with TestClient(TestServer(app)) as client:
             assert (await client.get("/jobs/job/files")).status == 503
             await boxes.recover(())

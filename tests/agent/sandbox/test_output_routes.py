@@ -11,8 +11,9 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.sandbox_files import get_file
 from trimast.agent.launcher.proc_stat import boot_id
-from trimast.agent.sandbox.job_files import WholeOutput, newest_runs
 from trimast.agent.sandbox.log_rotation import LogRotation
+from trimast.agent.sandbox.output_files import WholeOutput
+from trimast.agent.sandbox.output_routes import newest_runs
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import AccessLog
 from trimast.auth.principal import Principal, acting_for, unrestricted

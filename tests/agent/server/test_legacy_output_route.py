@@ -1,16 +1,23 @@
-"""Serves parts of the output of known tasks, and nothing else."""
+"""Clients of release 1.0 get parts of the output of known tasks, and nothing else."""
 
 import asyncio
 import os
 import stat
+import threading
 from pathlib import Path
 
 import pytest
+from aiohttp import web
 
 from tests.harness.agent.http_routes import showing
 from tests.harness.agent.one_agent import AGENT, KEY
-from trimast.agent.sandbox.file_routes import OUTPUT_BYTES_MAX, SIZE_HEADER, add_sandbox_routes
+from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.compat.output_route import (
+    OUTPUT_BYTES_MAX,
+    SIZE_HEADER,
+    add_legacy_output_route,
+)
 from trimast.model.ids import TaskKey
 
 
@@ -25,9 +32,13 @@ def boxes(tmp_path: Path) -> Sandboxes:
 
 
 def get(boxes: Sandboxes, path: str) -> tuple[int, bytes, str | None]:
+    def mount(app: web.Application) -> None:
+        OutputRoutes(boxes, threading.Lock()).mount(app)
+        add_legacy_output_route(app, boxes, threading.Lock())
+
     async def main() -> tuple[int, bytes, str | None]:
         async with (
-            showing(lambda app: add_sandbox_routes(app, boxes)) as get,
+            showing(mount) as get,
             get(path) as response,
         ):
             return response.status, await response.read(), response.headers.get(SIZE_HEADER)

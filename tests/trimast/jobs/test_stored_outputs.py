@@ -19,12 +19,15 @@ from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.cli.task.commands import task
 from trimast.jobs import ResultsMissing
+from trimast.jobs.locations import locate
+from trimast.jobs.outputs import reader_for
 from trimast.master.registry.jobs.dependencies import locate_input, validate_inputs
 from trimast.model.ids import TaskId
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.http_peer import HttpPeer
+from trimast.output.tail import Tail
 
 INSTANCE = "/v1/jobs/job/instances"
 
@@ -244,5 +247,19 @@ def test_the_api_tails_a_running_attempt_and_says_why_output_is_gone(served: Ser
     assert "has no file b" in get(served, f"{INSTANCE}/0/file", path="b")["error"]
     served.collect_garbage(agent_id, sandbox)
     error = get(served, f"{INSTANCE}/0/file")["error"]
-    assert "no longer has the sandbox" in error
+    assert "no longer has its sandbox" in error
     assert "retry --lost job" in error
+
+
+def test_a_follower_continues_in_the_store(
+    served: ServedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.output.tail.PIECE_BYTES", 2)
+    (tmp_path / "store").mkdir()
+    served.core.submit(results=f"file://{tmp_path}/store")
+    finish(served, "job.0.0", is_kept=True)
+    found = locate(served.client, "job")
+    tail = Tail(reader_for(found.job, found.locations[0]), "stdout")
+    assert tail.read() == b"jo"
+    served.down |= {A1, A2}
+    assert b"".join(iter(tail.read, b"")) == b"b.0.0\n"

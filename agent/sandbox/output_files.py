@@ -1,0 +1,302 @@
+"""Reads the files of a sandbox for a client or a store, and joins the rotated files of streams."""
+
+import errno
+import os
+import stat
+import threading
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+from trimast.agent.sandbox.contents import TMP, Contents, FileKind
+from trimast.agent.sandbox.log_rotation import NAMES, dropped_bytes
+from trimast.model.command import is_output_name
+from trimast.model.jobs.choices import ROTATED
+from trimast.model.jobs.patterns import unescape_pattern
+from trimast.output.protocol import WHOLE, FileRange
+from trimast.process.user_paths import check_hard_link, open_beneath, open_directory, walk_tree
+
+_NOT_A_FILE: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENXIO}
+BATCH_BYTES: Final = 1024 * 1024
+SHORT_BYTES: Final = 32 * 1024
+ROTATION_RETRIES: Final = 2
+
+_File = tuple[Mapping[str, object], Iterable[bytes]]
+"""The fields of a file's header, and its contents, which must be consumed before the next file."""
+
+
+def read_results(
+    sandbox: Path,
+    pattern: str,
+    rotation: threading.Lock,
+    outputs: Collection[str] = (),
+    entries_max: int | None = None,
+    part: FileRange = WHOLE,
+    *,
+    checks_hard_links: bool = False,
+) -> Generator[_File, None, None]:
+    """Yield the matching files and links, without following the sandbox's untrusted symlinks.
+
+    Args:
+        pattern: `*` for the results. Another pattern also selects scratch, and a name any file.
+        outputs: The job's `outputs`, if the caller knows them.
+        entries_max: The most files and directories to examine.
+        part: The range of each file whose contents are wanted.
+        checks_hard_links: Refuse hard links to files that the sandbox's user does not own.
+
+    Raises:
+        OSError: The sandbox, or a file that exists, cannot be read, or there are too many.
+    """
+    root = open_directory(sandbox)
+    try:
+        owner_uid = os.fstat(root).st_uid if checks_hard_links else None
+        paths: Iterable[str]
+        if (name := unescape_pattern(pattern)) is not None:
+            paths = [name]
+        else:
+            paths = _paths(sandbox, root, pattern, outputs, entries_max)
+        for path in paths:
+            file = _open_or_read_link(root, path)
+            if not isinstance(file, int):
+                if file:
+                    yield {"path": path, "link": file}, ()
+                continue
+            try:
+                info = os.fstat(file)
+                if not stat.S_ISREG(info.st_mode):
+                    continue
+                if owner_uid is not None:
+                    check_hard_link(info, owner_uid)
+                if path in NAMES and (data := _read_short(root, path, file, rotation)) is not None:
+                    yield (
+                        {"path": path, "size": len(data), "dropped": 0},
+                        (data[slice(*part.clip(len(data)))],),
+                    )
+                    continue
+                if path in NAMES:
+                    yield _read_stream(root, path, rotation, part, owner_uid)
+                    continue
+                fields = {"path": path, "size": info.st_size}
+                if info.st_mode & stat.S_IXUSR:
+                    fields["is_executable"] = True
+                yield fields, _contents(file, path, *part.clip(info.st_size))
+            finally:
+                os.close(file)
+    finally:
+        os.close(root)
+
+
+def _read_stream(
+    root: int, name: str, rotation: threading.Lock, part: FileRange, owner_uid: int | None
+) -> _File:
+    """Return a stream that may have rotated files."""
+
+    def open_stream() -> _File:
+        stream = WholeOutput(root, name, rotation, is_contiguous=part != WHOLE, owner_uid=owner_uid)
+        fields = {"path": name, "size": stream.kept_bytes, "dropped": stream.dropped_bytes}
+        if part != WHOLE:
+            fields["rotated"] = stream.rotated_bytes
+        return fields, stream.contents(part)
+
+    # A follower that lags behind reads what the next rotation deletes. So a short range is read
+    # before its entry is sent, while it is still possible to start again.
+    if part.length <= BATCH_BYTES:
+        for _ in range(ROTATION_RETRIES):
+            with suppress(OSError):
+                fields, contents = open_stream()
+                return fields, list(contents)
+    return open_stream()
+
+
+def _read_short(root: int, name: str, file: int, rotation: threading.Lock) -> bytes | None:
+    """Return an output at once if it is short and was never rotated, as most are."""
+    with rotation:
+        is_rotated = os.access(f"{name}{ROTATED}1", os.F_OK, dir_fd=root, follow_symlinks=False)
+        if is_rotated or dropped_bytes(file):
+            return None
+        data = os.pread(file, SHORT_BYTES, 0)
+    if len(data) < SHORT_BYTES:
+        return data
+    return None
+
+
+def _open_or_read_link(root: int, path: str) -> int | str | None:
+    """Return a descriptor, the target of a symlink, or None if there is no such file.
+
+    Raises:
+        OSError: The file cannot be read, or one of its parents is a symlink.
+    """
+    try:
+        return open_beneath(root, path, os.O_RDONLY)
+    except OSError as error:
+        if error.errno in _NOT_A_FILE:
+            return None
+        if error.errno != errno.ELOOP:
+            raise
+    parent, name = os.path.split(path)
+    directory = open_beneath(root, parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        return os.readlink(name, dir_fd=directory)
+    finally:
+        os.close(directory)
+
+
+def _contents(file: int, path: str, begin: int, end: int) -> Iterator[bytes]:
+    while begin < end:
+        data = os.pread(file, min(BATCH_BYTES, end - begin), begin)
+        if not data:
+            raise OSError(f"{path} became shorter while it was read")
+        begin += len(data)
+        yield data
+
+
+def _paths(
+    sandbox: Path, root: int, pattern: str, outputs: Collection[str], entries_max: int | None
+) -> Iterator[str]:
+    rule = Contents.load(sandbox)
+    rule = replace(rule, outputs=outputs or rule.outputs)
+    entries = 0
+    for directory, directories, names, parent in walk_tree(".", dir_fd=root, onerror=_raise):
+        entries += len(directories) + len(names)
+        if entries_max is not None and entries > entries_max:
+            raise OSError(errno.E2BIG, "too many files")
+        if directory == "." and TMP in directories and not pattern.startswith(TMP):
+            directories.remove(TMP)  # `*` does not match temporary files.
+        links = [name for name in directories if _is_link(parent, name)]
+        directories[:] = sorted(set(directories) - set(links))
+        for name in sorted(names + links):
+            path = os.path.normpath(os.path.join(directory, name))
+            is_rotated = path not in NAMES and is_output_name(path)
+            if is_rotated or not fnmatchcase(path, pattern):
+                continue
+            info = _lstat(parent, name)
+            if info is None:
+                continue
+            kind = rule.kind_of(path, info)
+            if kind is FileKind.RESULT or (kind is FileKind.SCRATCH and pattern != "*"):
+                yield path
+
+
+def _is_link(directory: int, name: str) -> bool:
+    info = _lstat(directory, name)
+    return info is not None and stat.S_ISLNK(info.st_mode)
+
+
+def _lstat(directory: int, name: str) -> os.stat_result | None:
+    try:
+        return os.lstat(name, dir_fd=directory)
+    except FileNotFoundError:  # The task or the collector has deleted it.
+        return None
+
+
+def _raise(error: OSError) -> None:
+    if not isinstance(error, FileNotFoundError):  # A running task may remove its directories.
+        raise error
+
+
+@dataclass(frozen=True, slots=True)
+class _Part:
+    """An open file with the output from `begin` to `end`, counted from the start of the task."""
+
+    file: int
+    begin: int
+    end: int
+
+
+class WholeOutput:
+    """The retained output of one stream.
+
+    Args:
+        sandbox: The descriptor of the sandbox directory.
+        name: "stdout" or "stderr".
+        rotation: The lock of the log rotation.
+        is_contiguous: Count the files before a gap as dropped, so that all offsets are exact.
+        owner_uid: The user who must own each file that has hard links, or None for any user.
+
+    Attributes:
+        kept_bytes: The total size of the current files.
+        rotated_bytes: The size of the rotated files among them.
+        dropped_bytes: The output that rotation has deleted before or between these files.
+
+    Raises:
+        OSError: The file does not exist.
+    """
+
+    def __init__(
+        self,
+        sandbox: int,
+        name: str,
+        rotation: threading.Lock,
+        *,
+        is_contiguous: bool = False,
+        owner_uid: int | None = None,
+    ) -> None:
+        self._owner_uid = owner_uid
+        self._sandbox = sandbox
+        self._name = name
+        self._rotation = rotation
+        with ExitStack() as files:
+            parts = self._parts(files)
+        self._ranges: list[tuple[int, int]] = []
+        previous_end = 0
+        for part in parts:
+            if is_contiguous and part.begin != previous_end:
+                self._ranges.clear()
+            self._ranges.append((part.begin, part.end))
+            previous_end = part.end
+        self.rotated_bytes = sum(end - begin for begin, end in self._ranges[:-1])
+        self.kept_bytes = sum(end - begin for begin, end in self._ranges)
+        self.dropped_bytes = self._ranges[-1][1] - self.kept_bytes
+
+    def contents(self, part: FileRange = WHOLE) -> Iterator[bytes]:
+        """Yield the kept output in chunks. Raises OSError if a part is deleted meanwhile."""
+        first, last = part.clip(self.kept_bytes, self.dropped_bytes)
+        for start, stop in self._ranges:
+            begin = start + max(0, first)
+            end = min(stop, start + last)
+            first = first - (stop - start)
+            last = last - (stop - start)
+            while begin < end:
+                data = self._read(begin, min(BATCH_BYTES, end - begin))
+                begin += len(data)
+                yield data
+
+    def _read(self, begin: int, length: int) -> bytes:
+        """Read a range, locating its part each time because a rotation moves it to another file."""
+        with ExitStack() as files:
+            for part in self._parts(files):
+                is_there = part.begin <= begin < part.end
+                if is_there and (data := os.pread(part.file, length, begin - part.begin)):
+                    return data
+        raise OSError(f"{self._name} became shorter while it was read")
+
+    def _parts(self, files: ExitStack) -> list[_Part]:
+        """Return the parts, oldest first. They stay open and unrotated until `files` is closed."""
+        files.enter_context(self._rotation)
+        opened = [self._open(self._name, files)]
+        for number in count(1):
+            try:
+                opened.append(self._open(f"{self._name}{ROTATED}{number}", files))
+            except OSError:
+                break
+        parts: list[_Part] = []
+        for file in reversed(opened):
+            # Some file systems cannot store what was dropped: there, one file follows the other.
+            previous_end = parts[-1].end if parts else 0
+            begin = max(dropped_bytes(file), previous_end)
+            parts.append(_Part(file, begin, begin + os.fstat(file).st_size))
+        return parts
+
+    def _open(self, name: str, files: ExitStack) -> int:
+        file = open_beneath(self._sandbox, name, os.O_RDONLY)
+        files.callback(os.close, file)
+        info = os.fstat(file)
+        if not stat.S_ISREG(info.st_mode):
+            raise FileNotFoundError(2, "not a regular file")
+        if self._owner_uid is not None:
+            check_hard_link(info, self._owner_uid)
+        return file

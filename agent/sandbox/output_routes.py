@@ -1,0 +1,345 @@
+"""Serves the output and the files of tasks, in the protocol of trimast/output/protocol.py."""
+
+import asyncio
+import json
+import os
+import threading
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from aiohttp import typedefs, web
+
+from trimast.agent.sandbox.contents import validate_not_deleted
+from trimast.agent.sandbox.file_routes import OFFSET_MAX, STATUS_OF_ERRNO, BadQuery, parse_number
+from trimast.agent.sandbox.files import SandboxPath, open_file
+from trimast.agent.sandbox.machine_crash import EXPLANATION, is_unsynced
+from trimast.agent.sandbox.output_files import BATCH_BYTES, read_results
+from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
+from trimast.auth.access_log import record_read, record_refused
+from trimast.auth.principal import current_principal
+from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
+from trimast.model.jobs.patterns import unescape_pattern, validate_pattern
+from trimast.net.http_server import json_error
+from trimast.output.protocol import DELETED_HEADER, STREAMS, WHOLE, FileQuery, FileRange
+
+NO_SANDBOX: Final = "this agent has no sandbox for this task"
+RECOVERY_WAIT_S: Final = 20.0
+_SANDBOX_PATHS: Final = ("/jobs/", "/sandbox/", "/files/")
+CHANGES_WAIT_S: Final = 5.0
+CHANGES_POLL_S: Final = 0.02
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """A launch of a task, which may be an attempt of an instance."""
+
+    key: TaskKey
+    attempt: int
+    fence: int
+    sandbox: Path
+
+
+_Found = Mapping[int, Run]
+
+
+class OutputRoutes:
+    """The handlers of the `/jobs` and `/sandbox` endpoints.
+
+    The guard checks the owner for the routes with a `{file}`. The other handlers check it.
+
+    Args:
+        rotation: The lock of the log rotation, which changes offsets in files.
+        hold: Postpones the rotation of a sandbox.
+        explain_deletion: Returns why sandboxes of the job with a log index were deleted, or "".
+    """
+
+    def __init__(
+        self,
+        sandboxes: Sandboxes,
+        rotation: threading.Lock,
+        *,
+        hold: Callable[[Path], None] = lambda _sandbox: None,
+        explain_deletion: Callable[[JobName, int], str] = lambda _job, _since: "",
+    ) -> None:
+        self._sandboxes = sandboxes
+        self._rotation = rotation
+        self._hold = hold
+        self._explain_deletion = explain_deletion
+
+    def mount(self, app: web.Application) -> None:
+        task = "/sandbox/{framework_id}/{task_id}"
+        app.router.add_get("/jobs/{name}/files", self._read_attempts)
+        app.router.add_get(task + "/{file:files}", self._read_launch)
+        app.router.add_get(task + "/{file:changes}", self._wait_for_changes)
+        app.router.add_get(task, self._list_launches)
+
+    async def _read_attempts(self, request: web.Request) -> web.StreamResponse:
+        """Serve files of many instances of a job. The parameters are the fields of `Attempts`."""
+        try:
+            query = _parse_file_query(request)
+            numbers = _parse_numbers(request)
+            since = query_number(request, "since") or 0
+            attempt = query_number(request, "attempt")
+        except BadQuery as error:
+            return json_error(400, str(error))
+        job = JobName(request.match_info["name"])
+        if attempt is None:
+            found, denial = newest_runs(self._sandboxes, job, since, numbers)
+        elif numbers is None:
+            return json_error(400, "attempt needs numbers")
+        else:
+            found, denial = find_runs(self._sandboxes, job, since, numbers, attempt)
+        what = f"{query.pattern} in the sandboxes of job {job}"
+        if denial and (attempt is not None or not found):
+            record_refused(f"read {what}", denial)
+            return json_error(403, denial)
+        if current_principal().kind is not None:  # Without certificates, no owner is known.
+            for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
+                record_read(what, owner)
+        explanation = self._explain_deletion(job, since)
+        if unsynced := await asyncio.to_thread(_find_unsynced, found):
+            found = {number: run for number, run in found.items() if number not in unsynced}
+            explanation = ", or ".join(filter(None, (EXPLANATION, explanation)))
+        if query.holds:
+            for run in found.values():
+                self._hold(run.sandbox)
+        return await _respond(request, self._encode(found, query), {DELETED_HEADER: explanation})
+
+    async def _read_launch(self, request: web.Request) -> web.StreamResponse:
+        """Serve one file of a task of any framework. It refuses what the files API refuses."""
+        try:
+            query = _parse_file_query(request)
+            run = find_launch(self._sandboxes, request)
+        except BadQuery as error:
+            return json_error(400, str(error))
+        path = unescape_pattern(query.pattern)
+        if path is None:
+            return json_error(400, "pattern must name one file")
+        if run is None:
+            return web.Response(body=b"")
+        try:
+            await asyncio.to_thread(_check_readable, SandboxPath(run.sandbox, path))
+        except OSError as error:
+            status = STATUS_OF_ERRNO.get(error.errno or 0, 500)
+            if status != 404:  # The end mark reports a missing file, and why it was deleted.
+                return json_error(status, (error.strerror or "").lower())
+        if query.holds:
+            self._hold(run.sandbox)
+        return await _respond(request, self._encode({0: run}, query, checks_hard_links=True), {})
+
+    async def _wait_for_changes(self, request: web.Request) -> web.Response:
+        """Return the version of both streams when it is not `seen`, or after `CHANGES_WAIT_S`."""
+        try:
+            run = find_launch(self._sandboxes, request)
+        except BadQuery as error:
+            return json_error(400, str(error))
+        if run is None:
+            return json_error(404, NO_SANDBOX)
+        if "hold" in request.query:
+            self._hold(run.sandbox)
+        version = ""
+        for _ in range(round(CHANGES_WAIT_S / CHANGES_POLL_S)):
+            version = ",".join(_version_of(f"{run.sandbox}/{name}") for name in STREAMS)
+            if version != request.query.get("seen"):
+                break
+            await asyncio.sleep(CHANGES_POLL_S)
+        return web.json_response({"version": version})
+
+    async def _list_launches(self, request: web.Request) -> web.Response:
+        """List the fences of the task's sandboxes that the user may read, newest first."""
+        key = _key(request)
+        readable = list[int]()
+        for fence in self._sandboxes.fences_of(key):
+            sandbox = self._sandboxes.find(key, fence)
+            if sandbox is not None and validate_read_access(sandbox) is None:
+                readable.append(fence)
+        return web.json_response({"fences": readable})
+
+    def _encode(
+        self, found: _Found, query: FileQuery, *, checks_hard_links: bool = False
+    ) -> Iterator[bytes]:
+        """Yield the body of a response. This blocks."""
+        pattern = query.pattern
+        is_one_file = unescape_pattern(pattern) is not None
+        for number, run in found.items():
+            head = f'{{"number": {number}, "attempt": {run.attempt}, "fence": {run.fence}'
+            files = read_results(
+                run.sandbox,
+                pattern,
+                self._rotation,
+                part=query.part,
+                checks_hard_links=checks_hard_links,
+            )
+            error = ""
+            may_lack_files = pattern not in STREAMS
+            while True:
+                try:
+                    file = next(files, None)
+                    if file is None:
+                        if may_lack_files:
+                            error = validate_not_deleted(run.sandbox, pattern) or ""
+                        break
+                except OSError as problem:
+                    error = f"a file cannot be read: {problem.strerror or problem}"
+                    break
+                fields, contents = file
+                may_lack_files = not is_one_file
+                yield f"{head}, {json.dumps(fields)[1:]}\n".encode()
+                if not query.is_listing:
+                    yield from contents  # An error aborts the response, whose framing is broken.
+            # The collector forgets a sandbox before it deletes the first file.
+            if self._sandboxes.find(run.key, run.fence or None) is not None:
+                yield f'{head}, "error": {json.dumps(error)}}}\n'.encode()
+
+
+async def _respond(
+    request: web.Request, parts: Iterator[bytes], headers: Mapping[str, str]
+) -> web.StreamResponse:
+    batch = await asyncio.to_thread(_batch, parts)
+    if len(batch) < BATCH_BYTES:
+        return web.Response(body=batch, headers=headers)
+    response = web.StreamResponse(headers=headers)
+    response.content_type = "application/octet-stream"
+    await response.prepare(request)
+    while batch:
+        await response.write(batch)
+        batch = await asyncio.to_thread(_batch, parts)
+    await response.write_eof()
+    return response
+
+
+def _batch(parts: Iterator[bytes]) -> bytes:
+    """Return the next batch of data, so that small files are sent together."""
+    batch = bytearray()
+    for part in parts:
+        batch += part
+        if len(batch) >= BATCH_BYTES:
+            break
+    return bytes(batch)
+
+
+def find_launch(sandboxes: Sandboxes, request: web.Request) -> Run | None:
+    """Return the launch that the path and `fence` select, or else the newest. Raises BadQuery."""
+    key = _key(request)
+    # A task that shares the sandbox of its executor has no fences of its own.
+    fence = query_number(request, "fence") or max(sandboxes.fences_of(key), default=0)
+    sandbox = sandboxes.find(key, fence or None)
+    if sandbox is None:
+        return None
+    return Run(key, attempt=0, fence=fence, sandbox=sandbox)
+
+
+def find_runs(
+    sandboxes: Sandboxes, job: JobName, since: int, numbers: Collection[int], attempt: int
+) -> tuple[dict[int, Run], str]:
+    """Return one attempt of each instance, like `newest_runs`. Later jobs have later fences."""
+    found: dict[int, Run] = {}
+    for number in sorted(numbers):
+        key = TaskKey(JOBS, task_id_of(job, number, attempt))
+        fences = (fence for fence in sandboxes.fences_of(key) if fence >= since)
+        fence = min(fences, default=None)
+        if fence is not None and (path := sandboxes.find(key, fence)) is not None:
+            if denial := validate_read_access(path):
+                return {}, denial
+            found[number] = Run(key, attempt, fence, path)
+    return found, ""
+
+
+def newest_runs(
+    sandboxes: Sandboxes, job: JobName, since: int, numbers: Collection[int] | None = None
+) -> tuple[dict[int, Run], str]:
+    """Return the newest local run of each instance by number, and why any were omitted.
+
+    Runs are omitted if they belong to another user's earlier or later job with the same name.
+
+    Args:
+        since: The log index of the job.
+        numbers: The instances to select; None for all.
+    """
+    newest: dict[int, Run] = {}
+    last_denial = ""
+    for key, path in sandboxes.all_of(JOBS):
+        instance = InstanceId.parse(key.task_id)
+        name = instance.job
+        number = instance.number
+        attempt = instance.attempt
+        run = Run(key, attempt, int(path.name), path)
+        is_wanted = name == job and (numbers is None or number in numbers)
+        if is_wanted and run.fence >= max(since, newest.get(number, run).fence):
+            denial = validate_read_access(path)
+            if denial is None:
+                newest[number] = run
+            else:
+                last_denial = denial
+    return dict(sorted(newest.items())), last_denial
+
+
+def _find_unsynced(found: _Found) -> set[int]:
+    return {number for number, run in found.items() if is_unsynced(run.sandbox)}
+
+
+def _check_readable(path: SandboxPath) -> None:
+    file, _ = open_file(path)
+    os.close(file)
+
+
+def _version_of(path: str) -> str:
+    try:
+        info = os.lstat(path)
+    except OSError:
+        return ""
+    return f"{info.st_size}-{info.st_mtime_ns}"
+
+
+def wait_for_recovery(app: web.Application, sandboxes: Sandboxes) -> None:
+    """Delay requests for files until a restarted agent has found all of its sandboxes."""
+
+    @web.middleware
+    async def wait(request: web.Request, handler: typedefs.Handler) -> web.StreamResponse:
+        if not sandboxes.is_complete.is_set() and request.path.startswith(_SANDBOX_PATHS):
+            try:
+                await asyncio.wait_for(sandboxes.is_complete.wait(), RECOVERY_WAIT_S)
+            except TimeoutError:
+                return json_error(503, "the agent is still looking for its sandboxes; try again")
+        return await handler(request)
+
+    app.middlewares.append(wait)
+
+
+def _key(request: web.Request) -> TaskKey:
+    """Return the requested task's key. It is only looked up, and never becomes part of a path."""
+    names = request.match_info
+    return TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
+
+
+def query_number(request: web.Request, name: str, maximum: int = OFFSET_MAX) -> int | None:
+    """Return a non-negative integer parameter, or None if it is missing. Raises BadQuery."""
+    if name not in request.query:
+        return None
+    return parse_number(name, request.query[name], 0, maximum)
+
+
+def _parse_numbers(request: web.Request) -> set[int] | None:
+    text = request.query.get("numbers")
+    if not text:
+        return None
+    return {parse_number("numbers", number, 0, OFFSET_MAX) for number in text.split(",")}
+
+
+def _parse_file_query(request: web.Request) -> FileQuery:
+    pattern = request.query.get("pattern", "*")
+    if error := validate_pattern(pattern):
+        raise BadQuery(f"pattern {error}")
+    if "\0" in pattern:
+        raise BadQuery("pattern must not contain a null character")
+    offset = query_number(request, "offset", WHOLE.length)
+    length = query_number(request, "length", WHOLE.length)
+    part = WHOLE
+    if length is not None:
+        part = FileRange(offset, length)
+    return FileQuery(
+        pattern, part, is_listing="list" in request.query, holds="hold" in request.query
+    )

@@ -1,0 +1,72 @@
+"""Serves the sandbox of one task with the routes of an agent, for blocking clients."""
+
+import asyncio
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from tests.harness.agent.one_agent import AGENT, KEY
+from trimast.agent.sandbox.file_routes import FilesApi
+from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.sandbox.log_rotation import _record_dropped
+from trimast.agent.sandbox.output_routes import OutputRoutes
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.compat.output_route import add_legacy_output_route
+from trimast.net.http_peer import HttpPeer
+from trimast.output.agent_client import AgentClient, ConnectionPool
+from trimast.output.protocol import Launch
+from trimast.output.reader import Reader
+
+
+class ServedSandbox:
+    """A sandbox, and the routes that serve it.
+
+    Args:
+        is_legacy: Serve only the routes that release 1.0 has for a single task.
+    """
+
+    def __init__(self, directory: Path, *, is_legacy: bool = False) -> None:
+        self._sandboxes = Sandboxes(directory / "slaves")
+        self.path = self._sandboxes.create(AGENT, KEY, 7)
+        self.held = list[Path]()
+        self.app = web.Application()
+        rotation = threading.Lock()
+        FilesApi(PathLookup(self._sandboxes, directory), rotation).mount(self.app)
+        if is_legacy:
+            add_legacy_output_route(self.app, self._sandboxes, rotation)
+        else:
+            OutputRoutes(self._sandboxes, rotation, hold=self.held.append).mount(self.app)
+
+    def launch_again(self) -> None:
+        self.path = self._sandboxes.create(AGENT, KEY, 9)
+
+    def write(self, name: str, data: bytes, begin: int = 0) -> None:
+        """Write a file as log rotation leaves it, with the output from `begin` on."""
+        with (self.path / name).open("wb") as file:
+            file.write(data)
+            _record_dropped(file.fileno(), begin)
+
+
+@contextmanager
+def reader_of(app: web.Application) -> Iterator[Reader]:
+    """Serve an agent's routes in a thread, and yield a reader of the task `KEY`."""
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        server = TestServer(app)
+        runner.run(server.start_server())
+        loop = runner.get_loop()
+        thread = threading.Thread(target=loop.run_forever)
+        thread.start()
+        try:
+            with closing(ConnectionPool()) as pool:
+                agent = AgentClient(HttpPeer(f"127.0.0.1:{server.port}"), pool)
+                yield Reader(
+                    agent=agent, agent_id=AGENT, launch=Launch(KEY.framework_id, KEY.task_id)
+                )
+        finally:
+            loop.call_soon_threadsafe(loop.stop)
+            thread.join()
+            runner.run(server.close())

@@ -1,0 +1,1 @@
+"""Adapters for agents of release 1.0."""

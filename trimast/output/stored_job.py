@@ -1,0 +1,183 @@
+"""Reads the results of a job from its store, verified against their manifests."""
+
+import stat
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from trimast.model.jobs.patterns import is_within_outputs
+from trimast.output.errors import ReadError
+from trimast.output.protocol import STREAMS, WHOLE, Entry, File, FileQuery, FileRange
+from trimast.stores.result_store import (
+    FILE_SCHEME,
+    Manifest,
+    NotStored,
+    ObjectLost,
+    StoredFile,
+    StoreError,
+    StoreReader,
+    find_file,
+    list_stored,
+    open_store,
+    read_manifest,
+    read_verified,
+)
+
+REQUESTS_MAX: Final = 32
+_POOL: Final = ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="store")
+"""One pool for all readers, so that the number of requests does not grow with the agents."""
+_BATCH: Final = 1_000
+
+
+@dataclass(frozen=True)
+class StoredJob:
+    """The directory of a job in a store. Methods and contents raise ReadError.
+
+    Attributes:
+        url: The URL of the store.
+        prefix: The directory of the job, relative to the store.
+    """
+
+    url: str
+    prefix: str
+
+    def read_files(
+        self,
+        numbers: Sequence[int],
+        attempt: int,
+        query: FileQuery,
+        consume: Callable[[Entry, Iterator[bytes]], None],
+    ) -> dict[int, ReadError]:
+        """Pass the matching files to `consume`, and return the errors by instance."""
+        errors = dict[int, ReadError]()
+        outages = list[ReadError]()
+
+        def read(number: int) -> None:
+            if outages:  # Otherwise each instance would wait for the same timeout.
+                errors[number] = outages[0]
+                return
+            try:
+                for entry, contents in self._open_matching(number, attempt, query):
+                    consume(entry, contents)
+                    # The checksum is verified at the end, so read whatever `consume` has left.
+                    for _ in contents:
+                        pass
+            except ReadError as error:
+                errors[number] = error
+                if not error.is_lost:
+                    outages.append(error)
+
+        map_instances = map if self.url.startswith(FILE_SCHEME) else _POOL.map
+        for begin in range(0, len(numbers), _BATCH):
+            list(map_instances(read, numbers[begin : begin + _BATCH]))
+        return errors
+
+    def open_file(self, number: int, attempt: int, path: str, part: FileRange) -> File:
+        """Return the regular file at a path."""
+        with self._store_errors():
+            store, prefix, manifest = self._open_attempt(number, attempt)
+            file = find_file(manifest, path)
+        if path not in STREAMS and part != WHOLE and part.offset is not None:
+            # An offset in `./stdout` counts only the bytes that exist.
+            part = part._replace(offset=part.offset + file.dropped)
+        return _entry_of(number, attempt, file), self._read(store, prefix, file, part)
+
+    def list_directory(self, number: int, attempt: int, path: str) -> list[dict[str, Any]]:
+        """Return entries like those of an agent. A store keeps neither owners nor times."""
+        with self._store_errors():
+            _, _, manifest = self._open_attempt(number, attempt)
+            return [_describe(name, file) for name, file in list_stored(manifest, path).items()]
+
+    def _open_store(self) -> StoreReader:
+        """Open the store with the rights of this process. Raises StoreError."""
+        return open_store(self.url)
+
+    def _open_attempt(self, number: int, attempt: int) -> tuple[StoreReader, str, Manifest]:
+        store = self._open_store()
+        prefix = f"{self.prefix}/{number}/{attempt}"
+        return store, prefix, read_manifest(store, prefix)
+
+    def _open_matching(self, number: int, attempt: int, query: FileQuery) -> Iterator[File]:
+        with self._store_errors():
+            store, prefix, manifest = self._open_attempt(number, attempt)
+            _check_covered(query.pattern, manifest)
+        for file in manifest.files:
+            if fnmatchcase(file.path, query.pattern):
+                contents: Iterator[bytes] = iter(())
+                if not query.is_listing:
+                    contents = self._read(store, prefix, file, query.part)
+                yield _entry_of(number, attempt, file), contents
+
+    def _read(
+        self, store: StoreReader, prefix: str, file: StoredFile, part: FileRange
+    ) -> Iterator[bytes]:
+        with self._store_errors():
+            if part == WHOLE:
+                yield from read_verified(store, prefix, file)
+            elif part.length:
+                yield self._read_range(store, prefix, file, part)
+
+    def _read_range(
+        self, store: StoreReader, prefix: str, file: StoredFile, part: FileRange
+    ) -> bytes:
+        return read_verified_range(store, prefix, file, part)
+
+    @contextmanager
+    def _store_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (NotStored, ObjectLost) as error:
+            is_lost = isinstance(error, ObjectLost)
+            raise ReadError(f"in {self.url}, {error}", is_lost=is_lost) from None
+        except StoreError as error:
+            message = f"cannot read the result store {self.url}: {error}"
+            raise ReadError(message, 503, is_transient=not error.is_permanent) from None
+
+
+def read_verified_range(
+    store: StoreReader, prefix: str, file: StoredFile, part: FileRange
+) -> bytes:
+    """Return a range of a file, whose checksum requires reading all of it. Raises StoreError."""
+    begin, end = part.clip(file.size, file.dropped)
+    data = bytearray()
+    position = 0
+    for chunk in read_verified(store, prefix, file):
+        data += chunk[max(0, begin - position) : max(0, end - position)]
+        position += len(chunk)
+    return bytes(data)
+
+
+def _check_covered(pattern: str, manifest: Manifest) -> None:
+    """Raise StoreError if the task may have written matching files that were not stored."""
+    if manifest.outputs and not is_within_outputs(pattern, [*manifest.outputs, *STREAMS]):
+        reason = f"{pattern} is not among the job's outputs ({', '.join(manifest.outputs):.200})"
+        raise StoreError(f"{reason}, and only those are stored", is_permanent=True)
+
+
+def _entry_of(number: int, attempt: int, file: StoredFile) -> Entry:
+    return Entry(
+        number=number,
+        attempt=attempt,
+        fence=0,
+        path=file.path,
+        size=file.size,
+        dropped=file.dropped,
+        is_executable=bool(file.mode & stat.S_IXUSR),
+        link=file.link,
+        is_stored=True,
+    )
+
+
+def _describe(name: str, file: StoredFile | None) -> dict[str, Any]:
+    if file is None:
+        mode = stat.S_IFDIR | 0o755
+        size = 0
+    else:
+        file_type = stat.S_IFLNK if file.link else stat.S_IFREG
+        mode = file_type | (file.mode & 0o777)
+        size = file.size
+    unknown = dict.fromkeys(("uid", "gid", "mtime"))
+    return {"path": name, "mode": stat.filemode(mode), "size": size, **unknown}
