@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 import aiohttp
 import pytest
 
+from tests.harness.clients.url_opener import opener_for
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
@@ -95,7 +96,7 @@ def check_reservations(cluster: JoinedCluster) -> None:
     form = urlencode({"slaveId": agent_id, "resources": json.dumps([disk])}).encode()
     identity = OwnIdentity(cluster.directory / "users" / "hoarder" / "prod")
     peer = HttpPeer(f"{cluster.address(cluster.leader())}:5050", identity, IdentityKind.MASTER)
-    with peer.opener().open(str(peer.url("/reserve")), form, timeout=60) as response:
+    with opener_for(peer).open(str(peer.url("/reserve")), form, timeout=60) as response:
         assert response.status == 202
     cluster.run("revoke", "user", "hoarder")
     assert "disk(web,hoarder)" in cluster.run("agents", "--json")

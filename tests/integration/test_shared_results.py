@@ -9,6 +9,7 @@ from urllib.error import HTTPError
 
 import pytest
 
+from tests.harness.clients.url_opener import opener_for
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.auth.own_identity import OwnIdentity
@@ -26,7 +27,7 @@ def get(cluster: JoinedCluster, master: Path, user: str, path: str) -> tuple[int
     identity = OwnIdentity(cluster.directory / "users" / user / "prod")
     peer = HttpPeer(f"{cluster.address(master)}:5050", identity, IdentityKind.MASTER)
     try:
-        with peer.opener().open(str(peer.url(path)), timeout=30) as response:
+        with opener_for(peer).open(str(peer.url(path)), timeout=30) as response:
             return response.status, response.read()
     except HTTPError as error:
         with error:

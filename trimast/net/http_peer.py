@@ -11,8 +11,6 @@ from trimast.net.short_http import ShortConnection
 
 if TYPE_CHECKING:  # Short commands do not need these modules, which are slow to import.
     import ssl
-    from urllib.error import HTTPError
-    from urllib.request import OpenerDirector
 
     from yarl import URL
 
@@ -60,12 +58,6 @@ class HttpPeer:
             return {}
         return {"ssl": self._context(), "server_hostname": self.host_name}
 
-    def opener(self) -> "OpenerDirector":
-        """Return a `urllib` opener for blocking requests to `url`."""
-        from trimast.net.url_opener import opener_for
-
-        return opener_for(self._context(), self.host_name)
-
     def connect(self, timeout_s: float) -> ShortConnection:
         """Open a blocking connection, or raise OSError."""
         context = self._context()
@@ -94,11 +86,6 @@ class HttpPeer:
         if self.identity is None:
             return None
         return self.identity.client_context(pins_keys=self.key is not None)
-
-
-def detail_of(error: "HTTPError") -> str:
-    """Return the server's error message."""
-    return detail_in(error.read(2_000)) or str(error.reason)
 
 
 def detail_in(body: bytes) -> str:

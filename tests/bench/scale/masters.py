@@ -13,6 +13,7 @@ import grpc.aio
 from tests.bench.pauses import restore_all
 from tests.bench.processes import cpu_s
 from tests.bench.scale.identities import ADMIN, AGENTS_FILE, create_identities
+from tests.harness.clients.url_opener import opener_for
 from trimast.auth.known_clusters import IDENTITY_VARIABLE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.jobs.api import JobApi
@@ -112,7 +113,7 @@ class Masters:
         found = []
         for master in self.cluster.masters:
             peer = HttpPeer(master.http, self._own, IdentityKind.MASTER)
-            with peer.opener().open(str(peer.url("/metrics"))) as response:
+            with opener_for(peer).open(str(peer.url("/metrics"))) as response:
                 found += re.findall(rb"^trimast_master_agents_waiting (\S+)", response.read(), re.M)
         return list(map(float, found))
 

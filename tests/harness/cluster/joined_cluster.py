@@ -17,6 +17,7 @@ from pathlib import Path
 
 import psutil
 
+from tests.harness.clients.url_opener import opener_for
 from tests.harness.conditions import eventually
 from trimast.auth.authority import Authority, Seal, read_authority
 from trimast.auth.identity_directory import CERTIFICATE_FILE
@@ -200,7 +201,7 @@ def response_to(
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(str(peer.url(path)), data)
     try:
-        with peer.opener().open(request, timeout=60) as response:
+        with opener_for(peer).open(request, timeout=60) as response:
             return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()

@@ -6,17 +6,15 @@ from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
 from typing import Any
 from urllib.request import HTTPSHandler, OpenerDirector, ProxyHandler, Request, build_opener
 
+from trimast.net.http_peer import HttpPeer
 
-def opener_for(context: ssl.SSLContext | None, host_name: str) -> OpenerDirector:
-    """Return an opener that ignores proxies, which would connect to another 127.0.0.1.
 
-    Args:
-        context: None without TLS.
-        host_name: The name in the server's certificate.
-    """
+def opener_for(peer: HttpPeer) -> OpenerDirector:
+    """Return an opener that ignores proxies, which would connect to another 127.0.0.1."""
+    context = peer.options.get("ssl")
     if context is None:
         return build_opener(ProxyHandler({}))
-    return build_opener(ProxyHandler({}), _NamedHandler(context, host_name))
+    return build_opener(ProxyHandler({}), _NamedHandler(context, peer.host_name))
 
 
 class _NamedConnection(HTTPSConnection):
