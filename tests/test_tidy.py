@@ -295,6 +295,15 @@ def test_the_mesos_codecs_know_nothing_of_the_agent_link() -> None:
     assert problems_in(sources(), problems_of) == []
 
 
+def test_no_file_uses_a_third_http_client() -> None:
+    def problems_of(path: Path) -> Iterator[str]:
+        # "urllib" stands for `from urllib import request`.
+        for module in {"urllib", "urllib.error", "urllib.request"} & set(imported_modules(path)):
+            yield f"use `HttpPeer.connect` or aiohttp instead of {module}"
+
+    assert problems_in(sources(), problems_of) == []
+
+
 def test_no_test_imports_another_test_file() -> None:
     def problems_of(path: Path) -> Iterator[str]:
         imports = r"^ *(?:from|import) tests\S*(?:\.| import )(test_\w+)"
