@@ -33,6 +33,7 @@ from trimast.model.ids import JobName
 from trimast.net.failover import Heartbeats
 from trimast.net.leader_finder import QUERY_TIMEOUT_S, LeaderFinder, NoLeader
 from trimast.net.messages import BadMessage
+from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 
@@ -72,7 +73,8 @@ class _Outbox:
 
     def __init__(self, link_version: int) -> None:
         self._link_version = link_version
-        self._messages: deque[agent_link_pb2.AgentMessage] = deque()
+        self._messages: deque[agent_link_pb2.AgentMessage | MessageFromExecutor] = deque()
+        self._executor_slots = FairSlots("executor messages", OUTBOX_MESSAGES_MAX)
         self._reports = UnsentReports()
         self._filled = asyncio.Event()
 
@@ -83,8 +85,11 @@ class _Outbox:
                 if len(self._reports) + len(message.reports) > OUTBOX_REPORTS_MAX:
                     raise OverflowError
                 self._reports.put(message.reports)
-            case MessageFromExecutor() if len(self._messages) >= OUTBOX_MESSAGES_MAX:
-                return  # Delivery of executor messages is best effort.
+            case MessageFromExecutor():
+                if not self._executor_slots.has_room(message.framework_id):
+                    return  # Delivery of executor messages is best effort.
+                self._executor_slots.acquire_nowait(message.framework_id)
+                self._messages.append(message)
             case _:
                 self._messages.extend(message_to_protos(message, self._link_version))
         self._filled.set()
@@ -97,7 +102,12 @@ class _Outbox:
         if not self._messages:
             reports = self._reports.take(REPORTS_PER_MESSAGE_MAX)
             self._messages.extend(reports_to_protos(reports, self._link_version))
-        return self._messages.popleft()
+        message = self._messages.popleft()
+        if not isinstance(message, MessageFromExecutor):
+            return message
+        self._executor_slots.release(message.framework_id)
+        [encoded] = message_to_protos(message, self._link_version)
+        return encoded
 
 
 class MasterLink:
