@@ -18,7 +18,13 @@ from trimast.model.command import is_output_name
 from trimast.model.jobs.choices import ROTATED
 from trimast.model.jobs.patterns import unescape_pattern
 from trimast.output.protocol import WHOLE, FileRange
-from trimast.process.user_paths import check_hard_link, open_beneath, open_directory, walk_tree
+from trimast.process.user_paths import (
+    are_hard_links_protected,
+    check_hard_link,
+    open_beneath,
+    open_directory,
+    walk_tree,
+)
 
 _NOT_A_FILE: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENXIO}
 BATCH_BYTES: Final = 1024 * 1024
@@ -46,14 +52,17 @@ def read_results(
         outputs: The job's `outputs`, if the caller knows them.
         entries_max: The most files and directories to examine.
         part: The range of each file whose contents are wanted.
-        checks_hard_links: Refuse hard links to files that the sandbox's user does not own.
+        checks_hard_links: Refuse hard links to files that the sandbox's user does not own, even
+            if the kernel protects them. The files of an image's own user would be refused too.
 
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read, or there are too many.
     """
     root = open_directory(sandbox)
     try:
-        owner_uid = os.fstat(root).st_uid if checks_hard_links else None
+        owner_uid: int | None = None
+        if checks_hard_links or not are_hard_links_protected():
+            owner_uid = os.fstat(root).st_uid
         paths: Iterable[str]
         if (name := unescape_pattern(pattern)) is not None:
             paths = [name]

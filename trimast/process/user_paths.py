@@ -13,6 +13,7 @@ import errno
 import os
 import stat
 from collections.abc import Callable, Container, Iterator
+from functools import cache
 from typing import Final
 
 from trimast.process.system_calls import file_access_as
@@ -94,6 +95,16 @@ def open_task_file(path: str | os.PathLike[str], flags: int) -> int:
         os.close(file)
         raise
     return file
+
+
+@cache
+def are_hard_links_protected() -> bool:
+    """Return whether the kernel lets users link only to files that they own or can read."""
+    try:
+        with open("/proc/sys/fs/protected_hardlinks", encoding="ascii") as setting:
+            return setting.read().strip() == "1"
+    except OSError:
+        return False
 
 
 def check_hard_link(info: os.stat_result, owner_uid: int) -> None:
