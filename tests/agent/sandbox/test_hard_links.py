@@ -18,4 +18,4 @@ def test_a_foreign_file_is_no_result(tmp_path: Path, monkeypatch: pytest.MonkeyP
     (tmp_path / "foreign").write_text("marker")
     os.link(tmp_path / "foreign", sandbox / "result")
     with pytest.raises(PermissionError, match="another user"):
-        list(output_files.read_results(str(sandbox), "*", threading.Lock()))
+        list(output_files.read_results(sandbox, "*", threading.Lock()))

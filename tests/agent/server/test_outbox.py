@@ -4,8 +4,8 @@ import asyncio
 
 from trimast.agent.server.master_link import OUTBOX_MESSAGES_MAX, _Outbox
 from trimast.link.orders import LINK_VERSION
-from trimast.model.agent_link import MessageFromExecutor
-from trimast.model.ids import ExecutorId, FrameworkId, LinkId
+from trimast.model.agent_link import LinkId, MessageFromExecutor
+from trimast.model.ids import ExecutorId, FrameworkId
 
 
 def test_a_flood_of_one_framework_leaves_room_for_another() -> None:
