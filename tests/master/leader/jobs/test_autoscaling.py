@@ -3,12 +3,17 @@
 import math
 from collections.abc import Callable
 from itertools import pairwise
+from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import Service
-from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.effects import LeaderEffect, Propose
+from trimast.master.leader.jobs.autoscaling import INTERVAL_MS, SETTLE_MS, STABLE_MS, scale_services
+from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
+from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.jobs.submission import ScaleJob
 from trimast.master.views.job_rows import explanation
 from trimast.model.agent_link import LinkId, Pong, TaskSample
@@ -105,3 +110,104 @@ def test_an_update_keeps_the_count_and_a_user_must_stay_within_the_bounds() -> N
 def test_invalid_settings_are_refused(fields: dict[str, object], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         job_from_fields({"command": "x", "service": True, **fields})
+
+
+class SampledService(Service):
+    """Ten instances with one CPU each, whose samples and examinations the test controls."""
+
+    def begin(self, history: ScalingHistory, target: float = 0.5) -> None:
+        self.connect("a1", AGENT)
+        self.deploy(count=10, scale={"min": 2, "max": 50, "cpu": target})
+        self.settle()
+        self.leader.state.jobs.scaling[WEB] = history
+
+    def examine(self, used_milli: list[int], now_ms: int) -> int | None:
+        """Return the count that is proposed for these samples, if any."""
+        state = self.leader.state
+        samples = zip(map(TaskId, self.all_running), used_milli, strict=False)
+        [link] = state.agents.link_of.values()
+        link.samples = {task_id: TaskSample(task_id, NO_CALLS, milli) for task_id, milli in samples}
+        state.due_ms.clear()
+        effects = scale_services(state, now_ms)
+        assert PeriodicTask.SCALE_SERVICES in state.due_ms
+        if not effects:
+            return None
+        [proposal] = effects
+        assert isinstance(proposal, Propose)
+        assert isinstance(proposal.entry.command, ScaleJob)
+        return proposal.entry.command.count
+
+
+def sampled(history: ScalingHistory, target: float = 0.5) -> SampledService:
+    cluster = SampledService()
+    cluster.begin(history, target)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("used_milli", "unchanged_ms", "count"),
+    [
+        ([600] * 10, STABLE_MS, 12),
+        ([600] * 10, STABLE_MS - 1, None),
+        ([740] * 10, SETTLE_MS, None),
+        ([750] * 10, SETTLE_MS, 15),
+        ([750] * 10, SETTLE_MS - 1, None),
+        ([950] * 6, SETTLE_MS, 14),
+        ([200] * 10, STABLE_MS, 4),
+        ([200] * 9, STABLE_MS, None),
+    ],
+)
+def test_the_count_follows_the_use_and_its_urgency(
+    used_milli: list[int], unchanged_ms: int, count: int | None
+) -> None:
+    cluster = sampled(ScalingHistory(count=10, changed_ms=0))
+    assert cluster.examine(used_milli, unchanged_ms) == count
+
+
+@pytest.mark.parametrize(("target", "milli"), [(0.5, 540), (0.9, 960)])
+def test_a_use_near_the_target_changes_nothing(target: float, milli: int) -> None:
+    history = ScalingHistory(count=10, changed_ms=0)
+    assert sampled(history, target).examine([milli] * 10, 0) is None
+    assert history.summary.endswith(f"the target is {target:.0%}")
+
+
+@pytest.mark.parametrize(
+    ("known_count", "used_milli"), [(None, [200] * 10), (10, []), (10, [500] * 10)]
+)
+def test_a_failover_missing_samples_or_a_need_hold_the_count(
+    known_count: int | None, used_milli: list[int]
+) -> None:
+    history = ScalingHistory(count=known_count)
+    cluster = sampled(history)
+    assert cluster.examine(used_milli, 0) is None
+    assert cluster.examine([200] * 10, STABLE_MS - INTERVAL_MS) is None
+    assert "4 would be enough" in history.summary
+    assert cluster.examine([200] * 10, STABLE_MS - 1) is None
+    assert cluster.examine([200] * 10, STABLE_MS) == 4
+
+
+@pytest.mark.parametrize(("known_count", "count"), [(None, 12), (9, None)])
+def test_only_a_change_that_this_leader_saw_delays_growth(
+    known_count: int | None, count: int | None
+) -> None:
+    assert sampled(ScalingHistory(count=known_count)).examine([600] * 10, 0) == count
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"held": "by ann"},
+        {"cancelled": "by ann"},
+        {"info": job_from_fields({"name": WEB, "command": "x", "service": True})},
+    ],
+)
+def test_a_held_cancelled_or_fixed_service_is_not_scaled(change: dict[str, Any]) -> None:
+    cluster = sampled(ScalingHistory())
+    cluster.registry.jobs.records[WEB] = replace(cluster.job(WEB), **change)
+    assert cluster.examine([900] * 10, 0) is None
+
+
+def test_no_service_is_scaled_during_the_hold_after_a_restore() -> None:
+    cluster = sampled(ScalingHistory())
+    cluster.registry.restore = replace(cluster.registry.restore, is_held=True)
+    assert cluster.examine([900] * 10, 0) is None

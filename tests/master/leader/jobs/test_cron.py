@@ -2,21 +2,33 @@
 says.
 """
 
+from typing import Any
+
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.cron_job import HOUR_MS, MINUTE_MS, NIGHTLY, pass_time, scheduled
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import WALL_OFFSET_MS
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested
-from trimast.master.leader.jobs.cron import CHECKED_EVERY_MS, budget_for
+from trimast.master.leader.jobs.cron import (
+    CHECKED_EVERY_MS,
+    CHECKED_MAX,
+    budget_for,
+    on_cron_run_decided,
+    run_cron_jobs,
+)
+from trimast.master.leader.jobs.memory.cron import CronTimes
+from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.registry.jobs.cron import RUNS_MAX, RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget
-from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.records import CronState, JobState
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
 from trimast.master.views.job_rows import explanation, job_row
 from trimast.model.access import FULL_ACCESS, Grant, Level
+from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
@@ -217,3 +229,46 @@ def test_a_refused_job_is_not_written_to_the_log() -> None:
     assert isinstance(response.outcome, Refused)
     assert response.outcome.reason is RefusalReason.OVERLOADED
     assert len(cluster.log) == before
+
+
+@pytest.mark.parametrize(
+    ("change", "proposals"),
+    [
+        ({}, 1),
+        ({"held": "by ann"}, 0),
+        ({"cancelled": "by ann"}, 0),
+        ({"schedule": CronState(HOUR_MS + 10 * MINUTE_MS)}, 0),
+    ],
+)
+def test_a_run_is_proposed_only_if_it_is_wanted_and_new(
+    change: dict[str, Any], proposals: int
+) -> None:
+    cluster = scheduled()
+    cluster.registry.jobs.records[NIGHTLY] = replace(cluster.job(NIGHTLY), **change)
+    assert len(run_cron_jobs(cluster.leader.state, cluster.now_ms + 10 * MINUTE_MS)) == proposals
+
+
+@pytest.mark.parametrize(("due", "is_soon"), [(CHECKED_MAX, False), (CHECKED_MAX + 1, True)])
+def test_checks_continue_before_the_next_tick_only_if_some_are_left(
+    due: int, is_soon: bool
+) -> None:
+    state = JobCluster().leader.state
+    for number in range(due):
+        state.jobs.cron.check_soon(JobName(f"job{number}"))
+    state.due_ms.clear()
+    run_cron_jobs(state, 0)
+    assert (state.due_ms[PeriodicTask.RUN_CRON_JOBS] < state.settings.tick_ms) == is_soon
+
+
+def test_a_run_may_be_decided_after_its_cron_job_was_removed_or_replaced() -> None:
+    cluster = JobCluster()
+    run = RunCronJob(NIGHTLY, 0)
+    assert on_cron_run_decided(cluster.leader.state, run, cluster.now_ms) == []
+    cluster.submit(name=NIGHTLY)
+    assert on_cron_run_decided(cluster.leader.state, run, cluster.now_ms) == []
+
+
+def test_a_forgotten_cron_job_has_no_timers() -> None:
+    times = CronTimes({NIGHTLY: 1}, {NIGHTLY: 2})
+    times.forget(NIGHTLY)
+    assert times == CronTimes()

@@ -1,11 +1,18 @@
 """The reasons why a job waits, the most important one first."""
 
+import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
-from trimast.master.leader.jobs.explanations import Queue, explain, explain_unschedulable
+from trimast.master.leader.jobs.explanations import (
+    Queue,
+    explain,
+    explain_cron_job,
+    explain_unschedulable,
+)
 from trimast.master.leader.jobs.feasibility import Room
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.cron import EARLIER_RUN
+from trimast.master.registry.jobs.records import CronState, JobRecord
 from trimast.master.registry.records import AgentRecord, AgentState, Drain
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.parser import job_from_fields
@@ -139,3 +146,66 @@ def test_requeued_instances_are_not_all_said_to_have_run() -> None:
     assert (
         "  3 instances returned to the queue, after running or while waiting on an agent" in lines
     )
+
+
+@pytest.mark.parametrize(
+    ("job", "queue", "phrase", "is_said"),
+    [
+        (a_job(service=True), EMPTY_QUEUE, "can run only 2 of its 4", True),
+        (a_job(gang=True), EMPTY_QUEUE, "can run only 2 of its 4", True),
+        (a_job(gang=True), Queue(0, 0, can_grow=True), "can run only", False),
+        (a_job(gang=True, cpus=5), EMPTY_QUEUE, "can run only", False),
+        (a_job(cpus=5), Queue(0, 0, can_grow=True), "no agent can ever", False),
+        (a_job(gang=True), EMPTY_QUEUE, "start shortly", False),
+        (a_job(), Queue(0, 0, limits=("over the limit",)), "start shortly", False),
+        (a_job(), Queue(0, 0, prefetched=1), "are prefetched", False),
+        (replace(a_job(), next=4), Queue(0, 0, prefetched=1), "are prefetched", True),
+        (replace(a_job(), next=4), EMPTY_QUEUE, "no instances are waiting", True),
+        (replace(a_job(), next=4), Queue(1, 1), "ahead of it", False),
+    ],
+)
+def test_a_reason_is_given_only_where_it_applies(
+    job: JobRecord, queue: Queue, phrase: str, is_said: bool
+) -> None:
+    lines = explained(job, a_room("a1", 4), queue=queue)
+    assert any(phrase in line for line in lines) == is_said
+
+
+@pytest.mark.parametrize(
+    ("running", "reason"),
+    [
+        (1, "  1 agent has room: instances will start shortly"),
+        (2, "  `max_parallel` allows only 2 instances at a time"),
+    ],
+)
+def test_max_parallel_is_named_once_it_is_reached(running: int, reason: str) -> None:
+    lines = list(explain(a_job(max_parallel=2), running, 0, [a_room("a1", 4)], EMPTY_QUEUE))
+    assert lines[1:] == [reason]
+
+
+@pytest.mark.parametrize(("agents", "names"), [(3, "a0, a1, a2"), (4, "a0, a1, a2, …")])
+def test_only_three_agents_are_named(agents: int, names: str) -> None:
+    rooms = [a_room(f"a{number}", 4, drain=Drain(None)) for number in range(agents)]
+    assert explained(a_job(), *rooms)[-1].endswith(names)
+
+
+def test_a_resource_that_just_suffices_is_not_blamed() -> None:
+    room = a_room("a1", 2)
+    room.free = Resources.of({"cpus": 2_000, "mem": 5_000})
+    lines = list(explain(a_job(), 0, 0, [room], EMPTY_QUEUE, lambda _, name: f"db uses {name}"))
+    assert lines[-1].endswith("a1 (mem:5 free; db uses mem)")
+
+
+def test_a_static_reservation_is_named_by_its_role() -> None:
+    room = a_room("a1", 0)
+    room.total = Resources.of({"cpus": 1_000, "cpus(db)": 3_000, "mem": 100_000})
+    assert explained(a_job(), room)[-1].endswith("the rest is reserved for db)")
+
+
+@pytest.mark.parametrize(
+    ("stored", "shown"), [("", EARLIER_RUN), ("too many jobs", "too many jobs")]
+)
+def test_a_skipped_run_is_shown_with_its_reason(stored: str, shown: str) -> None:
+    schedule = CronState(60_000, skipped_ms=60_000, skip_reason=stored)
+    lines = list(explain_cron_job(a_job(cron="* * * * *"), schedule, 120_000))
+    assert lines[1:] == ["  next run: 1970-01-01T00:02Z", f"  skipped 1970-01-01T00:01Z: {shown}"]

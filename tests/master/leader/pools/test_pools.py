@@ -2,70 +2,22 @@
 
 import dataclasses
 import hashlib
-from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import SETTINGS
+from tests.harness.leader.pool_cluster import POOL, PoolCluster
 from trimast.master.api.pool_routes import PoolSettings, change_pool
-from trimast.master.leader.effects import LeaderEffect, RunHook
-from trimast.master.leader.events import HookFinished
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.pool_records import Stage
-from trimast.master.registry.pools import RemovePool, SetPool
+from trimast.master.registry.pools import RemovePool
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_rows import explanation, warnings_about
-from trimast.model.ids import AgentId
+from trimast.master.views.job_rows import warnings_about
 from trimast.model.task_lifecycle import TaskState
-
-POOL: dict[str, Any] = {
-    "hook": "local",
-    "resources": "cpus:4;mem:4096",
-    "max": 5,
-    "delay": "1s",
-    "idle": "3s",
-}
-
-
-@dataclass
-class PoolCluster(JobCluster):
-    calls: list[RunHook] = field(default_factory=list)
-
-    def _perform(self, effects: list[LeaderEffect]) -> list[LeaderEffect]:
-        seen = super()._perform(effects)
-        self.calls += [each for each in seen if isinstance(each, RunHook)]
-        return seen
-
-    def set_pool(self, name: str = "cpu", **settings: Any) -> None:
-        self.decide(SetPool(change_pool(name, None, PoolSettings(**POOL | settings))))
-
-    def finish_hooks(self, error: str = "") -> list[tuple[str, AgentId]]:
-        calls, self.calls = self.calls, []
-        for call in calls:
-            self.feed(HookFinished(call.machine, error))
-        return [(call.action, call.machine.id) for call in calls]
-
-    def boot(self, name: AgentId) -> None:
-        self.connect(name, an_agent().with_traits(self.registry.pool_machines[name].shape))
-        self.wait(50)
-
-    def deliver(self) -> list[AgentId]:
-        self.wait(2_000)
-        names = [name for _, name in self.finish_hooks()]
-        for name in names:
-            self.boot(name)
-        return names
-
-    @property
-    def stages(self) -> list[Stage]:
-        return [each.stage for each in self.registry.pool_machines.values()]
-
-    def explain(self) -> str:
-        return "\n".join(explanation(self.leader.state, self.job()))
 
 
 @pytest.fixture

@@ -1,0 +1,46 @@
+"""The index of the agents that are ready for tasks."""
+
+import pytest
+
+from tests.harness.leader.led_cluster import AGENT, ONE_CORE, TWO_CORES
+from trimast.master.leader.jobs.memory.agent_index import (
+    CURSORS_MAX,
+    AgentIndex,
+    Capacity,
+    EligibleAgents,
+)
+from trimast.model.ids import AgentId
+
+SMALL = Capacity(ONE_CORE, can_bridge=True, volume_roots=())
+LARGE = Capacity(TWO_CORES, can_bridge=True, volume_roots=())
+OTHER = AgentId("a2")
+
+
+@pytest.fixture
+def index() -> AgentIndex:
+    index = AgentIndex()
+    index.add(AGENT, SMALL, ())
+    index.eligible["kind"] = EligibleAgents(0)
+    index.add(OTHER, LARGE, ())
+    return index
+
+
+def test_a_search_finds_each_fitting_agent_once_in_the_order_of_freeing(index: AgentIndex) -> None:
+    index.mark_freed(AGENT)
+    assert list(index.search("all", lambda _: True)) == [OTHER, AGENT]
+    assert list(index.search("one", lambda agent_id: agent_id == AGENT)) == [AGENT]
+    index.remove(OTHER)
+    assert list(index.search("all", lambda _: True)) == [AGENT]
+
+
+def test_a_changed_agent_leaves_its_group_and_clears_the_cache(index: AgentIndex) -> None:
+    index.add(AGENT, LARGE, ())
+    assert list(index.groups) == [LARGE]
+    assert not index.eligible
+    assert not index.added
+
+
+def test_only_a_limited_number_of_searches_is_remembered(index: AgentIndex) -> None:
+    for key in range(CURSORS_MAX):
+        list(index.search(key, lambda _: False))
+    assert list(index.search(0, lambda _: True)) == [AGENT, OTHER]

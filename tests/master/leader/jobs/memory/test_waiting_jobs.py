@@ -1,0 +1,53 @@
+"""The waiting times of jobs, and the jobs to examine again."""
+
+import pytest
+
+from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
+from trimast.model.ids import JobName
+
+FIRST = JobName("first")
+SECOND = JobName("second")
+THIRD = JobName("third")
+
+
+@pytest.fixture
+def waiting() -> WaitingJobs:
+    waiting = WaitingJobs()
+    for name in (FIRST, SECOND, THIRD):
+        waiting.begin_wait(name, 10)
+    return waiting
+
+
+def test_a_pass_over_the_starving_jobs_continues_unless_it_is_restarted(
+    waiting: WaitingJobs,
+) -> None:
+    assert waiting.take_starving(9, 1, from_start=False) == []
+    assert waiting.take_starving(10, 1, from_start=False) == [FIRST]
+    assert waiting.take_starving(10, 1, from_start=False) == [SECOND]
+    assert waiting.take_starving(10, 1, from_start=True) == [FIRST]
+
+
+def test_a_pass_leaves_out_jobs_that_no_longer_starve(waiting: WaitingJobs) -> None:
+    waiting.take_starving(10, 1, from_start=True)
+    waiting.end_wait(SECOND)
+    waiting.restart_wait(THIRD, 11)
+    assert waiting.take_starving(10, 2, from_start=False) == []
+
+
+def test_a_reassessment_covers_the_queued_jobs_and_unblocks_others(waiting: WaitingJobs) -> None:
+    waiting.blocked_by_services[JobName("blocked")] = None
+    backlog = RequeueBacklog()
+    backlog.begin_reassessment(waiting, 0)
+    assert list(backlog.outdated) == [FIRST, SECOND, THIRD]
+    assert not waiting.blocked_by_services
+
+
+def test_a_retry_is_due_at_its_time() -> None:
+    waiting = WaitingJobs(retry_at_ms={FIRST: 10, SECOND: 11})
+    assert waiting.take_due(10, 0) == [FIRST]
+
+
+def test_a_forgotten_job_waits_for_nothing() -> None:
+    waiting = WaitingJobs(blocked_by_services={FIRST: None}, retry_at_ms={FIRST: 10})
+    waiting.forget(FIRST)
+    assert waiting == WaitingJobs()

@@ -1,0 +1,105 @@
+"""The machines that waiting instances need."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.led_cluster import AGENT
+from tests.harness.leader.pool_cluster import PoolCluster
+from trimast.master.leader.pools.demand import find_pools, measure_demand
+from trimast.master.leader.pools.memory import Demand
+from trimast.master.leader.presence import LinkStage
+from trimast.master.registry.pool_records import Stage
+from trimast.model.ids import AgentId, JobName
+
+JOB = JobName("job")
+DELAY_MS = 1_000
+
+
+@pytest.fixture
+def cluster() -> PoolCluster:
+    cluster = PoolCluster()
+    cluster.set_pool()
+    return cluster
+
+
+def measure(cluster: PoolCluster, waited_ms: int = DELAY_MS) -> Demand:
+    memory = cluster.leader.state.pools
+    memory.now_ms = cluster.now_ms
+    memory.demand.since_ms = dict.fromkeys(
+        cluster.registry.jobs.records, cluster.now_ms - waited_ms
+    )
+    demand = Demand()
+    list(measure_demand(cluster.leader.state, demand))
+    return demand
+
+
+@pytest.mark.parametrize(
+    ("waited_ms", "backoff_ms", "machines"),
+    [(DELAY_MS, 0, 1), (DELAY_MS - 1, 0, 0), (DELAY_MS, 1, 0)],
+)
+def test_machines_are_needed_after_the_delay_and_the_backoff(
+    cluster: PoolCluster, waited_ms: int, backoff_ms: int, machines: int
+) -> None:
+    cluster.submit()
+    cluster.back_off(backoff_ms)
+    assert measure(cluster, waited_ms).new["cpu"] == machines
+
+
+@pytest.mark.parametrize(("cpus", "machines"), [(2, 1), (3, 2)])
+def test_jobs_share_a_new_machine_if_both_fit(
+    cluster: PoolCluster, cpus: int, machines: int
+) -> None:
+    cluster.submit(cpus=cpus)
+    cluster.submit(name="other", cpus=cpus)
+    assert measure(cluster).new["cpu"] == machines
+
+
+def test_a_pool_that_may_have_no_machines_can_run_no_job(cluster: PoolCluster) -> None:
+    cluster.set_pool(max=0)
+    cluster.submit()
+    assert find_pools(cluster.leader.state, cluster.job().info) == []
+
+
+def test_a_gang_wants_the_idle_agents_as_well_as_the_coming_machines(cluster: PoolCluster) -> None:
+    cluster.connect(AGENT)
+    cluster.submit(count=6, gang=True)
+    cluster.put_machine(AgentId("coming"), Stage.BOOTING)
+    demand = measure(cluster)
+    assert demand.wanted == {AGENT, "coming"}
+    assert demand.awaited[JOB] == ["coming"]
+
+
+@pytest.mark.parametrize(
+    ("stage", "agent", "is_awaited"),
+    [
+        (Stage.DRAINING, "idle", True),
+        (Stage.DRAINING, "busy", False),
+        (Stage.DRAINING, "disconnected", False),
+        (Stage.ACTIVE, "registering", True),
+        (Stage.RELEASING, "registering", False),
+    ],
+)
+def test_a_job_waits_only_for_a_machine_that_is_about_to_take_tasks(
+    cluster: PoolCluster, stage: Stage, agent: str, is_awaited: bool
+) -> None:
+    cluster.connect(AGENT)
+    cluster.submit(cpus=4)
+    if agent == "busy":
+        cluster.submit(name="other")
+    elif agent == "disconnected":
+        cluster.disconnect(AGENT)
+    elif agent == "registering":
+        cluster.leader.state.agents.link_of[AGENT].stage = LinkStage.ADMITTING
+    cluster.put_machine(AGENT, stage)
+    assert (JOB in measure(cluster).awaited) == is_awaited
+
+
+def test_a_blocked_update_needs_a_machine_unless_the_service_is_held_or_gone(
+    cluster: PoolCluster,
+) -> None:
+    cluster.connect(AGENT)
+    cluster.submit(service=True, cpus=2)
+    cluster.leader.state.jobs.rollouts.without_room.update((JOB, JobName("gone")))
+    assert measure(cluster).new["cpu"] == 1
+    cluster.registry.jobs.records[JOB] = replace(cluster.job(), held="by an operator")
+    assert not measure(cluster).new
