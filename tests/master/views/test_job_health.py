@@ -1,5 +1,7 @@
 """Failing services and cron jobs are found, explained, and forgotten when they recover."""
 
+from msgspec.structs import replace
+
 from tests.harness.leader.cron_job import NIGHTLY, pass_time, scheduled
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import WALL_OFFSET_MS
@@ -7,7 +9,8 @@ from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, LONGEST_DELAY_MS
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.views.job_health import CRASH_LOOP_FAILURES, FAILING_JOBS_MAX, summarize_jobs
 from trimast.master.views.job_rows import explanation, job_details, job_row
-from trimast.model.status import FailingJob, FailureKind, JobSummary
+from trimast.model.ids import JobName
+from trimast.model.status import FailingJob, FailureKind, JobSummary, WaitingJob
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -89,3 +92,26 @@ def test_a_cron_job_fails_until_a_run_succeeds() -> None:
     assert f"  {reason}" in explanation(cluster.leader.state, cluster.job(NIGHTLY))
     cluster.end(*cluster.all_running)
     assert summary(cluster).failing == []
+
+
+def test_a_crash_loop_ends_exactly_at_the_healthy_time() -> None:
+    cluster = crashing_service()
+    cluster.wait(10_000)
+    task = cluster.registry.task_of_instance(cluster.job().info.name, 0)
+    healthy_at_ms = task.launched_at_ms + HEALTHY_MS
+    assert summarize_jobs(cluster.registry, healthy_at_ms - 1).failing
+    assert not summarize_jobs(cluster.registry, healthy_at_ms).failing
+    # A row does not know the time, so it shows no crash loop while the instance runs.
+    assert job_row(cluster.registry, cluster.job()).reason == ""
+
+
+def test_the_longest_wait_is_that_of_the_oldest_job_that_could_start() -> None:
+    cluster = JobCluster()
+    cluster.order(cluster.submit(name="held"), JobAction.HOLD)
+    cluster.submit(name="dependent", after=["held"])
+    assert summary(cluster).longest_waiting is None
+    records = cluster.registry.jobs.records
+    for name, at_ms in (("young", 20), ("old", 10), ("equally-old", 10)):
+        job_name = cluster.submit(name=name)
+        records[job_name] = replace(records[job_name], submitted_at_ms=at_ms)
+    assert summarize_jobs(cluster.registry, 100).longest_waiting == WaitingJob(JobName("old"), 90)

@@ -1,31 +1,22 @@
 """Reports and timelines of jobs."""
 
-from collections.abc import Generator
-from typing import TypeVar
+from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.measured_exits import end, now
+from tests.harness.leader.recorded_attempts import ENDED_MS, a_job_with, an_attempt
+from tests.harness.steps import finish_steps
+from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.views import job_report, timeline
 from trimast.master.views.events import LogEvent, Subject
 from trimast.master.views.history import ClusterHistory
-from trimast.master.views.job_definition import define_job
-from trimast.master.views.job_report import JobReport, report_job
+from trimast.master.views.job_report import JobReport, report_job, started_at_ms
 from trimast.master.views.timeline import Timeline, build_timeline
-from trimast.model.status_update import StatusReason
-
-T = TypeVar("T")
-
-
-def finish_steps(steps: Generator[None, None, T]) -> T:
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            result: T = end.value
-            return result
+from trimast.model.status_update import CallCounts, StatusReason
 
 
 def report(cluster: JobCluster) -> JobReport:
@@ -172,20 +163,100 @@ def test_the_timeline_has_bars_or_else_the_load(monkeypatch: pytest.MonkeyPatch)
     assert (lane.bars, lane.load[10], lane.load[-1], sum(lane.failures)) == ([], 2, 2, 1)
 
 
-def test_the_definition_keeps_secrets() -> None:
-    job = start(command="./a --key 1", env={"KEY": "2"}, time_limit="90s", outputs=["3"]).job()
-    public = {
-        "role": "*",
-        "cpus": 1,
-        "memory": 100,
-        "count": 1,
-        "time_limit": "90s",
-        "strategy": "pack",
-    }
-    assert define_job(job, may_read_output=False) == public
-    assert define_job(job, may_read_output=True) == {
-        "command": "./a --key 1",
-        "env": ["KEY"],
-        "outputs": ("3",),
-        **public,
-    }
+def report_of(*attempts: Attempt, now_ms: int = ENDED_MS, **fields: Any) -> JobReport:
+    registry, job = a_job_with(*attempts, **fields)
+    return finish_steps(report_job(registry, job, None, now_ms))
+
+
+def test_an_attempt_that_was_retried_still_counts() -> None:
+    found = report_of(an_attempt(exit_code=1, peak_memory_bytes=4_096), an_attempt(attempt=1))
+    assert found.sizing.peak_memory_bytes == 4_096
+    assert [(group.count, group.retried) for group in found.failure_groups] == [(0, 1)]
+
+
+def test_a_straggler_takes_twice_the_median_wherever_it_is_in_the_job() -> None:
+    times_ms = [2_000] * ROWS_PER_PAGE + [3_999, 4_000]
+    found = report_of(*(an_attempt(number, run_ms=ms) for number, ms in enumerate(times_ms)))
+    assert found.durations is not None
+    assert [straggler.run_ms for straggler in found.durations.stragglers] == [4_000]
+
+
+@pytest.mark.parametrize(("done", "left_ms"), [(0, None), (20, 8_000)])
+def test_the_time_left_follows_from_the_rate_of_calls(done: int, left_ms: int | None) -> None:
+    registry, job = a_job_with(an_attempt(), count=2, calls=100)
+    found = finish_steps(report_job(registry, job, CallCounts(done, 0), ENDED_MS))
+    assert found.timing.left_ms == left_ms
+
+
+def test_services_and_stalled_jobs_have_no_estimate() -> None:
+    assert report_of(an_attempt(), count=3, now_ms=ENDED_MS + 5_000).timing.left_ms == 2_000
+    assert report_of(an_attempt(), count=3, now_ms=ENDED_MS + 5_001).timing.left_ms is None
+    assert report_of(an_attempt(), count=3, service=True).timing.left_ms is None
+
+
+@pytest.mark.parametrize(("run_ms", "per_second"), [(2_999, 0.333), (3_000, 0.02)])
+def test_only_short_attempts_have_a_recent_rate(run_ms: int, per_second: float) -> None:
+    early = an_attempt(0, run_ms=run_ms, ended_at_ms=run_ms)
+    assert report_of(early, an_attempt(1, run_ms=run_ms)).timing.per_second == per_second
+
+
+@pytest.mark.parametrize(("age_ms", "left_ms"), [(400, 600), (2_000, 0), (2_001, None)])
+def test_the_last_attempt_is_expected_to_take_the_mean_time(
+    age_ms: int, left_ms: int | None
+) -> None:
+    cluster = start(count=2)
+    cluster.wait(100)
+    end(cluster, "job.0.0", run_ms=1_000)
+    job = cluster.job()
+    now_ms = cluster.registry.task_of_instance(job.info.name, 1).launched_at_ms + age_ms
+    assert finish_steps(report_job(cluster.registry, job, None, now_ms)).timing.left_ms == left_ms
+
+
+def test_a_task_starts_when_it_is_reported_as_running() -> None:
+    cluster = start()
+    cluster.wait(100)
+    [task] = cluster.registry.tasks.values()
+    update = replace(cluster.running_report(task), timestamp_ms=now(cluster))
+    cluster.report_from(task.agent_id, update)
+    [task] = cluster.registry.tasks.values()
+    assert started_at_ms(task) == update.timestamp_ms
+
+
+@pytest.mark.parametrize(
+    ("memory", "peak_mib", "requests"),
+    [
+        (228, 80, ["228 MiB"]),
+        (227, 80, []),
+        (400, 200, ["400 MiB"]),
+        (399, 200, []),
+        (79, 100, ["79 MiB"]),
+        (80, 100, []),
+        (1_024, 100, ["1 GiB"]),
+    ],
+)
+def test_a_hint_about_memory_needs_a_clear_difference(
+    memory: int, peak_mib: int, requests: list[str]
+) -> None:
+    found = report_of(an_attempt(peak_memory_bytes=peak_mib << 20, cpu_ms=2_000), memory=memory)
+    openings = [hint.partition(",")[0] for hint in found.sizing.hints]
+    assert openings == [f"requested {size} of memory" for size in requests]
+
+
+@pytest.mark.parametrize(
+    ("cpus", "run_ms", "cpu_ms", "advice"),
+    [
+        (0.5, 1_000, 50, ["--cpus 0.1 would be enough"]),
+        (0.5, 999, 50, []),
+        (0.4, 1_000, 50, []),
+        (2, 1_000, 1_000, ["--cpus 1 would be enough"]),
+        (2, 1_000, 600, ["--cpus 0.8 would be enough"]),
+        (1, 1_000, 1_500, []),
+        (1, 1_000, 1_510, ["reserve that with --cpus 2"]),
+    ],
+)
+def test_a_hint_about_cpus_needs_a_clear_difference(
+    cpus: float, run_ms: int, cpu_ms: int, advice: list[str]
+) -> None:
+    attempt = an_attempt(run_ms=run_ms, cpu_ms=cpu_ms, peak_memory_bytes=100 << 20)
+    hints = report_of(attempt, cpus=cpus).sizing.hints
+    assert [hint.partition("; ")[2] for hint in hints] == advice

@@ -1,15 +1,29 @@
 """Rows of the listings of jobs."""
 
+from typing import Any
+
+import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.cron_job import HOUR_MS, NIGHTLY, scheduled
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import FRAMEWORK_INFO, a_task
-from tests.harness.leader.service_addresses import a_service, report
+from tests.harness.leader.recorded_attempts import a_job_with
+from tests.harness.leader.service_addresses import WEB, a_service, addresses, report
+from trimast.master.registry.jobs.records import CronState, Instance, Outgoing, StopReason
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.master.views.job_rows import Calls, explanation, job_details, job_row, job_rows
+from trimast.master.views.job_rows import (
+    Calls,
+    explanation,
+    instance_row,
+    job_details,
+    job_row,
+    job_rows,
+    warnings_about,
+)
 from trimast.master.views.resource_holders import holder_of
 from trimast.model.agent_link import Pong, TaskSample
-from trimast.model.ids import TaskId
+from trimast.model.ids import JobName, TaskId
 from trimast.model.status_update import CallCounts, RunSummary
 from trimast.model.task_lifecycle import TaskState
 
@@ -157,3 +171,87 @@ def test_the_calls_of_a_cancelled_job_count_until_it_is_retried() -> None:
     assert job_row(cluster.registry, cluster.job()).calls == Calls(20, 4, 1)
     cluster.order(name, JobAction.RETRY)
     assert job_row(cluster.registry, cluster.job()).calls == Calls(20, 0, 0)
+
+
+SURGING = Instance(1, is_running=False, version=2, outgoing=Outgoing(0, 1, StopReason.UPDATED))
+
+
+@pytest.mark.parametrize(
+    ("instance", "outdated"),
+    [
+        (Instance(0, version=1), 1),
+        (Instance(0, version=2), 0),
+        (Instance(0, version=1, is_running=False), 0),
+        (SURGING, 1),
+    ],
+)
+def test_an_instance_is_outdated_while_an_old_version_runs(
+    instance: Instance, outdated: int
+) -> None:
+    cluster = a_service()
+    cluster.registry.jobs.set_instance(WEB, 0, instance)
+    cluster.registry.jobs.set_instance(WEB, 1, None)
+    job = replace(cluster.job(WEB), version=2, is_updating=True)
+    assert job_row(cluster.registry, job).outdated == outdated
+
+
+def test_a_surge_is_explained() -> None:
+    cluster = a_service()
+    cluster.registry.jobs.set_instance(WEB, 0, SURGING)
+    lines = explanation(cluster.leader.state, cluster.job(WEB))
+    assert "  1 of the old instances keep running until their replacements are up" in lines
+
+
+def test_an_instance_that_will_never_start_is_cancelled() -> None:
+    registry, job = a_job_with(count=1)
+    assert instance_row(registry, replace(job, cancelled="by ann"), 0).state == "cancelled"
+    assert instance_row(registry, job, 1).state == "cancelled"
+    assert instance_row(registry, replace(job, schedule=CronState(0)), 0).state == "waiting"
+
+
+@pytest.mark.parametrize(
+    ("changes", "next_run_ms", "skipped_ms"),
+    [
+        ({}, 2 * HOUR_MS, None),
+        ({"held": "by ann"}, None, None),
+        ({"cancelled": "by ann"}, None, None),
+        ({"schedule": CronState(0, skipped_ms=5)}, 2 * HOUR_MS, 5),
+    ],
+)
+def test_a_schedule_shows_the_next_and_the_skipped_run(
+    changes: dict[str, Any], next_run_ms: int | None, skipped_ms: int | None
+) -> None:
+    cluster = scheduled("0 2 * * *")
+    cluster.wait(1_000)
+    schedule = job_details(cluster.leader.state, replace(cluster.job(NIGHTLY), **changes)).schedule
+    assert schedule is not None
+    assert (schedule.next_run_ms, schedule.skipped_ms) == (next_run_ms, skipped_ms)
+
+
+def test_the_details_of_an_instance_have_only_its_attempts() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit()
+    cluster.end("job.0.0")
+    assert len(job_details(cluster.leader.state, cluster.job()).attempts) == 1
+    assert job_details(cluster.leader.state, cluster.job(), only=1).attempts == []
+
+
+def test_the_details_of_an_instance_have_only_its_address() -> None:
+    cluster = a_service()
+    report(cluster, 0)
+    report(cluster, 1)
+    serving = addresses(cluster)
+    found = job_details(cluster.leader.state, cluster.job(WEB), only=1, addresses=serving)
+    assert found.addresses == [serving[1].first]
+    assert [row.state for row in found.instances] == ["running"]
+
+
+def test_unknown_and_finished_jobs_have_no_warnings() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=2))
+    assert warnings_about(cluster.leader.state, JobName("job")) == []
+    name = cluster.submit(cpus=3)
+    assert warnings_about(cluster.leader.state, name)
+    cluster.order(name, JobAction.CANCEL)
+    assert warnings_about(cluster.leader.state, name) == []

@@ -4,9 +4,11 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.service_addresses import WEB, a_service, addresses, report
+from trimast.master.registry.jobs.lifecycle import stop_task
+from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.records import AgentState
-from trimast.master.views.service_addresses import services_of
-from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.master.views.service_addresses import numbers_of, services_of
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
 
@@ -68,3 +70,24 @@ def test_instances_of_a_version_without_ports_are_not_listed() -> None:
     report(cluster, 0)
     cluster.submit(name="web", service=True, ports=1, update={"min_healthy_time": "1h"})
     assert hosts(cluster) == []
+
+
+def test_an_instance_that_is_being_killed_has_none() -> None:
+    cluster = a_service()
+    report(cluster, 0)
+    stop_task(cluster.registry, TaskId("web.0.0"))
+    assert hosts(cluster) == []
+
+
+def test_unknown_jobs_and_jobs_without_ports_have_no_candidates() -> None:
+    cluster = a_service()
+    assert numbers_of(cluster.registry, JobName("worker")) == []
+    name = cluster.submit(name="worker", service=True)
+    assert numbers_of(cluster.registry, name) == []
+
+
+def test_batch_jobs_and_finished_services_are_not_listed() -> None:
+    cluster = JobCluster()
+    cluster.submit(name="batch", ports=1)
+    cluster.order(cluster.submit(service=True, ports=1), JobAction.CANCEL)
+    assert services_of(cluster.registry) == []

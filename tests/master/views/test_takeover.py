@@ -1,7 +1,9 @@
 """The report about a failover, as clients reconnect to the new leader."""
 
+import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -12,30 +14,21 @@ from tests.harness.leader.led_cluster import (
     a_report,
     a_welcome,
 )
-from trimast.master.leader.effects import ConfirmSubscription, SendOrder
-from trimast.master.registry.failovers import Reconnection, Reconnections, RecordFailover
+from tests.harness.leader.service_addresses import WEB, a_service
+from tests.harness.registry.failovers import BEGUN
+from trimast.master.leader.effects import ConfirmSubscription, SendOffers, SendOrder
+from trimast.master.registry.failovers import Reconnection, Reconnections
+from trimast.master.registry.jobs.lifecycle import stop_task
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.tasks import MarkTaskGone
 from trimast.master.views.takeover import Takeover
 from trimast.model.agent_link import KillTask, LinkId
-from trimast.model.ids import AgentId, MasterId, TaskId, TaskKey
+from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusSource
 from trimast.model.task_lifecycle import TaskState
-
-BEGUN = RecordFailover(
-    epoch=2,
-    old_leader=MasterId("m1"),
-    new_leader=MasterId("m2"),
-    is_handover=False,
-    began_at_ms=0,
-    candidate_ms=20,
-    elected_ms=30,
-    committed_ms=60,
-    first_offer_ms=None,
-    agents=Reconnections(0),
-    frameworks=Reconnections(0),
-    tasks=1,
-)
 
 
 def test_expected_clients_are_counted_once() -> None:
@@ -58,3 +51,48 @@ def test_lost_and_duplicated_tasks_are_counted() -> None:
     takeover.performed(SendOrder(LINK, KillTask(FRAMEWORK, TaskId("surplus"), None)), 90)
     assert (takeover.report.lost, takeover.report.duplicated) == (1, 1)
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].kill is None
+
+
+def test_agents_that_are_already_connected_have_returned() -> None:
+    takeover = Takeover(a_cluster_with_agent_and_framework().registry, BEGUN)
+    takeover.connected([AGENT], 70)
+    assert (takeover.report.agents.returned, takeover.report.agents.last_ms) == (1, 70)
+
+
+def test_only_the_first_offer_is_timed() -> None:
+    takeover = Takeover(JobCluster().registry, BEGUN)
+    for after_ms in (70, 80):
+        takeover.performed(SendOffers(STREAM, ()), after_ms)
+    assert takeover.report.first_offer_ms == 70
+
+
+def test_only_a_kill_that_nobody_requested_shows_a_duplicate() -> None:
+    registry = a_service().registry
+    takeover = Takeover(registry, BEGUN)
+    stop_task(registry, TaskId("web.0.0"))
+    for task_id, duplicated in (("web.0.0", 0), ("web.1.0", 1)):
+        takeover.performed(SendOrder(LINK, KillTask(JOBS, TaskId(task_id), None)), 90)
+        assert takeover.report.duplicated == duplicated
+
+
+@pytest.mark.parametrize(
+    ("source", "state"),
+    [(StatusSource.EXECUTOR, TaskState.FAILED), (StatusSource.MASTER, TaskState.RUNNING)],
+)
+def test_a_task_is_lost_only_if_the_master_reports_its_end(
+    source: StatusSource, state: TaskState
+) -> None:
+    takeover = Takeover(JobCluster().registry, BEGUN)
+    update = replace(a_report(state, 0, fence=1), source=source)
+    takeover.decided(MarkTaskGone(1, update), Applied(reports=(update,)))
+    assert takeover.report.lost == 0
+
+
+def test_only_lost_instances_count_as_restarted() -> None:
+    registry = a_service().registry
+    takeover = Takeover(registry, BEGUN)
+    takeover.decided(BEGUN, Applied())
+    outcome = Applied(tasks=tuple(registry.tasks.values()))
+    for reason, restarted in ((StopReason.DRAINED, 0), (StopReason.LOST, 2)):
+        takeover.decided(StopInstances(WEB, (0, 1), reason), outcome)
+        assert takeover.report.restarted == restarted

@@ -1,0 +1,44 @@
+"""Failed attempts are grouped by their cause."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.recorded_attempts import ENDED_MS, a_job_with, an_attempt
+from tests.harness.steps import finish_steps
+from trimast.master.registry.jobs.attempts import EndReason
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.failure_groups import NUMBERS_SHOWN, FailureGroup, cause_of, select_like
+from trimast.master.views.job_report import report_job
+
+
+def groups_of(registry: RegistryState, job: JobRecord) -> list[FailureGroup]:
+    return finish_steps(report_job(registry, job, None, ENDED_MS)).failure_groups
+
+
+@pytest.mark.parametrize(("message", "is_alike"), [("no file 2", True), ("no image", False)])
+def test_failures_to_start_are_told_apart_by_their_message(message: str, is_alike: bool) -> None:
+    first = an_attempt(reason=EndReason.NEVER_STARTED, message="no file 1")
+    second = replace(first, message=message)
+    assert (cause_of(first) == cause_of(second)) is is_alike
+
+
+def test_the_example_is_the_first_instance_that_is_not_retried() -> None:
+    registry, job = a_job_with(*(an_attempt(number, exit_code=1) for number in range(3)))
+    [group] = groups_of(registry, replace(job, failed=0b110, again=0b001))
+    assert (group.number, group.count, group.retried) == (1, 2, 1)
+    [group] = groups_of(registry, replace(job, failed=0, again=0b111))
+    assert (group.number, group.count, group.retried) == (0, 0, 3)
+
+
+def test_a_group_lists_only_its_first_instances() -> None:
+    failures = [an_attempt(number, exit_code=1) for number in range(NUMBERS_SHOWN + 1)]
+    [group] = groups_of(*a_job_with(*failures))
+    assert (group.count, group.numbers) == (NUMBERS_SHOWN + 1, list(range(NUMBERS_SHOWN)))
+
+
+def test_an_example_selects_the_failed_instances_of_its_group() -> None:
+    attempts = [an_attempt(number, exit_code=code) for number, code in enumerate((1, 0, 2, 1, 1))]
+    registry, job = a_job_with(*attempts)
+    records = registry.jobs.attempts.of(job.info.name)
+    assert finish_steps(select_like(records, "fdffr", attempts[0])) == [0, 3]
