@@ -4,6 +4,7 @@ import asyncio
 
 from msgspec.structs import astuple
 
+from tests.harness.steps import finish_steps
 from trimast.master.views.event_rows import EventRow, ListedEvent, select_events
 from trimast.master.views.events import LogEvent, Subject
 from trimast.process.event_loop import run_in_slices
@@ -33,3 +34,8 @@ def test_the_events_of_a_job_fold_into_one_row() -> None:
 
 def test_a_found_event_knows_the_launch_of_its_task() -> None:
     assert select("no space") == [EventRow(LISTED[4], 0, 2, "job/a.b")]
+
+
+def test_events_are_selected_by_their_subject() -> None:
+    steps = select_events(EVENTS, search="", subject=Subject.AGENT, group="", fold=False)
+    assert [row.event for row in finish_steps(steps)] == [LISTED[3]]

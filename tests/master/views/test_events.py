@@ -1,18 +1,22 @@
 """Events of the event stream, derived from the log."""
 
+import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import (
     TASK,
     LedCluster,
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from trimast.master.registry.agents import AdmitAgent
 from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.registry.outcome import APPLIED
+from trimast.master.registry.pool_records import PoolInfo, PoolMachine, PoolRecord
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
-from trimast.master.views.events import LogEvent, Subject
+from trimast.master.views.events import LogEvent, Subject, log_events
 from trimast.master.views.history import EventRing
 from trimast.model.ids import JobName
 from trimast.model.status_update import StatusReason
@@ -110,3 +114,28 @@ def test_the_last_events_include_all_of_the_entry_in_which_they_begin() -> None:
         ring.add(index, [LogEvent(index, 0, Subject.TASK, name, "running") for name in "ab"])
     counts = [len(ring.after(ring.before_last(count))) for count in range(6)]
     assert counts == [0, 2, 2, 4, 4, 4]
+
+
+def test_a_success_is_described_by_its_exit_status_alone() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.report(replace(a_report(TaskState.FINISHED, 2, fence=fence), exit_code=0))
+    assert events_in(cluster)[-1].detail == "Command exited with status 0"
+
+
+@pytest.mark.parametrize(
+    ("ago_ms", "error", "states"),
+    [(0, "a1: too small", ["backing off"]), (1, "a1: too small", []), (0, "a2: too small", [])],
+)
+def test_a_backoff_is_an_event_of_the_command_that_caused_it(
+    ago_ms: int, error: str, states: list[str]
+) -> None:
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1")
+    entry = next(entry for entry in cluster.log if isinstance(entry.command, AdmitAgent))
+    registry = cluster.registry
+    info = PoolInfo("cpu", "local", an_agent().resources)
+    registry.pools["cpu"] = PoolRecord(info, 1, error, failed_at_ms=entry.at_ms - ago_ms)
+    registry.pool_machines[agent_id] = PoolMachine(agent_id, "cpu", info.shape_of(agent_id), 0, 0)
+    events = log_events(registry, 1, entry, APPLIED)
+    assert [event.state for event in events if event.subject is Subject.POOL] == states

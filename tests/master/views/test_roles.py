@@ -1,6 +1,5 @@
 """Roles as a tree, with what they use."""
 
-import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
@@ -13,6 +12,7 @@ from tests.harness.leader.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_task,
 )
+from tests.harness.steps import finish_steps
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.roles import SetRoles, change_from_fields
@@ -21,6 +21,7 @@ from trimast.master.views.registry_view import take_view
 from trimast.master.views.role_warnings import validate_guarantees, validate_names
 from trimast.master.views.roles import (
     RoleRow,
+    offers_by_agent,
     ports_by_role,
     role_rows,
     shares_of_offers,
@@ -129,9 +130,8 @@ def test_tasks_and_offers_are_found_by_agent() -> None:
     cluster.running_task()
     cluster.next_offer()
     view = take_view(cluster.leader.state)
-    with pytest.raises(StopIteration) as stop:
-        next(tasks_by_agent(view))
-    assert stop.value.value == {AGENT: view.tasks}
+    assert finish_steps(tasks_by_agent(view)) == {AGENT: view.tasks}
+    assert offers_by_agent(view) == {AGENT: list(view.offers)}
     assert shares_of_offers(view.offers) == {"*": view.offers[0].resources}
 
 
@@ -140,9 +140,7 @@ def test_ports_are_counted_for_a_role_and_those_above() -> None:
     view = take_view(cluster.leader.state)
     ports = Resources.of({}, {"ports": [(31000, 31001), (31005, 31005)]})
     view.tasks[:] = [a_record("a", "eng/web", ports), a_record("b", "eng", ports)]
-    with pytest.raises(StopIteration) as stop:
-        next(ports_by_role(view))
-    assert stop.value.value.used == {"eng/web": 3, "eng": 6}
+    assert finish_steps(ports_by_role(view)).used == {"eng/web": 3, "eng": 6}
 
 
 def test_ports_of_executors_and_of_reservations_are_counted() -> None:
@@ -154,9 +152,7 @@ def test_ports_of_executors_and_of_reservations_are_counted() -> None:
     tasks = [a_record(name, "web", reserved(port, port)) for name, port in (("a", 2), ("b", 3))]
     view.tasks[:] = [replace(each, info=replace(each.info, executor=executor)) for each in tasks]
     view.reserved[AGENT] = reserved(1, 8)
-    with pytest.raises(StopIteration) as stop:
-        next(ports_by_role(view))
-    ports = stop.value.value
+    ports = finish_steps(ports_by_role(view))
     assert (ports.used, ports.reserved, ports.idle) == ({"web": 3}, {"web": 8}, {"web": 5})
 
 
@@ -182,3 +178,11 @@ def test_a_guarantee_of_a_role_includes_those_below_it() -> None:
     assert validate_guarantees(registry, more) == (
         "the guarantees of all roles add up to cpus:2.5, but the agents have only cpus:2;mem:1024"
     )
+
+
+def test_excessive_guarantees_stop_neither_forced_nor_unrelated_changes() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    forced = change_from_fields("ops", {"guarantee": "cpus:100", "force": True})
+    assert validate_guarantees(cluster.registry, forced) is None
+    cluster.set_role("ops", guarantee="cpus:100")
+    assert validate_guarantees(cluster.registry, change_from_fields("ops", {"weight": 2})) is None
