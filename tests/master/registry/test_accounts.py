@@ -3,6 +3,7 @@
 from trimast.auth.codec import access_rules_from_proto, access_rules_to_proto
 from trimast.master.registry.auth import GrantAccess, MapAccount, RevokeIdentity
 from trimast.master.registry.command import Commit
+from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Grant, Level
 from trimast.model.accounts import UnixAccount, choose_uid
@@ -33,3 +34,11 @@ def test_two_users_share_neither_a_uid_nor_an_account() -> None:
     add_user(state, "bob")
     assert isinstance(MapAccount("bob", "smith").apply(state, COMMIT), Refused)
     assert state.access.accounts["bob"] == UnixAccount("bob", choose_uid("bob") + 1)
+
+
+def test_a_user_can_be_mapped_to_a_free_account_repeatedly() -> None:
+    state = RegistryState(rules_version=2)
+    add_user(state, "ann")
+    add_user(state, "bob")
+    for _ in range(2):
+        assert MapAccount("bob", "smith").apply(state, COMMIT) == APPLIED

@@ -3,20 +3,21 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.led_cluster import AGENT_INFO, FRAMEWORK, TWO_CORES, a_task
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, TWO_CORES, a_task
 from tests.harness.registry.access_commands import AGENT as S7
 from tests.harness.registry.access_commands import FOR_AGENTS, SMALL
+from tests.harness.registry.story import a_story_with_a_task
 from tests.harness.registry.users import Cluster
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, RevokeIdentity
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.tasks import LaunchTask
-from trimast.model.agent import AgentInfo, AgentTraits
+from trimast.model.agent import AgentInfo, AgentTraits, HeldVolume, VolumeRecord
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
-from trimast.model.resources import Resources
+from trimast.model.resources import NOTHING, Resources
 
 ID = AgentId(S7.name)
 RACK = Attribute("rack", "r1")
@@ -134,3 +135,20 @@ def test_a_little_more_memory_is_neither_offered_nor_worth_a_warning(
     more = replace(HONEST, resources=Resources.of({"cpus": 2_000, "mem": mem}))
     assert admitted(cluster, more) == HONEST
     assert bool(cluster.state.agents[ID].distrusted) is is_noticed
+
+
+def test_only_the_oldest_unreachable_agents_without_work_or_data_are_forgotten(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("trimast.master.registry.agents.UNREACHABLE_MAX", 1)
+    told = a_story_with_a_task()
+    for name in ("active", "reserved", "volume", "old", "new"):
+        told.decide(AdmitAgent(AgentId(name), AGENT_INFO))
+    state = told.state
+    state.reserved[AgentId("reserved")] = TWO_CORES
+    state.volumes[AgentId("volume")] = (VolumeRecord(HeldVolume("db", "data", 1)),)
+    state.used[AgentId("old")] = NOTHING
+    for name in (AGENT, "reserved", "volume", "old", "new"):
+        told.decide(MarkAgentUnreachable(AgentId(name)))
+    assert set(state.agents) == {AGENT, "active", "reserved", "volume", "new"}
+    assert "old" not in state.used

@@ -1,5 +1,7 @@
 """The registry keeps only the displayed fields of finished tasks and frameworks."""
 
+from typing import Any
+
 import pytest
 from msgspec.structs import replace
 
@@ -17,14 +19,22 @@ from tests.harness.registry.story import Story, a_story_with_a_task
 from trimast.master.registry.agents import AdmitAgent
 from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
 from trimast.master.registry.ownership import owner_of_framework
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.reservations import AcknowledgeOperation
-from trimast.master.registry.retention import RECORD_BYTES
+from trimast.master.registry.retention import (
+    RECORD_BYTES,
+    RESOURCES_CHARS_MAX,
+    TEXT_CHARS_MAX,
+    extra_size_of,
+    truncate_task,
+    truncate_update,
+)
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.master.views.rows import task_row
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
-from trimast.model.command import CommandInfo
+from trimast.model.command import CommandInfo, Uri
 from trimast.model.container import ContainerInfo, ContainerStatus, ImageInfo, Volume
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorId, FrameworkId, TaskId
@@ -190,3 +200,62 @@ def test_operations_count_until_they_are_acknowledged_or_their_framework_is_remo
             else AcknowledgeOperation(FRAMEWORK, OPERATION, record.uuid)
         )
         assert state.bytes_taken_by(FRAMEWORK) == 0
+
+
+def test_a_single_long_text_is_truncated_and_a_small_record_is_not_copied() -> None:
+    def tasks_with(text: str) -> list[TaskRecord]:
+        info = replace(a_task(), command=CommandInfo("x"))
+        task = TaskRecord(FRAMEWORK, info, 1, 0)
+        return [
+            replace(task, info=replace(info, name=text)),
+            replace(task, info=replace(info, command=CommandInfo(text))),
+            replace(task, latest=replace(a_report(TaskState.FAILED, 1, fence=1), message=text)),
+        ]
+
+    small = tasks_with(LONG[:TEXT_CHARS_MAX])
+    assert list(map(truncate_task, tasks_with(LONG))) == small
+    assert all(truncate_task(task) is task for task in small)
+
+
+def test_a_long_limitation_is_truncated() -> None:
+    update = replace(a_report(TaskState.FAILED, 1, fence=1), limitation=SCATTERED)
+    assert len(str(truncate_update(update).limitation)) <= RESOURCES_CHARS_MAX
+
+
+@pytest.mark.parametrize(
+    ("size", "extra"), [(RECORD_BYTES, 0), (RECORD_BYTES + 1, RECORD_BYTES + 1)]
+)
+def test_a_task_costs_extra_only_above_the_minimum_size(size: int, extra: int) -> None:
+    info = replace(a_task(), name="", command=CommandInfo("x" * size))
+    assert extra_size_of(TaskRecord(FRAMEWORK, info, 1, 0)) == extra
+
+
+LONG_CHECK = Check(Probe(ProbeKind.COMMAND, command=PROGRAM))
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"data": LONG.encode()},
+        {"labels": (("a", LONG),)},
+        {"container": ContainerInfo(image=IMAGE)},
+        {"executor": ExecutorInfo(ExecutorId("e"), command=CommandInfo(LONG))},
+        {"check": LONG_CHECK},
+        {"health_check": HealthCheck(LONG_CHECK)},
+        {"command": CommandInfo("x", arguments=(LONG,))},
+        {"command": CommandInfo("x", environment=(("A", LONG),))},
+        {"command": CommandInfo("x", uris=(Uri(LONG),))},
+    ],
+)
+def test_each_large_field_is_counted_and_truncated_on_its_own(fields: dict[str, Any]) -> None:
+    task = TaskRecord(FRAMEWORK, replace(a_task(), **fields), 1, 0)
+    assert extra_size_of(task) >= len(LONG)
+    assert extra_size_of(truncate_task(task)) == 0
+
+
+def test_unacknowledged_updates_are_all_counted_and_not_truncated() -> None:
+    update = replace(a_report(TaskState.RUNNING, 1, fence=1), labels=(("a", LONG),))
+    task = TaskRecord(FRAMEWORK, a_task(), 1, 0, reports=(update, update), latest=update)
+    assert extra_size_of(task) >= 2 * len(LONG)
+    assert truncate_task(task) is task
+    assert truncate_update(update).labels == ()

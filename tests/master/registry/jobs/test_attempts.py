@@ -93,6 +93,12 @@ def test_an_instance_costs_at_most_40_bytes(count: int) -> None:
         (TaskState.FAILED, {"reason": StatusReason.CONTAINER_LAUNCH_FAILED}, "never_started"),
         (TaskState.KILLED, {"healthy": False, "signal": 15}, "health_check"),
         (TaskState.KILLED, {"exit_code": 0}, "killed"),
+        (TaskState.FAILED, {"exit_code": 0, "reason": None}, "signalled"),
+        (
+            TaskState.FAILED,
+            {"exit_code": 0, "healthy": False, "reason": StatusReason.COMMAND_EXECUTOR_FAILED},
+            "output_missing",
+        ),
         (
             TaskState.FAILED,
             {"exit_code": 0, "summary": RunSummary(upload=Upload.FAILED)},
@@ -152,3 +158,41 @@ def test_records_leave_with_their_job(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cluster.registry.jobs.attempts.jobs == ["b", "c"]
     cluster.order(JobName("c"), JobAction.FORGET)
     assert cluster.registry.jobs.attempts.jobs == ["b"]
+
+
+def test_locations_cover_exactly_the_range() -> None:
+    table = AttemptTable()
+    for number in range(4):
+        table.add(JOB, replace(FULL, number=number))
+    assert [number for number, _ in table.of(JOB).locations(1, 3)] == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("reason", "exit_code", "is_failure", "status"),
+    [
+        (EndReason.EXITED, 0, False, 0),
+        (EndReason.EXITED, 3, True, 3),
+        (EndReason.EXITED, None, True, 1),
+        (EndReason.DRAINED, 0, False, 1),
+    ],
+)
+def test_only_an_exit_with_0_is_a_success(
+    reason: EndReason, exit_code: int | None, is_failure: bool, status: int
+) -> None:
+    attempt = Attempt(1, 0, A1, reason, 5, exit_code=exit_code)
+    assert (attempt.is_failure, attempt.shell_status) == (is_failure, status)
+    table = AttemptTable()
+    table.add(JOB, attempt)
+    records = table.of(JOB)
+    [[span]] = records.spans()
+    assert (span.ending is None) is (status == 0)
+    assert bool(records.unstored) is (status == 0)
+    assert records.latest(0) is None
+
+
+def test_a_late_success_swaps_places_with_the_latest_attempt() -> None:
+    table = AttemptTable()
+    for attempt in (0, 1, 0):
+        table.add(JOB, Attempt(0, attempt, A1, EndReason.EXITED, 5, exit_code=0))
+    assert [earlier.attempt for earlier in table.earlier[JOB]] == [1]
+    assert table.of(JOB).unstored == [(A1, 1)]

@@ -1,20 +1,26 @@
 """Batch jobs and services choose their next step after an attempt has finished."""
 
 import pytest
+from msgspec.structs import replace
 
+from tests.harness.leader.led_cluster import a_report
 from trimast.master.registry.jobs.lifecycle import (
     HEALTHY_MS,
     LONGEST_DELAY_MS,
+    LOSSES_MAX,
     AttemptOutcome,
     FinishedAttempt,
     Result,
     backoff_ms,
     next_step,
+    outcome_of,
 )
 from trimast.master.registry.jobs.records import Instance, StopReason
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
 
 AGENT = AgentId("a1")
 BATCH = job_from_fields({"name": "j", "command": ["x"], "retries": 1})
@@ -100,3 +106,32 @@ def test_the_back_off_doubles_and_differs_between_instances() -> None:
     assert all(500 << n <= delay <= 1_000 << n for n, delay in enumerate(delays[:8]))
     assert max(delays) <= LONGEST_DELAY_MS
     assert len({backoff_ms(f"j.{number}", 5) for number in range(100)}) > 90
+
+
+def test_the_loss_of_a_prefetched_instance_is_not_counted() -> None:
+    instance = Instance(0, losses=2, is_prefetched=True)
+    step = next_step(BATCH, 0, instance, finished_attempt(AttemptOutcome.LOST))
+    assert step == Instance(0, is_running=False, not_before_ms=1_000, losses=2)
+
+
+def test_a_kill_during_the_launch_counts_only_if_a_user_ordered_it() -> None:
+    update = replace(
+        a_report(TaskState.KILLED, 1, fence=1), reason=StatusReason.TASK_KILLED_DURING_LAUNCH
+    )
+    assert outcome_of(update, is_killed_by_user=True) is AttemptOutcome.KILLED
+    assert outcome_of(update, is_killed_by_user=False) is AttemptOutcome.REVOKED
+
+
+@pytest.mark.parametrize(
+    ("instance", "end"),
+    [
+        (Instance(0, losses=LOSSES_MAX - 1), AttemptOutcome.LOST),
+        (Instance(0, is_prefetched=True), AttemptOutcome.FAILED),
+    ],
+)
+def test_frequent_losses_and_failures_after_a_prefetch_count(
+    instance: Instance, end: AttemptOutcome
+) -> None:
+    step = next_step(BATCH.with_policy(retries=None), 0, instance, finished_attempt(end))
+    assert isinstance(step, Instance)
+    assert step.failures == 1

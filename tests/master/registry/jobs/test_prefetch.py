@@ -2,14 +2,28 @@
 
 import pytest
 
-from tests.harness.leader.led_cluster import a_report
-from tests.harness.registry.job_story import A1, JOB, started, story
+from tests.harness.registry.job_story import (
+    A1,
+    JOB,
+    job_info,
+    job_of,
+    report,
+    running_story,
+    started,
+    story,
+)
 from tests.harness.registry.story import Story
 from trimast.master.registry.agents import DrainAgent
-from trimast.master.registry.jobs.records import JobState
-from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
-from trimast.master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch
-from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.jobs.records import JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.starts import (
+    AgentAssignment,
+    PrefetchInstances,
+    PrefetchQueue,
+    StartInstances,
+    can_prefetch,
+)
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.records import Drain
 from trimast.model.ids import TaskId, TaskKey
@@ -23,26 +37,6 @@ def prefetched(told: Story, behind: str, *numbers: int) -> list[str]:
     outcome = told.decide(PrefetchInstances(JOB, (PrefetchQueue(TaskId(behind), numbers),)))
     assert isinstance(outcome, Applied)
     return [task.info.task_id for task in outcome.tasks]
-
-
-def report(
-    told: Story, *task_ids: str, state: TaskState = TaskState.FINISHED, at_ms: int = 7
-) -> Applied:
-    tasks = [told.state.tasks[TaskKey(JOBS, TaskId(task_id))] for task_id in task_ids]
-    updates = (
-        a_report(
-            state,
-            1,
-            fence=task.fence,
-            task_id=task.info.task_id,
-            agent_id=A1,
-            framework_id=JOBS,
-        )
-        for task in tasks
-    )
-    outcome = told.decide(UpdateInstanceStatuses(tuple(updates)), at_ms=at_ms)
-    assert isinstance(outcome, Applied)
-    return outcome
 
 
 def used(told: Story) -> int:
@@ -135,8 +129,56 @@ def test_usage_is_counted_from_the_start_and_not_while_it_waits() -> None:
 
 @pytest.mark.parametrize(
     "more",
-    [{"service": True}, {"gang": True}, {"ports": 1}, {"image": "busybox"}],
+    [
+        {"service": True},
+        {"gang": True},
+        {"ports": 1},
+        {"image": "busybox"},
+        {"gpus": 1},
+        {"secrets": ["KEY"]},
+        {"at_most_once": True},
+    ],
     ids=lambda more: next(iter(more)),
 )
 def test_some_jobs_cannot_take_over_resources(more: dict[str, object]) -> None:
     assert not can_prefetch(job_from_fields({"name": JOB, "command": "x", "count": 2, **more}))
+
+
+def test_a_job_prefetches_at_its_limits_but_not_above_them() -> None:
+    told = story(max_parallel=2, max_per_agent=2)
+    started(told, (A1, (0, 1)))
+    assert prefetched(told, "job.0.0", 2) == ["job.2.0"]
+    told.decide(SubmitJob(job_of(told).info.with_policy(max_parallel=1)))
+    line = PrefetchQueue(TaskId("job.1.0"), (3,))
+    assert isinstance(told.decide(PrefetchInstances(JOB, (line,))), Refused)
+
+
+def test_a_service_prefetches_nothing() -> None:
+    assert isinstance(story(service=True).decide(PrefetchInstances(JOB, ())), Refused)
+
+
+def test_nothing_waits_behind_a_stopped_task_or_one_of_another_job() -> None:
+    told = story()
+    started(told, (A1, (0,)))
+    told.decide(StopInstances(JOB, (0,), StopReason.PREEMPTED))
+    assert prefetched(told, "job.0.0", 1) == []
+    other = job_info(name="other")
+    told.decide(SubmitJob(other))
+    told.decide(StartInstances(other.name, (AgentAssignment(A1, (0,)),)))
+    assert prefetched(told, "other.0.0", 1) == []
+
+
+def test_a_report_of_a_lost_attempt_does_not_begin_its_replacement() -> None:
+    told = running_story(2)
+    told.decide(StopInstances(JOB, (0,), StopReason.LOST))
+    assert prefetched(told, "job.1.0", 0) == ["job.0.1"]
+    report(told, "job.0.0", state=TaskState.RUNNING)
+    assert told.state.jobs.instances[JOB][0].is_prefetched
+
+
+def test_a_prefetched_instance_runs_once_its_agent_says_so() -> None:
+    told = story()
+    started(told, (A1, (0,)))
+    prefetched(told, "job.0.0", 1)
+    report(told, "job.1.0", state=TaskState.RUNNING)
+    assert not told.state.jobs.instances[JOB][1].is_prefetched

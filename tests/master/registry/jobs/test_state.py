@@ -2,7 +2,11 @@
 
 import pytest
 
+from tests.harness.registry.job_story import A1, job_info
 from tests.harness.registry.users import JOB, Cluster
+from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, EndReason
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
@@ -70,3 +74,30 @@ def test_a_dependency_on_an_evicted_job_without_success_is_refused_with_that_rea
     info = job_from_fields({"name": "next", "command": "x", "after": ["dora-6"]})
     detail = "after: dora-6 did not succeed; submit it again first"
     assert cluster.decide(SubmitJob(info), "dora") == Refused(RefusalReason.INVALID, detail)
+
+
+@pytest.mark.parametrize(
+    ("job", "expected"),
+    [
+        (JobRecord(job_info(name=JOB), 4, 0), True),
+        (JobRecord(job_info(name=JOB), 5, 0), False),
+        (JobRecord(job_info(name=JOB), 4, 0, ended_at_ms=1), False),
+        (JobRecord(job_info(name=JOB, service=True), 4, 0), False),
+        (JobRecord(job_info(name="other"), 4, 0), False),
+    ],
+)
+def test_only_launches_of_an_unfinished_batch_job_produce_results(
+    job: JobRecord, expected: bool
+) -> None:
+    jobs = JobsState()
+    jobs.restore(job)
+    assert jobs.is_producing(JOB, fence=5) is expected
+
+
+@pytest.mark.parametrize(("count", "is_kept"), [(ROWS_PER_PAGE, True), (ROWS_PER_PAGE + 1, False)])
+def test_only_a_small_evicted_job_keeps_its_attempts(count: int, is_kept: bool) -> None:
+    jobs = JobsState()
+    jobs.put(JobRecord(job_info(name=JOB, count=count), 1, 0, next=count, done=count), 5)
+    jobs.attempts.add(JOB, Attempt(0, 0, A1, EndReason.EXITED, 5, exit_code=0))
+    jobs.retire(JOB)
+    assert (jobs.attempts.latest(JOB, 0) is not None) is is_kept
