@@ -2,7 +2,16 @@
 
 import pytest
 
-from trimast.model.access import Extent, Grant, Level, Verb
+from trimast.model.access import (
+    GRANTED_ROLES_MAX,
+    Extent,
+    Grant,
+    Level,
+    Verb,
+    validate_granted_roles,
+)
+from trimast.model.accounts import FIRST_LOGIN_UID, is_login_account
+from trimast.model.framework import ROLE_CHARS_MAX, validate_role
 
 TABLE = """
           viewer  developer  operator  admin
@@ -61,3 +70,21 @@ def test_the_default_role_is_one_that_the_client_may_use(
     roles: tuple[str, ...], default: str
 ) -> None:
     assert Grant(Level.DEVELOPER, roles, ("web",)).default_role("ann") == default
+
+
+def test_the_number_and_length_of_granted_roles_are_limited() -> None:
+    assert validate_granted_roles(["eng"] * GRANTED_ROLES_MAX) is None
+    assert validate_granted_roles(["eng"] * (GRANTED_ROLES_MAX + 1)) is not None
+    assert validate_granted_roles(["x" * ROLE_CHARS_MAX]) is None
+    assert validate_granted_roles(["x" * (ROLE_CHARS_MAX + 1)]) is not None
+
+
+@pytest.mark.parametrize("role", ["", "a b", "a\b", "a//b", "a/..", "a/*", "a/-b"])
+def test_invalid_role_names_are_refused(role: str) -> None:
+    assert validate_role(role) is not None
+
+
+def test_system_accounts_are_not_for_people() -> None:
+    assert is_login_account("ann", FIRST_LOGIN_UID)
+    assert not is_login_account("daemon", FIRST_LOGIN_UID - 1)
+    assert not is_login_account("nobody", 65_534)

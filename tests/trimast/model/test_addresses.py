@@ -5,7 +5,9 @@ import pytest
 from trimast.model.addresses import (
     address_in,
     check_origins,
+    is_host,
     is_loopback,
+    local_host,
     origin_of,
     parse_ip_and_port,
 )
@@ -44,7 +46,7 @@ def test_only_loopback_addresses_are_local(hostname: str, loopback: bool) -> Non
         ("http://[::1]:5050", "http://[::1]:5050"),
         ("http://m1", "http://m1"),
         *((url, None) for url in ("", "null", "m1:5050", "file:///etc", "http://", "http://[")),
-        *((url, None) for url in ("http://m1:x", "http://m1@evil.example")),
+        *((url, None) for url in ("ftp://m1", "http://m1:x", "http://m1@evil.example")),
     ],
 )
 def test_origins_have_the_form_that_browsers_send(url: str, origin: str | None) -> None:
@@ -75,3 +77,20 @@ def test_names_are_no_addresses() -> None:
     for wrong in ("dns.example", "dns.example:53", "10.0.0.2:", "10.0.0.2:0", "10.0.0.2:x", ":53"):
         with pytest.raises(ValueError, match="dns_forward must be like"):
             parse_ip_and_port("dns_forward", wrong, 53)
+
+
+def test_a_port_has_16_bits() -> None:
+    assert parse_ip_and_port("dns_forward", "10.0.0.2:65535", 53) == ("10.0.0.2", 65_535)
+    with pytest.raises(ValueError, match="dns_forward must be like"):
+        parse_ip_and_port("dns_forward", "10.0.0.2:65536", 53)
+
+
+@pytest.mark.parametrize("text", ["1::1]", "[::12", "[10.0.0.1]", "10.0.0.256", "5050"])
+def test_a_mistyped_address_is_no_host(text: str) -> None:
+    assert not is_host(text)
+
+
+def test_a_server_on_every_address_is_reached_through_loopback() -> None:
+    for wildcard in ("", "0.0.0.0", "::"):
+        assert local_host(wildcard) == "127.0.0.1"
+    assert local_host("10.0.0.1") == "10.0.0.1"

@@ -19,3 +19,9 @@ def test_an_attribute_cannot_hide_another_in_its_text() -> None:
     trusted = AgentTraits("host", EIGHT, (RACK, ZONE))
     hidden = AgentTraits("host", EIGHT, (Attribute("rack", "r1;zone:a"),))
     assert hidden.beyond(trusted) == "rack:r1;zone:a, no rack:r1, no zone:a"
+
+
+def test_slight_growth_of_a_resource_is_not_reported() -> None:
+    trusted = AgentTraits("host", Resources.of({"mem": 64_000}))
+    assert AgentTraits("host", Resources.of({"mem": 65_000})).beyond(trusted) == ""
+    assert AgentTraits("host", Resources.of({"mem": 65_001})).beyond(trusted) == "mem:65.001"

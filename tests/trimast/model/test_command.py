@@ -1,6 +1,14 @@
 import pytest
 
-from trimast.model.command import ArchiveKind, Uri, redact_uri, validate_uri
+from trimast.model.command import (
+    ArchiveKind,
+    Uri,
+    is_link_inside,
+    is_output_name,
+    redact_uri,
+    validate_uri,
+)
+from trimast.model.jobs.choices import ROTATED
 
 DIGEST = "0123456789ABCDEF" * 4
 
@@ -11,7 +19,10 @@ DIGEST = "0123456789ABCDEF" * 4
         (Uri("http://h/a/b.tgz?x=1"), "b.tgz"),
         (Uri(f"https://h:8443/b#sha256={DIGEST}"), "b"),
         (Uri("file:///srv/a%20b"), "a%20b"),
+        (Uri("/srv/a#shared"), "a"),
         (Uri("/srv/a#b"), "a"),
+        (Uri("/srv/a b#page=2"), "a b"),
+        (Uri(f"trimast:ann#sha256={DIGEST}", output_file="x"), "x"),
         (Uri("http://h/", output_file="sub/x"), "sub/x"),
     ],
 )
@@ -30,6 +41,10 @@ def test_the_file_name_follows_from_the_uri_unless_it_is_given(uri: Uri, path: s
         (Uri("http://h:99999/x"), "cannot be read"),
         (Uri("http://[::1/x"), "cannot be read"),
         (Uri("http://h/a\nb"), "control character"),
+        (Uri("http://h/a\x7fb"), "control character"),
+        (Uri("trimast:ann"), "must look like trimast:#sha256="),
+        (Uri(f"trimast:ann#sha512={DIGEST * 2}"), "must look like trimast:#sha256="),
+        (Uri(f"trimast:a/b#sha256={DIGEST}"), "must look like trimast:#sha256="),
         (Uri("file://other/x"), "names a host"),
         (Uri("http://h/"), "does not end in a name"),
         (Uri("http://h/.."), "without '..'"),
@@ -76,3 +91,31 @@ def test_passwords_are_hidden() -> None:
     assert redact_uri("https://me:secret@h/x") == "'https://***@h/x'"
     assert redact_uri("https://h/x?signature=secret#a") == "'https://h/x?***'"
     assert redact_uri("trimast:#sha256=secret") == "'trimast:#***'"
+
+
+def test_only_long_uris_are_shortened() -> None:
+    longest = "/".ljust(200, "x")
+    assert redact_uri(longest) == f"'{longest}'"
+    assert redact_uri(f"{longest}y") == f"'{longest}...'"
+
+
+def test_rotated_parts_of_the_output_end_in_a_number() -> None:
+    assert is_output_name(f"stdout{ROTATED}12")
+    assert not is_output_name(f"stdout{ROTATED}txt")
+
+
+@pytest.mark.parametrize(
+    ("path", "target", "is_inside"),
+    [
+        ("link", "file", True),
+        ("a/link", "..", True),
+        ("a/link", "./../b/file", True),
+        ("link", "", False),
+        ("link", "/file", False),
+        ("./link", "../file", False),
+        ("a//link", "../../file", False),
+        ("a/link", "b/../file", False),
+    ],
+)
+def test_a_link_must_stay_in_the_sandbox(path: str, target: str, is_inside: bool) -> None:
+    assert is_link_inside(path, target) is is_inside

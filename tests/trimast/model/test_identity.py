@@ -2,7 +2,7 @@
 
 import pytest
 
-from trimast.model.identity import Identity, IdentityKind, identity_from_uris
+from trimast.model.identity import Identity, IdentityKind, identity_from_uris, is_name
 
 
 @pytest.mark.parametrize("kind", list(IdentityKind))
@@ -39,3 +39,8 @@ def test_an_identity_is_read_as_it_is_written(kind: IdentityKind) -> None:
 )
 def test_other_names_are_no_identity(uris: list[str]) -> None:
     assert identity_from_uris(uris) is None
+
+
+def test_a_name_is_one_part_of_an_identity() -> None:
+    assert is_name("blue-1.x")
+    assert not is_name("blue/master")

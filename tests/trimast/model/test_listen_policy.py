@@ -8,8 +8,6 @@ import pytest
 from tests.harness.clients.command import trimast
 from trimast.model.listen_policy import check_may_listen
 
-pytestmark = pytest.mark.heavy
-
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1", "localhost"])
 def test_loopback_needs_no_setting(host: str) -> None:
@@ -23,6 +21,13 @@ def test_other_addresses_need_a_setting(host: str) -> None:
         check_may_listen("host", host, is_open=False)
 
 
+@pytest.mark.parametrize(("host", "shown"), [("a-name", "a-name"), ("", "every address")])
+def test_the_error_names_the_address(host: str, shown: str) -> None:
+    with pytest.raises(ValueError, match=shown):
+        check_may_listen("host", host, is_open=False)
+
+
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "command",
     [

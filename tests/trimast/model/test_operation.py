@@ -1,7 +1,14 @@
 import pytest
 
 from trimast.framework.operations import create_volume, destroy_volumes, reserve, unreserve
-from trimast.model.operation import Operation, OperationKind, OperationState, validate_operation
+from trimast.model.operation import (
+    PATH_CHARS_MAX,
+    Operation,
+    OperationKind,
+    OperationState,
+    validate_container_path,
+    validate_operation,
+)
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
 
@@ -56,3 +63,10 @@ def test_pending_operations_are_not_terminal() -> None:
         OperationState.UNREACHABLE,
         OperationState.RECOVERING,
     ]
+
+
+def test_the_path_of_a_volume_is_printable_and_of_limited_length() -> None:
+    longest = "x" * PATH_CHARS_MAX
+    assert validate_container_path(longest) is None
+    for path in ("", "a\n", f"{longest}x"):
+        assert "printable characters" in (validate_container_path(path) or "")

@@ -25,3 +25,10 @@ def test_picked_ports_are_resources() -> None:
 
 def test_the_first_port_has_no_number_in_its_name() -> None:
     assert [variable_of(position) for position in range(3)] == ["PORT", "PORT1", "PORT2"]
+
+
+def test_single_ports_are_kept_while_the_others_suffice() -> None:
+    free = as_resources((80, 8000, 8001))
+    agent = AgentInfo("host", 5051, free)
+    assert PortPicker().pick(agent, free, 2) == (8000, 8001)
+    assert PortPicker().pick(agent, free, 3) == (80, 8000, 8001)

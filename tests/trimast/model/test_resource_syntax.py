@@ -19,6 +19,7 @@ def test_formatted_resources_can_be_parsed(amount: Resources) -> None:
     [
         ("cpus", "has no name or no amount"),
         ("cpus:", "has no name or no amount"),
+        (":1", "has no name or no amount"),
         ("cpus:1;cpus:2", "named twice"),
         ("cpus:-1", "between 0 and"),
         ("cpus:nan", "between 0 and"),

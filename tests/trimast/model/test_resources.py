@@ -65,3 +65,30 @@ def test_what_two_amounts_have_in_common_is_in_both() -> None:
 @given(st.lists(amounts))
 def test_scalars_have_the_same_sum_alone(parts: list[Resources]) -> None:
     assert total_scalars(parts).scalars == total_of(parts).scalars
+
+
+@pytest.mark.parametrize(("wanted", "is_covered"), [("a", True), ("ab", True), ("ac", False)])
+def test_a_set_covers_its_subsets(wanted: str, is_covered: bool) -> None:
+    zones = Resources.of(sets={"zones": "ab"})
+    assert zones.covers(Resources.of(sets={"zones": wanted})) is is_covered
+
+
+def test_sets_are_added_and_subtracted_by_item() -> None:
+    first = Resources.of(sets={"zones": "a"})
+    second = Resources.of(sets={"zones": "b"})
+    both = Resources.of(sets={"zones": "ab"})
+    assert first + second == both
+    assert total_of([first, second]) == both
+    assert both - first == second
+    assert both.amounts == NOTHING
+
+
+@pytest.mark.parametrize("unique", [ports((1, 2)), Resources.of(sets={"zones": "a"})])
+def test_a_request_for_ranges_or_items_fits_only_once(unique: Resources) -> None:
+    free = Resources.of({"cpus": 8}) + unique
+    assert free.times_covered(Resources.of({"cpus": 1}) + unique, 5) == 1
+
+
+def test_an_amount_cannot_be_negative() -> None:
+    with pytest.raises(AssertionError):
+        Resources.of({"cpus": -1})

@@ -1,4 +1,4 @@
-"""Ids, attributes, inventories and retry delays."""
+"""Ids, attributes, inventories, impairments and retry delays."""
 
 from random import Random
 
@@ -8,6 +8,7 @@ from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.attributes import Attribute, attributes_from_text
 from trimast.model.backoff import exponential_delay_ms, retry_delay_ms
 from trimast.model.ids import FrameworkId, TaskId, validate_id
+from trimast.model.impairment import Impairment
 
 
 @pytest.mark.parametrize("text", ["a", "task-1", "ünï.côde", "x" * 255, "a b"])
@@ -25,8 +26,9 @@ def test_invalid_ids_are_refused(text: str) -> None:
 def test_attributes_are_parsed_from_text() -> None:
     attributes = (Attribute("rack", "r1"), Attribute("zone", "a:b"))
     assert attributes_from_text("rack:r1; zone:a:b") == attributes
-    with pytest.raises(ValueError, match="should look like rack:r1"):
-        attributes_from_text("rack")
+    for wrong in ("rack", "rack:", ":r1"):
+        with pytest.raises(ValueError, match="should look like rack:r1"):
+            attributes_from_text(wrong)
 
 
 def held(task_id: str, fence: int) -> HeldTask:
@@ -52,3 +54,8 @@ def test_a_delay_doubles_up_to_its_maximum() -> None:
     attempts = (0, 1, 2, 3, 10**12)
     delays_ms = [exponential_delay_ms(attempt, first_ms=5, max_ms=30) for attempt in attempts]
     assert delays_ms == [5, 10, 20, 30, 30]
+
+
+def test_only_a_full_or_stalled_disk_prevents_writes() -> None:
+    preventing = {impairment for impairment in Impairment if impairment.prevents_writes}
+    assert preventing == {Impairment.DISK_FULL, Impairment.DISK_STALLED}

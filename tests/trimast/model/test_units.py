@@ -49,7 +49,16 @@ def test_times_have_the_largest_useful_unit(seconds: int, text: str) -> None:
 
 @pytest.mark.parametrize(
     ("time_ms", "text"),
-    [(85, "85ms"), (4_200, "4.2s"), (9_950, "10s"), (725_000, "12m05s"), (12_000_000, "3h20m")],
+    [
+        (85, "85ms"),
+        (1_000, "1.0s"),
+        (4_200, "4.2s"),
+        (9_950, "10s"),
+        (60_000, "1m00s"),
+        (725_000, "12m05s"),
+        (3_600_000, "1h00m"),
+        (12_000_000, "3h20m"),
+    ],
 )
 def test_longer_elapsed_times_are_less_precise(time_ms: int, text: str) -> None:
     assert format_elapsed(time_ms) == text

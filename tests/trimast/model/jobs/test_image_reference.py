@@ -14,6 +14,7 @@ DIGEST = "sha256:" + "a" * 64
         ("docker:24", "docker.io/library/docker:24"),
         ("team/app:1", "docker.io/team/app:1"),
         ("ff25a4dd07a5", "docker.io/library/ff25a4dd07a5:latest"),
+        ("example.org/app", "example.org/app:latest"),
         ("localhost/app", "localhost/app:latest"),
         (f"registry:5000/a/b:1@{DIGEST}", f"registry:5000/a/b@{DIGEST}"),
     ],
@@ -31,6 +32,7 @@ def test_a_full_name_has_a_registry_and_a_version(text: str, full_name: str) -> 
         "new:/a",
         "-a",
         "a/../b",
+        "a:-1",
         "a@b",
         "",
     ],
@@ -41,5 +43,6 @@ def test_other_names_are_refused(text: str) -> None:
 
 
 def test_a_long_name_is_refused_with_the_limit() -> None:
+    parse_image_reference("a" * 512)
     with pytest.raises(ValueError, match="at most 512 characters"):
         parse_image_reference("a" * 513)

@@ -6,6 +6,8 @@ import msgspec
 import pytest
 
 from trimast.model.attributes import Attribute
+from trimast.model.command import Uri
+from trimast.model.container import Network
 from trimast.model.jobs.additions import list_added_fields
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.cron import Cron
@@ -13,6 +15,7 @@ from trimast.model.jobs.info import Constraint, JobInfo, JobPolicy, JobRun, Upda
 from trimast.model.jobs.parser import constraint_from_text, job_from_fields
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.resources import Resources
+from trimast.model.task import network_of
 
 LEAST = {"name": "j", "command": ["true"]}
 
@@ -50,7 +53,16 @@ def test_null_counts_as_absent() -> None:
 
 
 @pytest.mark.parametrize(
-    ("memory", "mib"), [(512, 512), ("512", 512), ("512M", 512), ("2G", 2048), ("1.5GiB", 1536)]
+    ("memory", "mib"),
+    [
+        (512, 512),
+        ("512", 512),
+        ("512M", 512),
+        ("2G", 2048),
+        ("1.5GiB", 1536),
+        ("1M", 1),
+        ("999999999M", 999_999_999),
+    ],
 )
 def test_memory_is_in_mib_unless_it_has_a_unit(memory: int | str, mib: int) -> None:
     resources = job_from_fields({**LEAST, "memory": memory}).run.template.resources
@@ -78,6 +90,8 @@ def test_all_fields_are_read() -> None:
             "strategy": "balance",
             "max_per_agent": 1,
             "role": "team",
+            "user": "ann",
+            "calls": 7,
             "labels": {"a": "b"},
             "uris": ["https://h/x", {"value": "https://h/y", "cache": True}],
             "health": {"http": "/ready", "port": 80, "interval": "5s", "failures": 2},
@@ -97,7 +111,9 @@ def test_all_fields_are_read() -> None:
     )
     assert job.run.template.health_check is not None
     assert job.run.template.health_check.check.interval_ms == 5_000
-    assert job.run.template.command.uris[1].cache
+    assert job.run.template.command.uris[1] == Uri("https://h/y", cache=True)
+    assert job.run.template.command.user == "ann"
+    assert job.run.calls == 7
 
 
 @pytest.mark.parametrize(
@@ -147,6 +163,30 @@ def test_all_fields_are_read() -> None:
         ({"name": "a/b"}, "name: may contain only letters"),
         ({"name": "a.1"}, "name: may contain only letters"),
         ({"env": {"A=": "x"}}, "env: 'A=' is not a valid variable name"),
+        ({"env": {"": "x"}}, "env: '' is not a valid variable name"),
+        ({"secrets": ["KEY:path=x"]}, "secrets: each must look like NAME, "),
+        ({"results": "ftp://h/x"}, "is not a valid result store"),
+        ({"image": "alpine", "volumes": ["/a\n:/b"]}, "is not a valid volume"),
+        ({"image": "alpine", "volumes": ["/a/..:/b"]}, "is not a valid volume"),
+        ({"terminal": "80x24", "output": "out"}, "output: cannot be combined with a terminal"),
+        ({"image": "Alpine"}, "image: must be a name like"),
+        ({"array": "1", "items": ["a"]}, "array: cannot be combined with `items`"),
+        ({"secrets": ["KEY=value"]}, "secrets: each must look like NAME, "),
+        ({"secrets": ["KEY:env"]}, "secrets: each must look like NAME, "),
+        ({"secrets": ["A:file=a", "B:file=b", "C", "D:env=C"]}, "secrets: C is given twice"),
+        ({"secrets": 1}, "secrets: must be "),
+        ({"constraints": ["rack="]}, "is not a valid constraint"),
+        ({"results": "s3://bucket/../x"}, "is not a valid result store"),
+        ({"service": True, "gang": True, "count": 0}, "count: only a service without `gang`"),
+        ({"at_most_once": True, "service": True, "retries": 0}, "at_most_once: cannot be"),
+        ({"at_most_once": True, "gang": True}, "at_most_once: cannot be"),
+        ({"at_most_once": True, "retries": 1}, "at_most_once: cannot be"),
+        ({"calls": 1, "service": True}, "calls: cannot be combined"),
+        ({"calls": 1, "gang": True}, "calls: cannot be combined"),
+        ({"service": True, "scale": {"max": 2}, "gang": True}, "scale: needs `service`, and"),
+        ({"service": True, "scale": {"max": 2}, "items": ["a"]}, "scale: needs `service`, and"),
+        ({"ports": 1, "resources": "ports:[1-1]", "image": "alpine"}, "with fixed ports"),
+        ({"terminal": "80"}, "is not a valid terminal size"),
         ({"command": ["a\0"]}, "command: 'a\\x00' has a NUL character"),
         ({"command": ["cat", "caf\udce9"]}, "command: must be valid UTF-8, not 'caf\\udce9'"),
         ({"env": {"A": "x" * 131_070}}, "env: A has 131072 bytes; Linux allows 131071"),
@@ -216,3 +256,76 @@ def test_a_kill_signal_must_be_one_that_a_program_can_handle() -> None:
     assert job_from_fields({**LEAST, "kill_signal": "USR1"}).run.options.kill_signal == "SIGUSR1"
     with pytest.raises(ValueError, match="kill_signal: must be one of SIGTERM, "):
         job_from_fields({**LEAST, "kill_signal": "SIGSTOP"})
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"cron": {"schedule": "@daily", "max_delay": "1m"}},
+        {"service": True, "scale": {"min": 2, "max": 2}},
+        {"service": True, "count": 0},
+        {"count": 1_000_000},
+        {"gang": True, "count": 2, "max_parallel": 2},
+        {"memory_limit": 64},
+        {"output": "/out", "network": "none"},
+        {"count": 2, "output": "out"},
+        {"count": 2, "output": "/dev/null"},
+    ],
+)
+def test_borderline_jobs_are_accepted(fields: dict[str, Any]) -> None:
+    job_from_fields({**LEAST, **fields})
+
+
+def test_memory_among_the_resources_replaces_the_default() -> None:
+    job = job_from_fields({**LEAST, "resources": "mem:64"})
+    assert job == job_from_fields({**LEAST, "memory": 64})
+
+
+@pytest.mark.parametrize(("surge", "surges"), [("always", True), ("auto", False), ("never", False)])
+def test_a_service_with_a_writable_volume_surges_only_on_request(surge: str, surges: bool) -> None:
+    service = {**LEAST, "service": True, "image": "alpine", "volumes": ["/srv/a:/data"]}
+    job = job_from_fields({**service, "update": {"surge": surge}})
+    assert job.policy.update.surges is surges
+
+
+@pytest.mark.parametrize("is_gang", [False, True])
+def test_a_service_surges_by_default_unless_it_is_a_gang(is_gang: bool) -> None:
+    job = job_from_fields({**LEAST, "service": True, "gang": is_gang})
+    assert job.policy.update.surges is not is_gang
+
+
+@pytest.mark.parametrize(
+    ("fields", "network"),
+    [
+        ({"image": "alpine"}, Network.HOST),
+        ({"publish": ["80:80"]}, Network.HOST),
+        ({"publish": ["80:80"], "image": "alpine"}, Network.BRIDGE),
+        ({"publish": ["80:80"], "image": "alpine", "network": "host"}, Network.HOST),
+        ({"publish": ["8080:80"]}, Network.BRIDGE),
+        ({"publish": ["8080:80"], "network": "bridge"}, Network.BRIDGE),
+    ],
+)
+def test_published_ports_decide_the_network_unless_it_is_given(
+    fields: dict[str, Any], network: Network
+) -> None:
+    assert network_of(job_from_fields({**LEAST, **fields}).run.template) is network
+
+
+@pytest.mark.parametrize(
+    ("results", "default_store", "store", "is_default"),
+    [
+        (None, "", "", False),
+        (None, "s3://all", "s3://all", True),
+        ("s3://mine/", "s3://all", "s3://mine", False),
+        ("none", "s3://all", "", False),
+    ],
+)
+def test_results_go_to_the_default_store_unless_the_job_chooses(
+    results: str | None, default_store: str, store: str, is_default: bool
+) -> None:
+    run = job_from_fields({**LEAST, "results": results}, default_store).run
+    assert (run.store, run.is_default_store) == (store, is_default)
+
+
+def test_the_name_may_be_left_out() -> None:
+    assert job_from_fields({"command": "true"}).name == ""

@@ -8,6 +8,7 @@ import pytest
 from trimast.model.command import CommandInfo
 from trimast.model.jobs.info import ITEM, JobInfo, options_of, run_info
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.secrets import to_variable
 
 
 def job_with(**fields: Any) -> JobInfo:
@@ -89,3 +90,40 @@ def test_output_files_are_relative_to_the_working_directory() -> None:
 def test_an_error_names_the_field(fields: dict[str, Any], error: str) -> None:
     with pytest.raises(ValueError, match=re.escape(error)):
         job_with(**fields)
+
+
+def test_a_program_with_an_equals_sign_is_not_taken_for_a_variable() -> None:
+    command = command_of(job_with(command=["./a=b"], cwd="/w"))
+    assert command.value == "/bin/sh"
+    assert command.arguments[-2:] == ("/w", "./a=b")
+
+
+@pytest.mark.parametrize(("error", "is_merged"), [("", True), ("out", True), ("err", False)])
+def test_stderr_goes_to_the_output_file_unless_it_has_its_own(error: str, is_merged: bool) -> None:
+    assert job_with(output="out", error=error).run.options.merges_stderr is is_merged
+
+
+@pytest.mark.parametrize(
+    ("secret", "text"), [(b"a\nb\r\n", "a\nb"), (b"a\0", None), (b"\xff", None)]
+)
+def test_only_a_secret_that_is_text_fits_into_a_variable(secret: bytes, text: str | None) -> None:
+    assert to_variable(secret) == text
+
+
+@pytest.mark.parametrize("fields", [{"count": 2}, {"service": True, "scale": {"max": 2}}])
+def test_braces_stand_for_the_number_if_there_can_be_several(fields: dict[str, Any]) -> None:
+    assert command_of(job_with(**fields), 1).arguments == ("echo", "1")
+
+
+def test_without_braces_the_count_does_not_change_what_runs() -> None:
+    assert job_with(command="true", count=2).runs_like(job_with(command="true"))
+
+
+def test_the_job_id_in_the_path_of_a_single_instance_has_no_index() -> None:
+    job = job_with(output="%j.out")
+    assert options_of(job, 0, job.run.template).output == "job.out"
+
+
+def test_in_an_image_a_shell_changes_the_directory_except_for_the_entrypoint() -> None:
+    assert command_of(job_with(image="alpine", cwd="/w")).value == "/bin/sh"
+    assert command_of(job_with(image="alpine", cwd="/w", command=None)).value == ""
