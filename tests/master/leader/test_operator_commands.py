@@ -12,26 +12,30 @@ from tests.harness.leader.led_cluster import (
     TASK,
     LedCluster,
     a_cluster_with_agent_and_framework,
+    a_report,
+    a_task,
     orders_in,
 )
 from tests.harness.leader.operator_conversions import REQUEST, RESERVED, ask
 from trimast.master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator, SendOrder
 from trimast.master.leader.events import (
     AgentDisconnected,
+    CommandDecided,
     CommandRequested,
     KillRequested,
     PauseRequested,
 )
-from trimast.master.registry.outcome import APPLIED, Applied
+from trimast.master.registry.outcome import APPLIED, Applied, refused
 from trimast.master.registry.roles import RoleChange, SetRoles
 from trimast.model.agent import AgentInfo
-from trimast.model.agent_link import KeepVolumes, PauseTask
-from trimast.model.ids import TaskId
+from trimast.model.agent_link import KeepVolumes, LinkId, PauseTask
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.operation import OperationKind
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_kind import Kind, VolumeName
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
+from trimast.model.task_lifecycle import TaskState
 
 
 def refusal_in(effects: list[LeaderEffect]) -> RefusalReason | None:
@@ -184,3 +188,50 @@ def test_tasks_of_a_disconnected_agent_cannot_be_paused() -> None:
     cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     assert "is not connected" in refusal(cluster)
+
+
+def test_a_task_cannot_be_paused_before_it_runs_or_after_it_has_finished() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.accept(a_task(), offers=[cluster.next_offer().offer_id])
+    assert "only running tasks can be paused" in refusal(cluster)
+    fence = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].fence
+    cluster.report(a_report(TaskState.FAILED, 1, fence=fence))
+    assert "has no running task" in refusal(cluster)
+
+
+def test_idle_reservations_count_against_the_limit_of_their_role() -> None:
+    cluster = LedCluster()
+    cluster.agent_connects()
+    limit = Quantities((Quantity("cpus", 1_000),))
+    cluster.feed(CommandRequested(1, SetRoles((RoleChange("db", limit=limit),))))
+    assert refusal_in(ask(cluster, OperationKind.RESERVE)) is None
+    assert refusal_in(ask(cluster, OperationKind.RESERVE)) is RefusalReason.INVALID
+
+
+def a_cluster_that_proposes_a_volume() -> LedCluster:
+    """The volume's role is at its limit, which concerns only new reservations."""
+    cluster = LedCluster()
+    cluster.agent_connects(info=_with_disk())
+    limit = Quantities((Quantity("disk", 10_000),))
+    cluster.feed(CommandRequested(1, SetRoles((RoleChange("db", limit=limit),))))
+    ask(cluster, OperationKind.RESERVE, Resources.of({"disk(db)": 10_000}))
+    cluster.holds_log = True
+    volume = Kind("disk", "db", volume=VolumeName("files", "data")).text
+    assert ask(cluster, OperationKind.CREATE, Resources.of({volume: 10_000})) == []
+    return cluster
+
+
+def test_an_agent_is_not_told_of_a_volume_before_it_is_admitted() -> None:
+    cluster = a_cluster_that_proposes_a_volume()
+    [proposal] = cluster.held_back
+    cluster.agent_connects(link_id=LinkId(2), info=replace(_with_disk(), boot_id="boot-2"))
+    assert not orders_in(cluster.release_one(proposal), KeepVolumes)
+
+
+def test_an_agent_is_not_told_of_a_refused_volume() -> None:
+    cluster = a_cluster_that_proposes_a_volume()
+    [proposal] = cluster.held_back
+    outcome = refused(RefusalReason.OVERLOADED, "busy")
+    effects = cluster.feed(CommandDecided(proposal.entry.command, 0, outcome, REQUEST))
+    assert refusal_in(effects) is RefusalReason.OVERLOADED
+    assert not orders_in(effects, KeepVolumes)

@@ -2,9 +2,12 @@
 
 from dataclasses import replace
 
+import pytest
+
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
-from trimast.master.leader.roles import RECOUNT_INTERVAL_MS
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.roles import HALF_LIVES, RECOUNT_INTERVAL_MS
 from trimast.master.registry.usage import DAY_MS, UsageKey, record_usage
 from trimast.model.resources import Resources
 
@@ -47,3 +50,13 @@ def test_a_week_at_full_use_counts_like_half_of_it_now() -> None:
     [(key, past)] = cluster.leader.state.past_usage.items()
     assert key == ("a", "ann")
     assert 400 < past["cpus"] < 600
+
+
+@pytest.mark.parametrize(("days", "counts"), [(HALF_LIVES, True), (HALF_LIVES + 1, False)])
+def test_usage_is_forgotten_after_several_half_lives(days: int, counts: bool) -> None:
+    settings = replace(SETTINGS, share_half_life_ms=DAY_MS)
+    cluster = JobCluster(settings=settings, now_ms=days * DAY_MS)
+    record_usage(cluster.registry.usage, UsageKey("a", "ann", "before"), CORE, 1_000, 61_000)
+    cluster.wait(1_100)
+    assert bool(cluster.leader.state.past_usage) is counts
+    assert PeriodicTask.COUNT_PAST_USAGE in cluster.leader.state.due_ms

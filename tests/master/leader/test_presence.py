@@ -10,6 +10,7 @@ from trimast.master.leader.presence import (
     StreamId,
 )
 from trimast.model.agent_link import LinkId
+from trimast.model.ids import AgentId
 
 
 def a_link(number: int, stage: LinkStage = LinkStage.ACTIVE) -> AgentLink:
@@ -49,3 +50,21 @@ def test_only_the_newest_stream_is_subscribed() -> None:
     assert presence.subscribed(StreamId(1)) is None
     assert presence.disconnect(StreamId(2)) is streams[1]
     assert presence.stream_of == {}
+
+
+def test_links_are_kept_in_the_order_of_their_next_pings() -> None:
+    presence = AgentPresence(awaited={AGENT})
+    first = a_link(1)
+    second = a_link(2)
+    second.agent_id = AgentId("a2")
+    presence.connect(first)
+    presence.connect(second)
+    presence.schedule_ping(first, 100)
+    assert list(presence.links.values()) == [second, first]
+    assert not presence.awaited
+
+
+def test_a_subscription_cancels_the_removal_of_its_framework() -> None:
+    presence = FrameworkPresence(removed_at_ms={FRAMEWORK: 9})
+    presence.subscribe(FrameworkStream(StreamId(1), FRAMEWORK, frozenset(), 0))
+    assert not presence.removed_at_ms

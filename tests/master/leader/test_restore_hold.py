@@ -1,5 +1,7 @@
 """After a restore, nothing is repeated or killed until the hold is released."""
 
+import pytest
+
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import (
     AGENT,
@@ -9,11 +11,17 @@ from tests.harness.leader.led_cluster import (
     TASK,
     LedCluster,
     a_cluster_with_agent_and_framework,
+    a_report,
     a_task,
     orders_in,
 )
 from trimast.master.leader import events as ev
 from trimast.master.leader.effects import SendUpdate
+from trimast.master.leader.restore_hold import (
+    may_run_unknown,
+    must_postpone_loss,
+    resolve_differences,
+)
 from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
@@ -25,8 +33,8 @@ from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunk
 from trimast.master.views.job_rows import explanation
 from trimast.master.views.restore_hold import hold_rows
 from trimast.model.agent import HeldTask
-from trimast.model.agent_link import Inventory, KillTask
-from trimast.model.ids import JobName, TaskId, TaskKey
+from trimast.model.agent_link import Inventory, KillTask, LinkId
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.task_lifecycle import TaskState
 
 BASE_INDEX = 1_000_000
@@ -178,3 +186,72 @@ def test_a_framework_learns_of_no_loss_and_keeps_its_tasks_until_the_release() -
     assert listed(cluster) == [("kill", "newer"), ("rerun", TASK)]
     release(cluster)
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state.is_terminal
+
+
+def a_restored_cluster_with_an_unknown_task() -> LedCluster:
+    cluster = LedCluster(registry=back_up(a_cluster_with_agent_and_framework()), index=BASE_INDEX)
+    newer = (HeldTask(FRAMEWORK, TASK, 90),)
+    cluster.agent_connects(holding=newer)
+    cluster.feed(Inventory(LINK, newer))
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("task_id", "agent_id", "may_run"),
+    [
+        (TASK, None, True),
+        (TASK, AGENT, True),
+        ("other", None, False),
+        ("other", AGENT, False),
+        ("other", "absent", True),
+    ],
+)
+def test_an_unknown_task_may_run_where_it_is_listed_or_the_agent_is_absent(
+    task_id: TaskId, agent_id: AgentId | None, may_run: bool
+) -> None:
+    state = a_restored_cluster_with_an_unknown_task().leader.state
+    assert may_run_unknown(state, TaskKey(FRAMEWORK, task_id), agent_id) is may_run
+
+
+@pytest.mark.parametrize(("state", "fence"), [(TaskState.RUNNING, 90), (TaskState.FINISHED, 89)])
+def test_an_unknown_task_stays_listed_until_its_own_launch_ends(
+    state: TaskState, fence: int
+) -> None:
+    cluster = a_restored_cluster_with_an_unknown_task()
+    cluster.report(a_report(state, 1, fence=fence))
+    assert listed(cluster) == [("kill", TASK)]
+
+
+def test_a_release_promptly_kills_the_unknown_tasks_of_every_agent() -> None:
+    cluster = a_restored_cluster_with_an_unknown_task()
+    newer = (HeldTask(FRAMEWORK, TaskId("other"), 91),)
+    cluster.agent_connects(AgentId("a2"), link_id=LinkId(2), holding=newer)
+    cluster.feed(Inventory(LinkId(2), newer))
+    cluster.feed(ev.CommandRequested(9, ReleaseHold((), is_last=True)))
+    assert len(orders_in(cluster.wait(100), KillTask)) == 2
+
+
+def test_a_missing_task_that_was_forgotten_or_launched_again_is_not_reported() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    state = cluster.leader.state
+    keys = [TaskKey(FRAMEWORK, TASK), TaskKey(FRAMEWORK, TaskId("forgotten"))]
+    state.agents.link_of[AGENT].missing_tasks = dict.fromkeys(keys, fence - 1)
+    assert resolve_differences(state, cluster.now_ms) == []
+
+
+@pytest.mark.parametrize(
+    ("is_gang", "is_killed", "is_postponed"),
+    [(True, False, True), (True, True, False), (False, False, False)],
+)
+def test_the_loss_of_an_instance_is_postponed_only_for_a_gang_that_should_run(
+    is_gang: bool, is_killed: bool, is_postponed: bool
+) -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    name = lost.submit(count=2, gang=is_gang)
+    if is_killed:
+        lost.order(name, JobAction.CANCEL)
+    cluster = restore(back_up(lost), lost)
+    task = cluster.registry.task_of_instance(name, 0)
+    assert must_postpone_loss(cluster.leader.state, task) is is_postponed

@@ -7,16 +7,19 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, ONE_CORE, STREAM, a_task
+from tests.harness.leader.operator_conversions import ask
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.effects import RescindOffer, RespondToOperator
 from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
 from trimast.master.leader.jobs.prefetch import WAIT_MAX_MS
+from trimast.master.leader.roles import validate_role_limits
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import AgentState
 from trimast.master.registry.roles import RoleChange, SetRoles
 from trimast.master.views.job_rows import explanation
 from trimast.master.views.offer_reasons import reasons
 from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.operation import OperationKind
 from trimast.model.refusal import Refused
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
@@ -199,3 +202,11 @@ def test_a_role_below_its_guarantee_gets_room_from_those_above_theirs() -> None:
     running = [JobName(task_id.partition(".")[0]) for task_id in cluster.all_running]
     assert sorted(running) == ["lender", "lender", "owner", "owner"]
     assert len(stopped) == 2, "nothing is stopped in vain"
+
+
+@pytest.mark.parametrize(("limit", "is_valid"), [(0, False), (1, True)])
+def test_a_limit_may_equal_what_the_role_has_reserved(limit: int, is_valid: bool) -> None:
+    cluster = a_cluster()
+    ask(cluster, OperationKind.RESERVE)
+    command = SetRoles((RoleChange("db", limit=cores(limit)),))
+    assert (validate_role_limits(cluster.leader.state, command) is None) is is_valid

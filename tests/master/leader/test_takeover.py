@@ -5,6 +5,7 @@ from typing import NoReturn
 
 import pytest
 
+from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -15,6 +16,7 @@ from tests.harness.leader.led_cluster import (
 )
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.takeover import take_over
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import TaskKey
 from trimast.model.resources import NOTHING
@@ -71,3 +73,26 @@ def test_a_registry_from_a_snapshot_has_the_same_sums() -> None:
     for task in cluster.registry.tasks.values():
         again.index_task(task)
     assert again.held == cluster.registry.held == {FRAMEWORK: {"*": ONE_CORE}}
+
+
+def test_a_new_leader_starts_the_jobs_that_were_waiting() -> None:
+    cluster = JobCluster()
+    cluster.submit()
+    cluster.elect("m2")
+    cluster.connect("a1")
+    cluster.wait(1_500)
+    assert cluster.all_running == ["job.0.0"]
+
+
+def test_a_new_leader_stops_the_instances_of_a_cancelled_job() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    name = cluster.submit()
+    cluster.holds_log = True
+    cluster.decide(ControlJob(name, JobAction.CANCEL))
+    cluster.release_one(cluster.held_back.pop())
+    cluster.holds_log = False
+    cluster.elect("m2")
+    cluster.connect("a1")
+    cluster.wait(1_500)
+    assert cluster.killed == {"job.0.0"}

@@ -1,6 +1,14 @@
 """Periodic work of a leader that belongs to no other subject."""
 
-from tests.harness.leader.led_cluster import LedCluster
+import pytest
+
+from tests.harness.leader.led_cluster import (
+    FRAMEWORK,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+)
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.timers import ping_agents, remove_absent_frameworks
 from trimast.master.registry.versions import AdoptRules
 
 
@@ -16,3 +24,30 @@ def test_the_newest_rules_are_adopted_once_every_master_knows_them() -> None:
     cluster.elect("m2")
     cluster.wait(11_000)
     assert not any(isinstance(each.command, AdoptRules) for each in cluster.log[before:])
+
+
+def test_an_agent_is_pinged_once_per_interval() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    state = cluster.leader.state
+    due_ms = cluster.now_ms + cluster.settings.agent_ping_ms
+    assert ping_agents(state, due_ms - 1) == []
+    assert len(ping_agents(state, due_ms)) == 1
+    assert ping_agents(state, due_ms + 1) == []
+
+
+@pytest.mark.parametrize(
+    "task", [PeriodicTask.PING_AGENTS, PeriodicTask.PROPOSE_POSTPONED, PeriodicTask.DRAIN_AGENTS]
+)
+def test_a_check_that_finds_no_work_stays_scheduled(task: PeriodicTask) -> None:
+    cluster = LedCluster()
+    cluster.wait(cluster.settings.tick_ms + 100)
+    assert task in cluster.leader.state.due_ms
+
+
+def test_an_absent_framework_is_removed_at_its_deadline() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.elect("m2")
+    state = cluster.leader.state
+    due_ms = state.frameworks.removed_at_ms[FRAMEWORK]
+    assert remove_absent_frameworks(state, due_ms - 1) == []
+    assert len(remove_absent_frameworks(state, due_ms)) == 1

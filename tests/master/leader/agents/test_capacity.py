@@ -1,5 +1,6 @@
 """Broken GPUs are neither offered nor given to jobs, and the registry learns of them."""
 
+import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
@@ -106,3 +107,17 @@ def test_agents_are_offered_again_after_disk_pressure() -> None:
 def test_messages_of_a_former_link_are_ignored() -> None:
     cluster = a_cluster_with_agent_and_framework()
     assert cluster.feed(DiskSpace(LinkId(99), is_short=True)) == []
+
+
+def test_an_agent_with_a_full_disk_refuses_tasks() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.feed(DiskSpace(LINK, is_short=True))
+    assert cluster.leader.state.agents.refuses_tasks(AGENT)
+    assert AGENT not in cluster.leader.state.allocator.agents
+
+
+@pytest.mark.parametrize("is_admitted", [True, False])
+def test_a_pong_without_news_proposes_nothing(is_admitted: bool) -> None:
+    cluster = LedCluster(holds_log=not is_admitted)
+    cluster.agent_connects()
+    assert cluster.leader.handle(Pong(LINK), cluster.now_ms) == []

@@ -16,6 +16,7 @@ from tests.harness.leader.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
     a_task,
+    orders_in,
     updates_in,
 )
 from trimast.master.leader import effects as fx
@@ -23,12 +24,15 @@ from trimast.master.leader.agents import loss
 from trimast.master.leader.agents.loss import MARKED_AGAIN_MS, MARKED_AGENTS_MAX
 from trimast.master.leader.agents.missing_tasks import report_task_removed
 from trimast.master.leader.events import AgentDisconnected, CommandRequested
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import MORE_AFTER_MS
+from trimast.master.leader.timers import ping_agents
 from trimast.master.registry.agents import RemoveAgent
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import AgentState
 from trimast.master.registry.tasks import MarkTaskGone
 from trimast.model.agent import HeldTask
-from trimast.model.agent_link import LinkId, Ping, Pong
+from trimast.model.agent_link import AgentRejected, LinkId, Ping, Pong
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, TaskKey
 from trimast.model.status_update import StatusReason
@@ -242,3 +246,99 @@ def test_a_framework_learns_why_its_task_is_gone() -> None:
         StatusReason.AGENT_REMOVED_BY_OPERATOR,
         "x",
     )
+
+
+@pytest.mark.parametrize("answers", [True, False])
+def test_a_link_is_dropped_when_its_ping_has_been_unanswered_for_the_timeout(answers: bool) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    state = cluster.leader.state
+    cluster.now_ms += SETTINGS.agent_ping_ms
+    ping_agents(state, cluster.now_ms)
+    if answers:
+        cluster.feed(Pong(LINK))
+    due_ms = cluster.now_ms + SETTINGS.pong_timeout_ms(1)
+    assert loss.drop_unresponsive_links(state, due_ms - 1) == []
+    loss.drop_unresponsive_links(state, due_ms)
+    assert (LINK in state.agents.links) is answers
+    assert (AGENT in state.jobs.lost.since_ms) is not answers
+
+
+def test_a_ping_on_a_replaced_link_needs_no_answer() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    state = cluster.leader.state
+    cluster.now_ms += SETTINGS.agent_ping_ms
+    ping_agents(state, cluster.now_ms)
+    cluster.agent_connects(link_id=LinkId(2))
+    assert loss.drop_unresponsive_links(state, cluster.now_ms + LOST_MS) == []
+    assert not state.agents.unanswered
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_a_dismissed_agent_is_rejected_and_marked_once(is_connected: bool) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    if not is_connected:
+        cluster.elect("m2")
+    state = cluster.leader.state
+    effects = loss.dismiss_agent(state, AGENT, "it is gone", cluster.now_ms)
+    assert bool(orders_in(effects, AgentRejected)) is is_connected
+    assert not state.agents.lost_at_ms
+    assert not state.agents.awaited
+    assert loss.dismiss_agent(state, AGENT, "it is gone", cluster.now_ms) == []
+    [marking] = [effect for effect in effects if isinstance(effect, fx.Propose)]
+    cluster.release_one(marking)
+    assert not state.agents.marking
+    assert AGENT in state.jobs.lost.since_ms
+
+
+def test_a_new_leader_stops_waiting_for_an_agent_that_it_marks() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.elect("m2")
+    state = cluster.leader.state
+    loss.mark_lost_agents(state, state.agents.lost_at_ms[AGENT])
+    assert state.agents.marking == {AGENT}
+    assert not state.agents.awaited
+
+
+def a_cluster_with_an_unreachable_task() -> LedCluster:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    [*_, marking] = loss.dismiss_agent(cluster.leader.state, AGENT, "it is gone", cluster.now_ms)
+    assert isinstance(marking, fx.Propose)
+    cluster.release_one(marking)
+    return cluster
+
+
+def share_of_framework(cluster: LedCluster) -> int:
+    cluster.leader.state.update_shares()
+    return cluster.leader.state.allocator.order.used("*", "cpus")
+
+
+def test_tasks_count_in_shares_only_while_their_agent_is_reachable() -> None:
+    cluster = a_cluster_with_an_unreachable_task()
+    assert share_of_framework(cluster) == 0
+    cluster.agent_connects(link_id=LinkId(2))
+    for agent_id in (AGENT, AgentId("forgotten")):
+        loss.exclude_from_shares(cluster.leader.state, agent_id)
+    assert share_of_framework(cluster) == 1_000
+
+
+def test_a_new_leader_excludes_unreachable_tasks_from_shares_but_keeps_them() -> None:
+    cluster = a_cluster_with_an_unreachable_task()
+    cluster.elect("m2")
+    state = cluster.leader.state
+    loss.mark_lost_agents(state, cluster.now_ms)
+    assert share_of_framework(cluster) == 0
+    assert not state.agents.to_exclude
+    assert not state.removing
+    assert not state.retiring
+
+
+def test_a_new_leader_continues_the_removal_of_an_agent() -> None:
+    cluster = a_cluster_with_an_unreachable_task()
+    effects = cluster.feed(CommandRequested(1, RemoveAgent(AGENT)))
+    assert any(isinstance(effect, fx.RespondToOperator) for effect in effects)
+    cluster.elect("m2")
+    state = cluster.leader.state
+    assert list(state.removing) == [AGENT]
+    loss.remove_agents(state, cluster.now_ms)
+    assert state.due_ms[PeriodicTask.REMOVE_AGENTS] == cluster.now_ms + MORE_AFTER_MS

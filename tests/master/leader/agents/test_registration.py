@@ -20,9 +20,13 @@ from tests.harness.leader.led_cluster import (
     orders_in,
     updates_in,
 )
+from trimast.master.leader.agents.loss import mark_lost_agents
+from trimast.master.leader.agents.registration import on_agent_trusted
 from trimast.master.leader.effects import CloseAgentLink, RescindOffer, SendOrder, SendUpdate
 from trimast.master.leader.events import AgentDisconnected, CommandRequested, KillRequested
 from trimast.master.registry.agents import TrustAgent
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.pool_records import MACHINE_ATTRIBUTE
 from trimast.master.registry.records import AgentState
 from trimast.model.access import IdentityRecord
 from trimast.model.agent import HeldTask
@@ -30,6 +34,8 @@ from trimast.model.agent_link import AgentRejected, Inventory, KillTask, LinkId,
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.resources import NOTHING
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
@@ -209,3 +215,67 @@ def test_an_agent_with_a_certificate_is_offered_as_far_as_it_is_trusted() -> Non
     assert welcome.distrusted == ""
     offer = cluster.next_offer()
     assert (offer.resources, offer.attributes) == (TWO_CORES + ONE_CORE, zone)
+
+
+def test_an_agent_that_has_seen_the_current_epoch_is_welcome() -> None:
+    cluster = LedCluster()
+    assert orders_in(cluster.agent_connects(epoch_seen=cluster.registry.epoch), Welcome)
+
+
+def test_only_one_agent_gets_the_id_of_a_requested_machine() -> None:
+    cluster = LedCluster(holds_log=True)
+    info = replace(AGENT_INFO, attributes=(Attribute(MACHINE_ATTRIBUTE, "pool-1"),))
+    cluster.agent_connects(None, info=info)
+    assert list(cluster.leader.state.agents.link_of) == ["pool-1"]
+    [rejection] = orders_in(cluster.agent_connects(None, link_id=AGAIN, info=info), AgentRejected)
+    assert "started it twice" in rejection.reason
+
+
+@pytest.mark.parametrize("is_back", [True, False])
+def test_an_agent_that_left_during_admission_has_a_deadline_unless_it_is_back(
+    is_back: bool,
+) -> None:
+    cluster = LedCluster(holds_log=True)
+    cluster.agent_connects()
+    cluster.feed(AgentDisconnected(LINK))
+    state = cluster.leader.state
+    cluster.now_ms = state.agents.lost_at_ms[AGENT]
+    mark_lost_agents(state, cluster.now_ms)  # The first deadline passes before the log decides.
+    if is_back:
+        cluster.agent_connects(link_id=AGAIN)
+    cluster.release_log()
+    assert (AGENT in state.agents.lost_at_ms) is not is_back
+
+
+@pytest.mark.parametrize("link_id", [LINK, AGAIN])
+def test_an_inventory_that_was_not_requested_is_ignored(link_id: LinkId) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    assert cluster.feed(Inventory(link_id, ())) == []
+
+
+def test_another_launch_of_a_finished_task_is_killed() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
+    earlier = HeldTask(FRAMEWORK, TASK, fence - 1)
+    cluster.agent_connects(link_id=AGAIN, holding=[earlier])
+    assert AGENT not in cluster.leader.state.allocator.agents
+    assert orders_in(cluster.feed(Inventory(AGAIN, (earlier,))), KillTask)
+
+
+def test_a_rejected_agent_counts_as_disconnected() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.agent_connects(link_id=AGAIN, info=replace(AGENT_INFO, resources=NOTHING))
+    assert not cluster.leader.state.agents.links
+
+
+@pytest.mark.parametrize("outcome", [APPLIED, refused(RefusalReason.OVERLOADED, "busy")])
+def test_only_a_committed_change_of_trust_takes_an_agent_out_of_use(outcome: Outcome) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    state = cluster.leader.state
+    for agent_id in (AGENT, AgentId("forgotten")):
+        on_agent_trusted(state, TrustAgent(agent_id, AGENT_INFO.traits), outcome, cluster.now_ms)
+    assert (AGENT in state.allocator.agents) is isinstance(outcome, Refused)
+    assert list(state.ledger.accounts) == [AGENT]

@@ -16,14 +16,18 @@ from tests.harness.leader.led_cluster import (
     a_task,
     updates_in,
 )
+from trimast.master.leader.agents.reports import on_acknowledgement_decided
 from trimast.master.leader.effects import CloseAgentLink, Propose, SendOrder, SendUpdate
 from trimast.master.leader.events import CommandRequested, FrameworkDisconnected, ReportAcknowledged
 from trimast.master.leader.presence import StreamId
 from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.outcome import refused
 from trimast.master.registry.records import Drain
+from trimast.master.registry.tasks import AcknowledgeStatusUpdate
 from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, TaskId, TaskKey
+from trimast.model.refusal import RefusalReason
 from trimast.model.status_update import StatusReason
 from trimast.model.task import NO_COMMAND, ExecutorInfo
 from trimast.model.task_lifecycle import TaskState
@@ -210,3 +214,38 @@ def test_a_task_that_a_drain_has_killed_says_so(
     cluster.feed(CommandRequested(7, DrainAgent(AGENT, Drain(deadline_ms))))
     [update] = updates_in(cluster.report(a_report(TaskState.KILLED, 2, fence=fence)))
     assert update.reason is reason
+
+
+@pytest.mark.parametrize("position", [0, 1])
+def test_an_acknowledgement_ends_the_delivery_of_updates_up_to_its_own(position: int) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.report(a_report(TaskState.KILLING, 2, fence=fence))
+    uuids = [report.uuid for report in cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].reports]
+    cluster.feed(ReportAcknowledged(stream_id=STREAM, task_id=TASK, uuid=uuids[position]))
+    pending = [uuid for uuid in uuids if uuid in cluster.leader.state.deliveries]
+    assert pending == uuids[position + 1 :]
+
+
+@pytest.mark.parametrize(("stream_id", "task_id"), [(StreamId(9), TASK), (STREAM, TaskId("other"))])
+def test_a_misdirected_acknowledgement_is_ignored(stream_id: StreamId, task_id: TaskId) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    uuid = a_report(TaskState.RUNNING, 1, fence=cluster.running_task()).uuid
+    cluster.feed(ReportAcknowledged(stream_id=stream_id, task_id=task_id, uuid=uuid))
+    assert uuid in cluster.leader.state.deliveries
+
+
+@pytest.mark.parametrize("reason", [RefusalReason.OVERLOADED, RefusalReason.TASK_UNKNOWN])
+def test_only_an_overloaded_log_keeps_an_acknowledged_update(reason: RefusalReason) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    uuid = a_report(TaskState.RUNNING, 1, fence=cluster.running_task()).uuid
+    command = AcknowledgeStatusUpdate(FRAMEWORK, TASK, uuid, covers_earlier=True)
+    on_acknowledgement_decided(cluster.leader.state, command, refused(reason, "no"))
+    assert (uuid in cluster.leader.state.deliveries) is (reason is RefusalReason.OVERLOADED)
+
+
+def test_a_task_that_finishes_by_itself_is_not_attributed_to_a_drain() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    report = a_report(TaskState.FINISHED, 2, fence=cluster.running_task())
+    cluster.feed(CommandRequested(1, DrainAgent(AGENT, Drain(0))))
+    assert updates_in(cluster.report(report)) == [report]

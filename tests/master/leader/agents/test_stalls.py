@@ -11,6 +11,7 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.master.listings import agent_rows
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, RescindOffer
+from trimast.master.leader.events import AgentDisconnected
 from trimast.master.registry.agents import RemoveAgent
 from trimast.master.registry.records import AgentState
 from trimast.model.agent_link import DiskSpace, Stall
@@ -81,3 +82,22 @@ def test_an_operator_can_remove_a_stalled_agent_once_it_is_unreachable() -> None
     assert any(isinstance(effect, CloseAgentLink) for effect in effects)
     assert [row.id for row in agent_rows(cluster.leader.state)] == [healthy]
     assert len(cluster.running[healthy]) == 1
+
+
+def test_a_stall_leaves_no_trace_once_it_is_over() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    state = cluster.leader.state
+    cluster.feed(Stall(LINK, "its disk hangs"))
+    assert not state.agents.is_working(AGENT)
+    assert AGENT not in state.allocator.agents
+    cluster.feed(Stall(LINK, ""))
+    assert state.agents.is_working(AGENT)
+    assert not state.agents.announced_stalls
+    assert not state.jobs.lost.since_ms
+
+
+def test_a_stalled_agent_that_disconnects_is_missed_only_once() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.feed(Stall(LINK, "its disk hangs"))
+    cluster.feed(AgentDisconnected(LINK))
+    assert cluster.leader.state.agents.working_count == 0
