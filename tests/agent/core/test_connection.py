@@ -13,6 +13,7 @@ from tests.harness.agent.one_agent import (
     MASTER_TIMEOUT_MS,
     OTHER,
     agent_with_running_task,
+    feed,
     new_agent,
     of_type,
     on_disk,
@@ -23,16 +24,25 @@ from tests.harness.agent.one_agent import (
     welcome,
     welcomed_agent,
 )
+from tests.harness.agent.one_executor import EXECUTOR, agent_with_executor
 from trimast.agent.core import effects as fx
 from trimast.agent.core import events as ev
 from trimast.agent.core.effects import ExitAgent, KillProcess, TerminateProcess
-from trimast.agent.core.events import DeadlinePassed, LinkClosed, LinkOpened
+from trimast.agent.core.events import DeadlinePassed
 from trimast.agent.core.log_effects import LogRegistered
 from trimast.agent.core.records import AgentRegistered, EpochSeen
 from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
-from trimast.model.agent_link import AgentRejected, LinkId, Ping, ReportsTaken, StatusReports
+from trimast.model.agent_link import (
+    AgentRejected,
+    LinkId,
+    MessageFromExecutor,
+    Ping,
+    ReportsTaken,
+    StatusReports,
+    VolumesDestroyed,
+)
 from trimast.model.ids import AgentId
 
 HELD = (HeldTask(KEY.framework_id, KEY.task_id, 7),)
@@ -40,14 +50,14 @@ HELD = (HeldTask(KEY.framework_id, KEY.task_id, 7),)
 
 def test_a_new_agent_sends_a_hello_without_an_id() -> None:
     agent = new_agent()
-    assert agent.handle(LinkOpened(LINK), 0) == [
+    assert agent.handle(ev.LinkOpened(LINK), 0) == [
         agent_link.Hello(LINK, None, INFO, inventory_digest(()), 0)
     ]
 
 
 def test_the_id_is_recorded_at_the_first_registration() -> None:
     agent = new_agent()
-    agent.handle(LinkOpened(LINK), 0)
+    agent.handle(ev.LinkOpened(LINK), 0)
     assert said(agent, welcome()) == [fx.WriteRecords(1, (EpochSeen(EPOCH),))]
     assert on_disk(agent) == [
         fx.WriteRecords(2, (AgentRegistered(AGENT),)),
@@ -58,7 +68,7 @@ def test_the_id_is_recorded_at_the_first_registration() -> None:
 def test_a_new_agent_sends_its_inventory_once_its_id_is_on_disk() -> None:
     """Otherwise it could return with another id after a crash, and leave tasks behind."""
     agent = new_agent()
-    agent.handle(LinkOpened(LINK), 0)
+    agent.handle(ev.LinkOpened(LINK), 0)
     said(agent, welcome(send_inventory=True))
     assert of_type(on_disk(agent), agent_link.Inventory) == []
     assert on_disk(agent) == [agent_link.Inventory(LINK, ())]
@@ -66,16 +76,16 @@ def test_a_new_agent_sends_its_inventory_once_its_id_is_on_disk() -> None:
 
 def test_a_known_agent_sends_its_id_epoch_and_task_digest() -> None:
     agent = agent_with_running_task()
-    assert agent.handle(LinkClosed(LINK, "gone"), 0) == [fx.OpenLink(EPOCH)]
-    assert agent.handle(LinkOpened(LinkId(2)), 1) == [
+    assert agent.handle(ev.LinkClosed(LINK, "gone"), 0) == [fx.OpenLink(EPOCH)]
+    assert agent.handle(ev.LinkOpened(LinkId(2)), 1) == [
         agent_link.Hello(LinkId(2), AGENT, INFO, inventory_digest(HELD), EPOCH)
     ]
 
 
 def test_the_inventory_is_sent_when_it_is_asked_for() -> None:
     agent = agent_with_running_task()
-    agent.handle(LinkClosed(LINK, "gone"), 0)
-    agent.handle(LinkOpened(LinkId(2)), 1)
+    agent.handle(ev.LinkClosed(LINK, "gone"), 0)
+    agent.handle(ev.LinkOpened(LinkId(2)), 1)
     effects = said(agent, welcome(send_inventory=True))
     assert effects[:2] == [
         LogRegistered(AGENT, MASTER, EPOCH),
@@ -85,8 +95,8 @@ def test_the_inventory_is_sent_when_it_is_asked_for() -> None:
 
 def test_a_registration_with_another_id_is_refused() -> None:
     agent = welcomed_agent()
-    agent.handle(LinkClosed(LINK, "gone"), 0)
-    agent.handle(LinkOpened(LinkId(2)), 1)
+    agent.handle(ev.LinkClosed(LINK, "gone"), 0)
+    agent.handle(ev.LinkOpened(LinkId(2)), 1)
     why = "registered as agent-2, but this is agent-1"
     assert said(agent, welcome(agent_id=AgentId("agent-2"))) == [
         fx.CloseLink(LinkId(2), why),
@@ -116,15 +126,15 @@ def test_every_message_of_the_master_resets_the_timeout() -> None:
 
 def test_a_master_that_does_not_register_the_agent_is_left() -> None:
     agent = new_agent()
-    agent.handle(LinkOpened(LINK), 0)
+    agent.handle(ev.LinkOpened(LINK), 0)
     assert of_type(agent.handle(DeadlinePassed(), 10_000), fx.CloseLink)
 
 
 def test_the_loss_of_an_earlier_link_is_ignored() -> None:
     agent = welcomed_agent()
-    agent.handle(LinkClosed(LINK, "gone"), 0)
-    agent.handle(LinkOpened(LinkId(2)), 0)
-    assert agent.handle(LinkClosed(LINK, "gone"), 1) == []
+    agent.handle(ev.LinkClosed(LINK, "gone"), 0)
+    agent.handle(ev.LinkOpened(LinkId(2)), 0)
+    assert agent.handle(ev.LinkClosed(LINK, "gone"), 1) == []
 
 
 def test_an_agent_that_is_rejected_for_now_tries_again() -> None:
@@ -248,3 +258,30 @@ def test_a_task_of_a_framework_that_does_not_checkpoint_terminates_with_the_agen
     assert agent.handle(ev.StopRequested(), 0) == [TerminateProcess(KEY, 7, reports_killed=False)]
     agent.handle(ev.ProcessExited(KEY, 7, None, 15), 0)
     assert of_type(on_disk(agent), ExitAgent) == [ExitAgent(0, "asked to stop")]
+
+
+@pytest.mark.parametrize(
+    ("event", "message"),
+    [
+        (ev.VolumesGone(()), VolumesDestroyed),
+        (ev.ExecutorMessageReceived(EXECUTOR, b"news"), MessageFromExecutor),
+        (ev.ProcessExited(EXECUTOR.process_key, 7, 0, None), agent_link.ExecutorExited),
+    ],
+)
+def test_a_leader_gets_no_news_before_its_welcome(event: ev.AgentEvent, message: type) -> None:
+    agent = agent_with_executor()
+    feed(agent, ev.LinkClosed(LINK, "reset"), ev.LinkOpened(LinkId(2)))
+    assert not of_type(feed(agent, event), message)
+
+
+def test_a_link_that_closes_twice_is_reopened_once() -> None:
+    agent = welcomed_agent()
+    assert feed(agent, ev.LinkClosed(LINK, "reset"))
+    assert feed(agent, ev.LinkClosed(LINK, "reset")) == []
+    assert not agent.state.is_registered
+
+
+def test_a_stop_sends_no_signal_to_a_task_that_has_finished() -> None:
+    agent = agent_with_running_task()
+    feed(agent, ev.ProcessExited(KEY, 7, 0, None))
+    assert not of_type(feed(agent, ev.StopRequested(end_tasks=True)), TerminateProcess)

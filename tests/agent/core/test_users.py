@@ -88,3 +88,17 @@ def test_nobody_can_run_as_another_client() -> None:
     bobs = replace(TASK, command=replace(ROOT, user="client:bob"))
     assert "client:bob" in (users.validate_task(replace(run, user="", task=bobs)) or "")
     assert "200001" in (users.validate_task(replace(run, user="200001")) or "")
+
+
+@pytest.mark.parametrize(("allowed", "user"), [(None, "ann"), (("bob",), "")])
+def test_only_a_named_user_is_checked_and_only_against_a_list(
+    allowed: tuple[str, ...] | None, user: str
+) -> None:
+    assert TaskUsers(allowed).validate_user(user) is None
+
+
+def test_a_network_check_needs_no_user() -> None:
+    [run] = run_order().tasks
+    check = Check(Probe(ProbeKind.HTTP, port=80), delay_ms=0, interval_ms=500, timeout_ms=200)
+    run = replace(run, task=replace(run.task, check=check))
+    assert TaskUsers((run.user,)).validate_task(run) is None

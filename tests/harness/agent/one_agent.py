@@ -14,6 +14,7 @@ from trimast.agent.core.records import Record, TaskAccepted
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.state import AgentRules
 from trimast.agent.core.tasks.task import TaskMetadata
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import LinkId, RunTask, Welcome
 from trimast.model.command import CommandInfo
@@ -188,3 +189,13 @@ def prefetch(agent: Agent) -> list[fx.AgentEffect]:
     """Order a second task, whose predecessor is the running task."""
     [run] = run_order(OTHER, fence=8).tasks
     return said(agent, ev.RunTasks((replace(run, predecessor=KEY.task_id),)))
+
+
+def restart(agent: Agent) -> Agent:
+    """Return an agent that has recovered from the journal of this one, and is not connected yet."""
+    state, _ = recover(records_of(agent.state), RULES, INFO)
+    return Agent(state, CountedStamps(100))
+
+
+def last_report(agent: Agent, key: TaskKey = KEY) -> StatusUpdate:
+    return agent.state.tasks[key].stream.unacknowledged[-1]

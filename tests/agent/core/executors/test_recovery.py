@@ -1,20 +1,42 @@
 """An agent starts again whichever records about an executor and its tasks have reached the disk."""
 
+import pytest
+
 from tests.harness.agent.one_agent import (
     INFO,
     KEY,
+    OTHER,
     RULES,
+    STARTING,
     CountedStamps,
     records_in,
+    report,
     said,
+    uuid,
     welcomed_agent,
 )
-from tests.harness.agent.one_executor import EXECUTOR, FENCE, agent_with_executor, reports, run_by
+from tests.harness.agent.one_executor import (
+    EXECUTOR,
+    FENCE,
+    METADATA,
+    agent_with_executor,
+    reports,
+    run_by,
+)
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import ProcessExited, ProcessMissing
+from trimast.agent.core.records import (
+    ExecutorAccepted,
+    ExecutorEnded,
+    Record,
+    ReportsAcknowledged,
+    StatusesAcknowledged,
+    StatusReported,
+)
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.tasks.reports import BUSY_REPORTS
 from trimast.agent.core.write_ahead import records_of
+from trimast.model.ids import ExecutorId, ExecutorKey
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -36,3 +58,40 @@ def test_a_busy_agent_writes_the_exit_of_an_executor_after_those_of_its_tasks() 
     disk += records_in(agent.handle(ProcessExited(EXECUTOR.process_key, FENCE, 1, None), 0))
     state, _ = recover(disk, RULES, INFO)
     assert state.tasks[KEY].state is TaskState.FAILED
+
+
+@pytest.mark.parametrize(
+    ("record", "fence"),
+    [
+        (ExecutorEnded(EXECUTOR, 6), 7),
+        (ExecutorEnded(ExecutorKey(KEY.framework_id, ExecutorId("other")), 7), 7),
+        (ExecutorAccepted(EXECUTOR, 6, METADATA), 7),
+        (ExecutorAccepted(EXECUTOR, 8, METADATA), 8),
+    ],
+)
+def test_the_newest_launch_of_an_executor_is_recovered(record: Record, fence: int) -> None:
+    before = agent_with_executor().state
+    state, _ = recover([*records_of(before), record], before.rules, before.info)
+    assert state.executors[EXECUTOR].fence == fence
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        StatusesAcknowledged(KEY, 6, (uuid(1),)),
+        StatusesAcknowledged(OTHER, 7, (uuid(1),)),
+        StatusReported(report(1, TaskState.FINISHED, fence=6)),
+    ],
+)
+def test_records_of_another_launch_do_not_affect_a_task(record: Record) -> None:
+    before = agent_with_executor().state
+    state, _ = recover([*records_of(before), record], before.rules, before.info)
+    assert state.tasks[KEY].is_live
+    assert not state.tasks[KEY].acknowledged
+
+
+def test_an_acknowledgement_is_remembered_for_the_executor_across_a_restart() -> None:
+    before = agent_with_executor().state
+    records = [*records_of(before), StatusReported(STARTING), ReportsAcknowledged((STARTING.uuid,))]
+    state, _ = recover(records, before.rules, before.info)
+    assert STARTING.uuid in state.tasks[KEY].acknowledged

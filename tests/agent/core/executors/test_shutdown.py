@@ -1,15 +1,19 @@
 """The end of executors, and of their tasks."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.agent.one_agent import (
     KEY,
     LINK,
     OTHER,
     RULES,
+    feed,
+    last_report,
     of_type,
     on_disk,
     records_in,
+    restart,
     said,
     welcomed_agent,
 )
@@ -18,6 +22,7 @@ from tests.harness.agent.one_executor import (
     FENCE,
     agent_with_executor,
     agent_with_starting_executor,
+    executor_started,
     reports,
     run_by,
     subscribes,
@@ -194,3 +199,52 @@ def test_it_has_the_variables_that_executors_of_mesos_need() -> None:
 )
 def test_durations_have_the_format_of_mesos(milliseconds: int, text: str) -> None:
     assert format_mesos_duration(milliseconds) == text
+
+
+def test_a_second_shutdown_changes_nothing() -> None:
+    agent = agent_with_executor()
+    assert told(said(agent, ShutDownExecutor(*EXECUTOR))) == [Shutdown()]
+    assert told(said(agent, ShutDownExecutor(*EXECUTOR))) == []
+
+
+@pytest.mark.parametrize(
+    ("asked", "state"),
+    [(ev.StopReason.BY_ORDER, TaskState.FAILED), (ev.StopReason.AGENT_STOPS, TaskState.LOST)],
+)
+def test_the_reason_for_a_shutdown_survives_a_restart(
+    asked: ev.StopReason, state: TaskState
+) -> None:
+    agent = restart(agent_with_executor())
+    feed(agent, replace(executor_started(), asked=asked), EXIT)
+    assert last_report(agent).state is state
+
+
+def test_the_tasks_of_an_executor_that_is_missing_after_a_reboot_may_have_run() -> None:
+    agent = restart(agent_with_executor())
+    agent.state.info = replace(agent.state.info, boot_id="boot-2")
+    feed(agent, ev.ProcessMissing(EXECUTOR.process_key, FENCE))
+    assert last_of(agent) == (TaskState.LOST, StatusReason.AGENT_RESTARTED)
+
+
+def test_an_executor_without_checkpoints_is_shut_down_with_the_agent() -> None:
+    agent = welcomed_agent()
+    [run] = run_by().tasks
+    said(agent, ev.RunTasks((replace(run, ends_with_agent=True, framework=None),)))
+    on_disk(agent)
+    feed(agent, executor_started())
+    subscribes(agent)
+    assert told(feed(agent, ev.StopRequested())) == [Shutdown()]
+    agent = restart(agent)
+    assert of_type(
+        feed(agent, replace(executor_started(), asked=ev.StopReason.AGENT_STOPS)), KillProcess
+    )
+    feed(agent, EXIT)
+    assert last_report(agent).state is TaskState.LOST
+
+
+def test_late_messages_about_an_executor_that_has_exited_are_dropped() -> None:
+    agent = agent_with_executor()
+    feed(agent, EXIT)
+    assert feed(agent, ExecutorUnsubscribed(EXECUTOR, 1)) == []
+    assert said(agent, agent_link.ExecutorMessage(*EXECUTOR, b"late")) == []
+    assert feed(agent, ev.VolumesLinked(OTHER, FENCE)) == []

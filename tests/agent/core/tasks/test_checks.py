@@ -1,5 +1,6 @@
 """Checks and time limits of running tasks."""
 
+import pytest
 from msgspec.structs import replace
 
 from tests.harness.agent.one_agent import (
@@ -7,10 +8,14 @@ from tests.harness.agent.one_agent import (
     INFO,
     KEY,
     LINK,
+    OTHER,
     RULES,
     CountedStamps,
+    feed,
+    last_report,
     of_type,
     on_disk,
+    restart,
     said,
     started,
     task_info,
@@ -22,12 +27,14 @@ from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import AgentEffect, KillProcess, RunProbe, TerminateProcess
 from trimast.agent.core.events import ProbeCompleted
 from trimast.agent.core.recovery import recover
+from trimast.agent.core.tasks.checks import TICK_MS
 from trimast.agent.core.tasks.task import ProbePurpose
 from trimast.agent.core.write_ahead import records_of
-from trimast.model.agent_link import RunTask
+from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
-from trimast.model.status_update import StatusReason, StatusUpdate
+from trimast.model.ids import TaskKey
+from trimast.model.status_update import StatusReason
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
@@ -68,10 +75,6 @@ def tries(agent: Agent, now_ms: int) -> list[AgentEffect]:
     return of_type(agent.handle(ev.DeadlinePassed(), now_ms), RunProbe)
 
 
-def last(agent: Agent) -> StatusUpdate:
-    return agent.state.tasks[KEY].stream.unacknowledged[-1]
-
-
 def reports(agent: Agent) -> int:
     return agent.state.tasks[KEY].stream.newest
 
@@ -97,7 +100,7 @@ def test_health_is_reported_when_it_changes() -> None:
     agent = agent_with(healthy_task())
     tries(agent, 1_000)
     ended(agent, 1_100, is_healthy=True)
-    report = last(agent)
+    report = last_report(agent)
     assert (report.state, report.healthy) == (TaskState.RUNNING, True)
     assert report.reason is StatusReason.TASK_HEALTH_CHECK_STATUS_UPDATED
     made = reports(agent)
@@ -106,7 +109,7 @@ def test_health_is_reported_when_it_changes() -> None:
     assert reports(agent) == made
     tries(agent, 2_200)
     ended(agent, 2_300, is_healthy=False)
-    assert (last(agent).healthy, last(agent).message) == (False, "why")
+    assert (last_report(agent).healthy, last_report(agent).message) == (False, "why")
 
 
 def test_failures_in_the_grace_period_count_only_after_a_success() -> None:
@@ -117,7 +120,7 @@ def test_failures_in_the_grace_period_count_only_after_a_success() -> None:
     assert reports(agent) == made
     tries(agent, 3_500)
     ended(agent, 3_501, is_healthy=False)
-    assert last(agent).healthy is False
+    assert last_report(agent).healthy is False
 
 
 def test_too_many_failures_in_a_row_kill_the_task() -> None:
@@ -127,7 +130,7 @@ def test_too_many_failures_in_a_row_kill_the_task() -> None:
     tries(agent, 4_500)
     assert of_type(ended(agent, 4_500, is_healthy=False), TerminateProcess) != []
     agent.handle(ev.ProcessExited(KEY, FENCE, None, 15), 4_600)
-    assert (last(agent).state, last(agent).healthy) == (TaskState.KILLED, False)
+    assert (last_report(agent).state, last_report(agent).healthy) == (TaskState.KILLED, False)
     assert tries(agent, 60_000) == []
 
 
@@ -140,13 +143,13 @@ def test_a_success_resets_the_count_of_failures() -> None:
 
 def test_changed_check_results_are_reported_and_never_kill_the_task() -> None:
     agent = agent_with(replace(task_info(), check=CHECK))
-    assert last(agent).check == CheckResult(ProbeKind.HTTP)
+    assert last_report(agent).check == CheckResult(ProbeKind.HTTP)
     for now_ms, code, made in ((1_000, 500, 3), (1_500, 500, 3), (2_000, 200, 4)):
         tries(agent, now_ms)
         ended(agent, now_ms, False, ProbePurpose.CHECK, code)
         assert reports(agent) == made
-        assert last(agent).check == CheckResult(ProbeKind.HTTP, status_code=code)
-        assert last(agent).reason is StatusReason.TASK_CHECK_STATUS_UPDATED
+        assert last_report(agent).check == CheckResult(ProbeKind.HTTP, status_code=code)
+        assert last_report(agent).reason is StatusReason.TASK_CHECK_STATUS_UPDATED
 
 
 def test_a_late_result_is_ignored() -> None:
@@ -171,7 +174,7 @@ def test_a_task_that_exceeds_its_run_time_is_killed_and_failed() -> None:
     forced = agent.handle(ev.DeadlinePassed(), 10_000 + RULES.kill_grace_ms)
     assert of_type(forced, KillProcess) == [KillProcess(KEY, FENCE)]
     agent.handle(ev.ProcessExited(KEY, FENCE, None, 9), 14_000)
-    report = last(agent)
+    report = last_report(agent)
     assert report.state is TaskState.FAILED
     assert report.reason is StatusReason.MAX_COMPLETION_TIME_REACHED
 
@@ -179,7 +182,7 @@ def test_a_task_that_exceeds_its_run_time_is_killed_and_failed() -> None:
 def test_a_task_that_exits_in_time_has_finished() -> None:
     agent = agent_with(replace(task_info(), max_completion_ms=10_000))
     agent.handle(ev.ProcessExited(KEY, FENCE, 0, None), 9_000)
-    assert last(agent).state is TaskState.FINISHED
+    assert last_report(agent).state is TaskState.FINISHED
     assert of_type(agent.handle(ev.DeadlinePassed(), 10_000), TerminateProcess) == []
 
 
@@ -205,7 +208,7 @@ def test_a_task_that_exits_after_its_run_time_was_over_has_failed() -> None:
     agent = agent_with(replace(task_info(), max_completion_ms=10_000))
     agent = back(agent, 12_000, ev.StopReason.AGENT_STOPS)
     agent.handle(ev.ProcessExited(KEY, FENCE, None, 15), 12_100)
-    assert last(agent).reason is StatusReason.MAX_COMPLETION_TIME_REACHED
+    assert last_report(agent).reason is StatusReason.MAX_COMPLETION_TIME_REACHED
 
 
 def test_checks_continue_at_once_after_a_restart() -> None:
@@ -219,3 +222,59 @@ def test_a_paused_task_is_not_checked() -> None:
     assert tries(agent, 1_000) == []
     agent.handle(ev.ProcessPaused(KEY, FENCE, False), 1_200)
     assert len(tries(agent, 1_500)) == 1
+
+
+@pytest.mark.parametrize(
+    ("key", "purpose", "before"),
+    [
+        (OTHER, ProbePurpose.HEALTH, ()),
+        (KEY, ProbePurpose.CHECK, ()),
+        (KEY, ProbePurpose.HEALTH, (ev.ProcessExited(KEY, FENCE, 0, None),)),
+        (KEY, ProbePurpose.HEALTH, (ev.StopRequested(end_tasks=True),)),
+    ],
+)
+def test_a_result_that_no_running_task_waits_for_is_ignored(
+    key: TaskKey, purpose: ProbePurpose, before: tuple[ev.AgentEvent, ...]
+) -> None:
+    agent = agent_with(healthy_task())
+    tries(agent, 1_000)
+    feed(agent, *before, now_ms=1_000)
+    count = reports(agent)
+    result = CheckResult(ProbeKind.HTTP, status_code=200)
+    agent.handle(ProbeCompleted(key, FENCE, purpose, 1, result, is_healthy=True), 1_100)
+    assert reports(agent) == count
+
+
+def test_no_check_begins_while_the_agent_stops_the_task() -> None:
+    agent = agent_with(healthy_task())
+    agent.handle(ev.StopRequested(end_tasks=True), 999)
+    assert tries(agent, 1_000) == []
+
+
+LIMITED = replace(task_info(), max_completion_ms=500)
+
+
+@pytest.mark.parametrize(
+    ("task", "ran_ms", "state"),
+    [
+        (LIMITED, 499, TaskState.LOST),
+        (LIMITED, 500, TaskState.FAILED),
+        (task_info(), 500, TaskState.LOST),
+        (healthy_task(), 500, TaskState.LOST),
+    ],
+)
+def test_a_task_signalled_before_a_restart_fails_only_if_its_time_is_up(
+    task: TaskInfo, ran_ms: int, state: TaskState
+) -> None:
+    agent = restart(agent_with(task))
+    found = replace(started(), asked=ev.StopReason.AGENT_STOPS)
+    vanished = ev.ProcessVanished(KEY, FENCE, ev.VanishReason.LAUNCHER_DIED)
+    feed(agent, found, vanished, now_ms=found.start_ticks * TICK_MS + ran_ms)
+    assert last_report(agent).state is state
+
+
+def test_a_time_limit_is_not_blamed_for_an_earlier_kill() -> None:
+    agent = agent_with(LIMITED)
+    said(agent, ev.KillTasks((KillTask(*KEY, 60_000),)))
+    feed(agent, ev.DeadlinePassed(), ev.ProcessExited(KEY, FENCE, 3, None), now_ms=2_000)
+    assert last_report(agent).message == "Command exited with status 3"

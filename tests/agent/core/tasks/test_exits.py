@@ -1,24 +1,44 @@
 """The final state of a task follows from the end of its process."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.agent.one_agent import (
     FINISHED,
     KEY,
     LINK,
     agent_with_running_task,
+    feed,
+    last_report,
     on_disk,
     records_in,
     report,
+    restart,
+    run_order,
     said,
+    started,
+    welcomed_agent,
 )
 from trimast.agent.core.effects import WriteRecords
-from trimast.agent.core.events import KillTasks, MemoryExceeded, ProcessExited, StopRequested
+from trimast.agent.core.events import (
+    AgentEvent,
+    KillTasks,
+    MemoryExceeded,
+    ProcessExited,
+    ProcessMissing,
+    ProcessVanished,
+    RunTasks,
+    StartFailed,
+    StopRequested,
+    VanishReason,
+)
 from trimast.agent.core.log_effects import LogTaskFinished
 from trimast.agent.core.records import StatusReported
 from trimast.model.agent_link import KillTask, StatusReports
+from trimast.model.ids import TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources
-from trimast.model.status_update import StatusReason
+from trimast.model.status_update import NO_SUMMARY, StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 FAILED = StatusReason.COMMAND_EXECUTOR_FAILED
@@ -100,3 +120,39 @@ def test_a_task_that_exited_because_the_agent_stops_is_lost() -> None:
     [note, _write] = agent.handle(ProcessExited(KEY, 7, None, 15), 0)
     how = "Command terminated with signal Terminated because the agent was stopped"
     assert note == LogTaskFinished(KEY, 7, TaskState.LOST, how, StatusReason.AGENT_RESTARTED)
+
+
+def test_a_task_that_vanishes_while_the_agent_stops_is_lost() -> None:
+    agent = agent_with_running_task()
+    feed(agent, StopRequested(end_tasks=True), ProcessVanished(KEY, 7, VanishReason.LAUNCHER_DIED))
+    assert last_report(agent).state is TaskState.LOST
+
+
+@pytest.mark.parametrize("outcome", [ProcessMissing(KEY, 7), StartFailed(KEY, 7, "no")])
+def test_a_task_that_never_ran_is_dropped_when_the_agent_stops(outcome: AgentEvent) -> None:
+    agent = welcomed_agent()
+    said(agent, run_order())
+    on_disk(agent)
+    agent = restart(agent)
+    feed(agent, StopRequested(end_tasks=True), outcome)
+    assert last_report(agent).state is TaskState.DROPPED
+
+
+@pytest.mark.parametrize(
+    ("merges", "output", "line"), [(True, "out", "out"), (True, "", "err"), (False, "out", "err")]
+)
+def test_the_last_error_line_comes_from_merged_output(merges: bool, output: str, line: str) -> None:
+    agent = welcomed_agent()
+    key = TaskKey(JOBS, TaskId("j.0.0"))
+    [run] = run_order(key).tasks
+    said(agent, RunTasks((replace(run, options=replace(run.options, merges_stderr=merges)),)))
+    on_disk(agent)
+    summary = replace(NO_SUMMARY, last_error_line="err")
+    feed(
+        agent,
+        started(key),
+        ProcessExited(key, 7, 1, None, summary=summary, last_output_line=output),
+    )
+    reported = last_report(agent, key).summary
+    assert reported is not None
+    assert reported.last_error_line == line

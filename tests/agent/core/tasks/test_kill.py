@@ -14,6 +14,8 @@ from tests.harness.agent.one_agent import (
     STARTING,
     CountedStamps,
     agent_with_running_task,
+    feed,
+    last_report,
     of_type,
     on_disk,
     report,
@@ -27,14 +29,7 @@ from trimast.agent.core import effects as fx
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import PauseProcess, ReleaseSandbox, StartProcess, TerminateProcess
-from trimast.agent.core.events import (
-    DeadlinePassed,
-    KillTasks,
-    PauseTasks,
-    ProcessExited,
-    ProcessPaused,
-    StartFailed,
-)
+from trimast.agent.core.events import DeadlinePassed, PauseTasks, StartFailed
 from trimast.agent.core.log_effects import LogTaskFinished, OrderRefusal, RefuseOrder
 from trimast.agent.core.records import StatusReported
 from trimast.agent.core.recovery import recover
@@ -51,8 +46,8 @@ TERMINATE = fx.TerminateProcess(KEY, 7)
 FORCE = fx.KillProcess(KEY, 7)
 
 
-def kill(grace_ms: int | None = None) -> KillTasks:
-    return KillTasks((KillTask(*KEY, grace_ms),))
+def kill(grace_ms: int | None = None) -> ev.KillTasks:
+    return ev.KillTasks((KillTask(*KEY, grace_ms),))
 
 
 @pytest.mark.parametrize(
@@ -77,7 +72,7 @@ def test_without_a_grace_period_a_task_is_killed_at_once() -> None:
 def test_a_task_that_exits_in_time_gets_no_sigkill() -> None:
     agent = agent_with_running_task()
     said(agent, kill())
-    agent.handle(ProcessExited(KEY, 7, None, 15), 10)
+    agent.handle(ev.ProcessExited(KEY, 7, None, 15), 10)
     assert of_type(agent.handle(DeadlinePassed(), 9_000), fx.KillProcess) == []
 
 
@@ -150,14 +145,14 @@ def test_killing_an_unknown_task_is_refused() -> None:
 
 def test_killing_a_finished_task_does_nothing() -> None:
     agent = agent_with_running_task()
-    agent.handle(ProcessExited(KEY, 7, 0, None), 0)
+    agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
     assert said(agent, kill()) == []
 
 
 def test_no_timer_is_left_after_a_killed_task() -> None:
     agent = agent_with_running_task()
     said(agent, kill())
-    agent.handle(ProcessExited(KEY, 7, None, 15), 10)
+    agent.handle(ev.ProcessExited(KEY, 7, None, 15), 10)
     assert not agent.state.timers.is_set(Timer(TimerKind.KILL, KEY))
 
 
@@ -249,7 +244,7 @@ def pause(paused: bool = True, key: TaskKey = KEY) -> PauseTasks:
 
 def told(agent: Agent, paused: bool) -> list[object]:
     """The effects after the process was paused."""
-    effects = agent.handle(ProcessPaused(KEY, 7, paused), 0)
+    effects = agent.handle(ev.ProcessPaused(KEY, 7, paused), 0)
     return [*effects[1:], *on_disk(agent)] if effects else []
 
 
@@ -275,5 +270,19 @@ def test_an_unknown_task_is_not_paused() -> None:
 @pytest.mark.parametrize("paused", [True, False])
 def test_a_task_that_is_being_killed_is_not_paused(paused: bool) -> None:
     agent = agent_with_running_task()
-    said(agent, KillTasks((KillTask(*KEY, None),)))
+    said(agent, ev.KillTasks((KillTask(*KEY, None),)))
     assert said(agent, pause(paused)) == [RefuseOrder(OrderRefusal.NOT_RUNNING, EPOCH, KEY, 7)]
+
+
+def test_a_kill_order_takes_precedence_over_the_stop_of_the_agent() -> None:
+    agent = agent_with_running_task()
+    feed(agent, ev.StopRequested(end_tasks=True))
+    said(agent, ev.KillTasks((KillTask(*KEY, None),)))
+    feed(agent, ev.ProcessExited(KEY, 7, None, 15))
+    assert last_report(agent).state is TaskState.KILLED
+
+
+def test_a_pause_that_completes_after_the_exit_is_not_reported() -> None:
+    agent = agent_with_running_task()
+    feed(agent, ev.ProcessExited(KEY, 7, 0, None), ev.ProcessPaused(KEY, 7, paused=True))
+    assert last_report(agent).state is TaskState.FINISHED

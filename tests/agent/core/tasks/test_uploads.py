@@ -5,6 +5,8 @@ import pytest
 from tests.harness.agent.one_agent import (
     AGENT,
     feed,
+    last_report,
+    of_type,
     on_disk,
     said,
     started,
@@ -16,6 +18,7 @@ from trimast.agent.core.effects import LimitUpload, UploadResults
 from trimast.agent.core.events import (
     DeadlinePassed,
     KillTasks,
+    MemoryExceeded,
     ProcessExited,
     RunTasks,
     UploadEnded,
@@ -26,7 +29,7 @@ from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
 from trimast.model.jobs.results import ResultPlan
-from trimast.model.status_update import StatusUpdate, Upload
+from trimast.model.status_update import Upload
 from trimast.model.task_lifecycle import TaskState
 
 KEY = TaskKey(JOBS, TaskId("j.0.0"))
@@ -41,10 +44,6 @@ def running(plan: ResultPlan = PLAN) -> Agent:
     on_disk(agent)
     feed(agent, started(KEY))
     return agent
-
-
-def latest(agent: Agent) -> StatusUpdate:
-    return agent.state.tasks[KEY].stream.unacknowledged[-1]
 
 
 @pytest.mark.parametrize(
@@ -67,9 +66,9 @@ def test_the_report_waits_for_the_upload(
 ) -> None:
     agent = running()
     assert agent.handle(ProcessExited(KEY, 7, exit_code, None), 0) == [UPLOAD]
-    assert latest(agent).state is TaskState.RUNNING
+    assert last_report(agent, KEY).state is TaskState.RUNNING
     agent.handle(UploadEnded(KEY, 7, error, missing), 0)
-    report = latest(agent)
+    report = last_report(agent, KEY)
     assert report.summary is not None
     assert (report.state, report.exit_code, report.summary.upload) == (state, exit_code, upload)
     assert report.message.endswith(ending)
@@ -81,7 +80,7 @@ def test_a_kill_gives_an_upload_the_grace_period(error: str, state: TaskState) -
     agent.handle(ProcessExited(KEY, 7, 0, None), 0)
     assert said(agent, KILL) == [LimitUpload(KEY, 7, 500)]
     agent.handle(UploadEnded(KEY, 7, error), 0)
-    assert latest(agent).state is state
+    assert last_report(agent, KEY).state is state
 
 
 def test_a_killed_task_has_little_time_for_its_upload() -> None:
@@ -99,7 +98,7 @@ def test_a_short_task_reports_once_despite_its_upload() -> None:
     agent.handle(ProcessExited(KEY, 7, 0, None), 0)
     assert not any(agent.handle(DeadlinePassed(), now_ms) for now_ms in range(20, 200, 20))
     agent.handle(UploadEnded(KEY, 7), 200)
-    assert latest(agent).sequence == 1
+    assert last_report(agent, KEY).sequence == 1
 
 
 def test_a_restarted_agent_repeats_the_upload() -> None:
@@ -107,3 +106,26 @@ def test_a_restarted_agent_repeats_the_upload() -> None:
     agent.handle(ProcessExited(KEY, 7, 0, None), 0)
     state, _ = recover(records_of(agent.state), agent.state.rules, agent.state.info)
     assert UPLOAD in feed(Agent(state, agent.stamps), started(KEY), ProcessExited(KEY, 7, 0, None))
+
+
+@pytest.mark.parametrize("exit_code", [0, 3])
+def test_without_a_store_outputs_are_checked_only_after_a_success(exit_code: int) -> None:
+    agent = running(ResultPlan(("out",), "", ""))
+    effects = agent.handle(ProcessExited(KEY, 7, exit_code, None), 0)
+    assert bool(of_type(effects, UploadResults)) is (exit_code == 0)
+    assert not agent.state.tasks[KEY].holds_resources
+
+
+def test_a_kill_does_not_excuse_a_missing_output() -> None:
+    agent = running()
+    agent.handle(ProcessExited(KEY, 7, 0, None), 0)
+    said(agent, KILL)
+    agent.handle(UploadEnded(KEY, 7, missing=("out",)), 0)
+    assert last_report(agent, KEY).state is TaskState.FAILED
+
+
+def test_a_killed_task_gets_no_advice_about_its_memory() -> None:
+    agent = running()
+    said(agent, KILL)
+    feed(agent, ProcessExited(KEY, 7, 3, None, MemoryExceeded(None, 0, 0)), UploadEnded(KEY, 7))
+    assert last_report(agent, KEY).message == "Command exited with status 3"
