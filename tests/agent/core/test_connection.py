@@ -285,3 +285,53 @@ def test_a_stop_sends_no_signal_to_a_task_that_has_finished() -> None:
     agent = agent_with_running_task()
     feed(agent, ev.ProcessExited(KEY, 7, 0, None))
     assert not of_type(feed(agent, ev.StopRequested(end_tasks=True)), TerminateProcess)
+
+
+def test_the_master_timeout_follows_the_welcome_and_ends_with_the_link() -> None:
+    agent = welcomed_agent()
+    feed(agent, ev.LinkClosed(LINK, "reset"))
+    assert not agent.state.timers.is_set(Timer(TimerKind.MASTER_TIMEOUT))
+    feed(agent, ev.LinkOpened(LinkId(2)))
+    effects = said(agent, replace(welcome(), link_timeout_ms=1))
+    assert agent.next_deadline_ms() == 1
+    assert not of_type(effects, agent_link.Inventory)
+
+
+def test_an_inventory_is_not_sent_for_the_welcome_of_an_earlier_link() -> None:
+    agent = new_agent()
+    feed(agent, ev.LinkOpened(LINK))
+    said(agent, welcome(send_inventory=True))
+    on_disk(agent)
+    feed(agent, ev.LinkClosed(LINK, "reset"), ev.LinkOpened(LinkId(2)))
+    assert not of_type(on_disk(agent), agent_link.Inventory)
+
+
+def test_orders_of_a_closed_link_are_dropped() -> None:
+    agent = welcomed_agent()
+    said(agent, run_order(), epoch=EPOCH + 1)
+    feed(agent, ev.LinkClosed(LINK, "reset"), ev.LinkOpened(LinkId(2)))
+    feed(agent, ev.OrderReceived(LINK, EPOCH + 1, run_order()))
+    assert not agent.state.held_orders
+
+
+def test_an_order_waits_until_its_own_epoch_is_on_disk() -> None:
+    agent = welcomed_agent()
+    said(agent, run_order(), epoch=EPOCH + 1)
+    first_batch = agent.state.batch_id
+    said(agent, run_order(OTHER, 8), epoch=EPOCH + 2)
+    feed(agent, ev.RecordsWritten(first_batch))
+    assert OTHER not in agent.state.tasks
+
+
+def test_reports_are_neither_sent_nor_repeated_before_the_welcome() -> None:
+    agent = agent_with_running_task()
+    now_ms = agent.state.rules.resend_max_ms
+    feed(agent, ev.LinkClosed(LINK, "reset"), ev.LinkOpened(LinkId(2)), now_ms=now_ms)
+    effects = feed(agent, ev.ProcessExited(KEY, 7, 0, None), ev.DeadlinePassed(), now_ms=now_ms)
+    assert not of_type(effects + on_disk(agent, now_ms), agent_link.StatusReports)
+
+
+def test_a_stop_that_waits_for_a_task_has_a_deadline() -> None:
+    agent = agent_with_running_task()
+    feed(agent, ev.StopRequested(end_tasks=True))
+    assert agent.state.timers.is_set(Timer(TimerKind.STOP))

@@ -13,19 +13,23 @@ from tests.harness.agent.one_agent import (
     agent_with_running_task,
     of_type,
     on_disk,
+    records_in,
     run_order,
     said,
     started,
     welcome,
     welcomed_agent,
 )
+from tests.harness.agent.one_executor import agent_with_executor
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import AgentEffect, FindProcess
 from trimast.agent.core.failures import CRASH_MESSAGE, give_up, split_suspect_order, tasks_of
+from trimast.agent.core.records import TaskAccepted
 from trimast.agent.core.recovery import recover
+from trimast.agent.core.tasks.reports import forget
 from trimast.agent.core.write_ahead import records_of
-from trimast.model.agent_link import KillTask
+from trimast.model.agent_link import KillTask, PauseTask
 from trimast.model.ids import LaunchId
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -97,3 +101,24 @@ def test_a_task_is_given_up_once() -> None:
 def test_an_agent_without_an_id_has_no_tasks() -> None:
     state, found = recover([], RULES, INFO)
     assert give_up(state, [LaunchId(KEY, 7)], found, CountedStamps()) == found
+
+
+@pytest.mark.parametrize(
+    "order", [KILL, ev.PauseTasks((PauseTask(*KEY, True), PauseTask(*OTHER, True)))]
+)
+def test_an_order_without_suspects_stays_whole(order: ev.Order) -> None:
+    assert split_suspect_order(order, []) == [order]
+
+
+def test_a_refused_task_is_recorded_and_refused_only_once() -> None:
+    agent, effects = restarted(welcomed_agent(), LaunchId(KEY, 7))
+    assert TaskAccepted(KEY, 7) in records_in(effects)
+    forget(agent.state, agent.state.tasks[KEY])
+    agent, _ = restarted(agent, LaunchId(KEY, 7))
+    assert not agent.state.tasks
+
+
+def test_a_later_launch_and_the_task_of_an_executor_are_spared() -> None:
+    for before, fence in ((agent_with_running_task(), 6), (agent_with_executor(), 7)):
+        agent, _ = restarted(before, LaunchId(KEY, fence))
+        assert agent.state.tasks[KEY].is_live

@@ -9,6 +9,7 @@ from trimast.agent.core.reconfiguration import Reconfiguration, describe, forbid
 from trimast.agent.core.records import AgentConfigured, AgentRegistered, Record
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.state import AgentState
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.attributes import attributes_from_text
 from trimast.model.resource_syntax import resources_from_text
 
@@ -74,3 +75,18 @@ def test_the_next_restart_compares_with_the_changed_settings() -> None:
     state = restarted("cpus:8", "a:b")
     assert describe(state) == [WriteRecords(1, (AgentConfigured("cpus:8", (("a", "b"),)),))]
     assert describe(state) == []
+
+
+def test_unchanged_resources_are_not_named_among_the_changes() -> None:
+    state = restarted(RESOURCES, "rack:r1;gpu:no")
+    assert forbidden_changes(state, Reconfiguration.EQUAL) == "attribute gpu:no is new"
+
+
+def test_a_journal_without_settings_forbids_nothing() -> None:
+    state = state_with(RESOURCES, ATTRIBUTES, [AgentRegistered(AGENT), accepted()])
+    assert forbidden_changes(state, Reconfiguration.EQUAL) == ""
+
+
+def test_the_recorded_settings_survive_a_compaction() -> None:
+    state = state_with(MORE, ATTRIBUTES, records_of(restarted(RESOURCES, ATTRIBUTES)))
+    assert "resources were" in forbidden_changes(state, Reconfiguration.EQUAL)

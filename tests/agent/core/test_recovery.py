@@ -16,6 +16,7 @@ from tests.harness.agent.one_agent import (
     STARTING,
     CountedStamps,
     accepted,
+    agent_with_running_task,
     of_type,
     report,
     run_order,
@@ -32,6 +33,7 @@ from trimast.agent.core.log_effects import LogTaskFinished, LogTaskRecovered
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase, TaskMetadata
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask
 from trimast.model.status_update import StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
@@ -243,3 +245,17 @@ def test_the_numbers_of_reports_continue_after_a_restart() -> None:
         agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
         unacknowledged = agent.state.tasks[KEY].stream.unacknowledged
         assert [update.sequence for update in unacknowledged] == [3]
+
+
+def test_a_repeated_report_is_restored_once() -> None:
+    records = [*records_of(agent_with_running_task().state), rec.StatusReported(RUNNING)]
+    state, _ = recover(records, RULES, INFO)
+    assert list(state.tasks[KEY].stream.unacknowledged) == [STARTING, RUNNING]
+    assert state.tasks[KEY].holds_resources
+
+
+def test_a_repeated_record_does_not_revive_a_forgotten_task() -> None:
+    state, _ = recover(
+        [rec.AgentRegistered(AGENT), rec.TasksForgotten(((KEY, 7),)), accepted()], RULES, INFO
+    )
+    assert not state.tasks

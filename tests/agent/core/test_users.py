@@ -102,3 +102,9 @@ def test_a_network_check_needs_no_user() -> None:
     check = Check(Probe(ProbeKind.HTTP, port=80), delay_ms=0, interval_ms=500, timeout_ms=200)
     run = replace(run, task=replace(run.task, check=check))
     assert TaskUsers((run.user,)).validate_task(run) is None
+
+
+def test_an_owner_has_no_dedicated_user_by_default() -> None:
+    [run] = run_order().tasks
+    run = replace(run, user="", owner="ann")
+    assert TaskUsers(default="nobody").with_default(run).user == "nobody"

@@ -2,7 +2,10 @@
 
 from dataclasses import replace
 
+import pytest
+
 from tests.harness.agent.one_agent import (
+    ADDRESS,
     AGENT,
     FRAMEWORK,
     INFO,
@@ -11,6 +14,8 @@ from tests.harness.agent.one_agent import (
     OTHER,
     RULES,
     CountedStamps,
+    feed,
+    last_report,
     of_type,
     on_disk,
     said,
@@ -61,7 +66,7 @@ from trimast.model.agent_link import (
     StatusReports,
 )
 from trimast.model.checks import CheckResult, ProbeKind
-from trimast.model.status_update import StatusReason
+from trimast.model.status_update import GPUS_LABEL, StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -232,3 +237,30 @@ def test_messages_of_the_executor_are_sent_over_the_link() -> None:
     assert agent.handle(said_something, 0) == [MessageFromExecutor(LINK, *EXECUTOR, b"hi")]
     agent.handle(LinkClosed(LINK, "cut"), 0)
     assert of_type(agent.handle(said_something, 0), MessageFromExecutor) == []
+
+
+@pytest.mark.parametrize(("named", "address"), [("", ADDRESS), ("10.9.9.9", "10.9.9.9")])
+def test_an_executor_may_name_its_address_but_not_its_gpus(named: str, address: str) -> None:
+    agent = agent_with_executor()
+    labels = ((GPUS_LABEL, "0"), ("color", "red"))
+    running = replace(status(1, TaskState.RUNNING), ip_address=named, labels=labels)
+    feed(agent, ExecutorReported(EXECUTOR, running))
+    update = last_report(agent)
+    assert update.container is not None
+    assert (update.container.ip_address, update.labels) == (address, labels[1:])
+
+
+def test_an_idle_executor_may_subscribe_again() -> None:
+    agent = agent_with_executor()
+    reports(agent, 1, TaskState.FINISHED)
+    assert Shutdown() not in told(subscribes(agent, 2))
+
+
+def test_an_acknowledgement_for_an_absent_executor_is_kept_until_it_subscribes() -> None:
+    agent = agent_with_executor()
+    reports(agent, 1, TaskState.RUNNING)
+    on_disk(agent)
+    feed(agent, ExecutorUnsubscribed(EXECUTOR, 1))
+    assert told(said(agent, ReportsTaken((uuid(1),)))) == []
+    subscribes(agent, 2)
+    assert not agent.state.tasks[KEY].acknowledged

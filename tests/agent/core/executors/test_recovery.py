@@ -11,6 +11,7 @@ from tests.harness.agent.one_agent import (
     CountedStamps,
     records_in,
     report,
+    restart,
     said,
     uuid,
     welcomed_agent,
@@ -95,3 +96,18 @@ def test_an_acknowledgement_is_remembered_for_the_executor_across_a_restart() ->
     records = [*records_of(before), StatusReported(STARTING), ReportsAcknowledged((STARTING.uuid,))]
     state, _ = recover(records, before.rules, before.info)
     assert STARTING.uuid in state.tasks[KEY].acknowledged
+
+
+def test_an_executor_that_had_ended_is_recovered_as_completed() -> None:
+    before = agent_with_executor().state
+    state, _ = recover([*records_of(before), ExecutorEnded(EXECUTOR, 7)], before.rules, before.info)
+    assert not state.executors
+    assert len(state.completed.frameworks[KEY.framework_id]) == 1
+
+
+@pytest.mark.parametrize("task_state", [TaskState.STAGING, TaskState.STARTING])
+def test_a_restart_does_not_make_a_task_running(task_state: TaskState) -> None:
+    agent = agent_with_executor()
+    if task_state is not TaskState.STAGING:
+        reports(agent, 1, task_state)
+    assert restart(agent).state.tasks[KEY].state is task_state

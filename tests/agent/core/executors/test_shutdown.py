@@ -31,11 +31,18 @@ from tests.harness.agent.one_executor import (
 )
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent
-from trimast.agent.core.effects import KillProcess, ReleaseSandbox, TerminateProcess
+from trimast.agent.core.effects import (
+    CloseExecutorStream,
+    KillProcess,
+    ReleaseSandbox,
+    TerminateProcess,
+)
 from trimast.agent.core.events import ExecutorUnsubscribed
 from trimast.agent.core.executor_messages import Launch, Shutdown
 from trimast.agent.core.executors.shutdown import ProcessOutcome, executor_environment
+from trimast.agent.core.log_effects import LogExecutorEvent
 from trimast.agent.core.records import ExecutorEnded
+from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model import agent_link
 from trimast.model.agent_link import KillTask, ShutDownExecutor
 from trimast.model.status_update import StatusReason, StatusSource
@@ -248,3 +255,26 @@ def test_late_messages_about_an_executor_that_has_exited_are_dropped() -> None:
     assert feed(agent, ExecutorUnsubscribed(EXECUTOR, 1)) == []
     assert said(agent, agent_link.ExecutorMessage(*EXECUTOR, b"late")) == []
     assert feed(agent, ev.VolumesLinked(OTHER, FENCE)) == []
+
+
+def test_an_exit_is_logged_and_leaves_no_stream_or_timer() -> None:
+    agent = agent_with_executor()
+    said(agent, ShutDownExecutor(*EXECUTOR))
+    effects = feed(agent, EXIT)
+    assert CloseExecutorStream(EXECUTOR, 1) in effects
+    assert of_type(effects, LogExecutorEvent)
+    assert not agent.state.timers.is_set(Timer(TimerKind.EXECUTOR_KILL, EXECUTOR))
+    assert last_report(agent).executor_id == EXECUTOR.executor_id
+
+
+def test_an_executor_that_subscribes_too_late_gets_no_task() -> None:
+    agent = agent_with_starting_executor()
+    feed(agent, ev.DeadlinePassed(), now_ms=RULES.executor_registration_ms)
+    assert told(subscribes(agent, now_ms=RULES.executor_registration_ms))[1:] == [Shutdown()]
+
+
+def test_other_events_do_not_prolong_the_life_of_an_idle_executor() -> None:
+    agent = agent_with_executor()
+    reports(agent, 1, TaskState.FINISHED)
+    on_disk(agent, RULES.executor_idle_ms - 1)
+    assert Shutdown() in told(feed(agent, ev.DeadlinePassed(), now_ms=RULES.executor_idle_ms))

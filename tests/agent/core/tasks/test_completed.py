@@ -11,9 +11,10 @@ from tests.harness.agent.one_agent import (
     said,
     uuid,
 )
-from tests.harness.agent.one_executor import EXECUTOR, FENCE, agent_with_executor, reports
+from tests.harness.agent.one_executor import EXECUTOR, FENCE, WHO, agent_with_executor, reports
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import ProcessExited
+from trimast.agent.core.state import KNOWN_FRAMEWORKS_MAX
 from trimast.agent.core.tasks.completed import (
     EXECUTORS_MAX,
     FRAMEWORKS_MAX,
@@ -21,7 +22,7 @@ from trimast.agent.core.tasks.completed import (
     CompletedExecutor,
 )
 from trimast.agent.core.tasks.task import Phase, Task, TaskMetadata
-from trimast.model.agent_link import ReportsTaken
+from trimast.model.agent_link import FrameworkChanged, ReportsTaken
 from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.task_lifecycle import TaskState
@@ -104,3 +105,14 @@ def test_the_oldest_executors_and_frameworks_are_forgotten() -> None:
     for framework in range(1, FRAMEWORKS_MAX + 1):
         completed.add_task(finished_task(framework, 0), None, is_executor_live=False)
     assert [*completed.frameworks] == [f"f{number}" for number in range(1, FRAMEWORKS_MAX + 1)]
+
+
+def test_the_least_recently_used_framework_is_forgotten_first() -> None:
+    agent = agent_with_executor()
+    assert agent.state.frameworks == {KEY.framework_id: WHO}
+    for number in range(KNOWN_FRAMEWORKS_MAX - 1):
+        agent.state.record_framework(FrameworkId(f"other-{number}"), WHO)
+    said(agent, FrameworkChanged(KEY.framework_id, WHO))
+    agent.state.record_framework(FrameworkId("newest"), WHO)
+    assert len(agent.state.frameworks) == KNOWN_FRAMEWORKS_MAX
+    assert KEY.framework_id in agent.state.frameworks

@@ -14,16 +14,18 @@ from tests.harness.agent.one_agent import (
     welcomed_agent,
 )
 from trimast.agent.core.dispatch import Agent
-from trimast.agent.core.effects import LimitUpload, UploadResults
+from trimast.agent.core.effects import LimitUpload, ReleaseSandbox, UploadResults
 from trimast.agent.core.events import (
     DeadlinePassed,
     KillTasks,
     MemoryExceeded,
     ProcessExited,
     RunTasks,
+    StopRequested,
     UploadEnded,
 )
 from trimast.agent.core.recovery import recover
+from trimast.agent.core.tasks.reports import forget
 from trimast.agent.core.tasks.uploads import STOPPED_UPLOAD_MS
 from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask, RunTask
@@ -129,3 +131,21 @@ def test_a_killed_task_gets_no_advice_about_its_memory() -> None:
     said(agent, KILL)
     feed(agent, ProcessExited(KEY, 7, 3, None, MemoryExceeded(None, 0, 0)), UploadEnded(KEY, 7))
     assert last_report(agent, KEY).message == "Command exited with status 3"
+
+
+def test_a_killed_task_stays_killed_through_a_stop_and_a_failed_upload() -> None:
+    agent = running()
+    said(agent, KILL)
+    feed(agent, StopRequested(end_tasks=True), ProcessExited(KEY, 7, None, 15))
+    feed(agent, UploadEnded(KEY, 7, "full"))
+    assert last_report(agent, KEY).state is TaskState.KILLED
+
+
+@pytest.mark.parametrize("error", ["", "full"])
+def test_a_sandbox_is_released_as_stored_only_after_a_successful_upload(error: str) -> None:
+    agent = running()
+    assert last_report(agent, KEY).summary is None
+    feed(agent, ProcessExited(KEY, 7, 0, None), UploadEnded(KEY, 7, error))
+    effects = forget(agent.state, agent.state.tasks[KEY], last_report(agent, KEY))
+    assert effects == [ReleaseSandbox(KEY, 7, not error)]
+    assert not agent.state.held_reports
