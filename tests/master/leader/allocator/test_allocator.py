@@ -2,10 +2,19 @@
 
 from collections.abc import Iterable
 
-from trimast.master.leader.allocator.allocator import Allocation, Allocator
-from trimast.master.registry.records import Participant
+import pytest
+
+from trimast.master.leader.allocator.allocator import (
+    RECONSIDERED_MAX,
+    Allocation,
+    Allocator,
+    is_worth_offering,
+)
+from trimast.master.leader.allocator.pacing import Prospect
+from trimast.master.registry.records import Participant, RoleRecord
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
+from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import NOTHING, Resources
 
 A1, A2, A3 = AgentId("a1"), AgentId("a2"), AgentId("a3")
@@ -148,3 +157,76 @@ def test_who_is_next_would_get_resources_that_become_free() -> None:
     assert is_next(0)
     allocator.wake(Participant(JOBS, "fits"))
     assert not is_next(0)
+
+
+@pytest.mark.parametrize(
+    ("name", "least"), [("cpus", 10), ("cpus(db)", 10), ("mem", 32_000), ("mem(db)", 32_000)]
+)
+def test_a_minimum_of_either_cpus_or_memory_is_worth_offering(name: str, least: int) -> None:
+    assert is_worth_offering(Resources.of({name: least}))
+    assert not is_worth_offering(Resources.of({name: least - 1, "disk": 1_000_000}))
+
+
+@pytest.mark.parametrize(
+    ("count", "is_swept"), [(RECONSIDERED_MAX, False), (RECONSIDERED_MAX + 1, True)]
+)
+def test_a_new_framework_sweeps_only_a_large_cluster(count: int, is_swept: bool) -> None:
+    allocator = an_allocator(AgentId(f"a{number}") for number in range(count))
+    allocator.candidates.clear()
+    allocator.add([F1])
+    assert allocator.pacer.can_sweep == is_swept
+    assert bool(allocator.candidates) != is_swept
+
+
+def test_an_offer_uses_up_the_ticket_from_a_sweep() -> None:
+    allocator = an_allocator([A1], F1)
+    allocator.pacer.give_ticket(F1, A1)
+    allocate(allocator, Free(A1))
+    assert not allocator.pacer.ticket_holders(A1)
+    allocator.pacer.begin_sweep(F1)
+    assert allocator.pacer.sweep(lambda *_: Prospect.WANTED, checks_max=10) == [A1]
+
+
+def test_a_removed_agent_is_neither_held_back_nor_paid_for() -> None:
+    allocator = an_allocator([A1], F1)
+    allocator.held_back[A1] = None
+    allocator.pacer.give_ticket(F1, A1)
+    allocator.remove_agent(A1)
+    assert allocator.take_held_back() == []
+    assert not allocator.pacer.ticket_holders(A1)
+
+
+def test_a_framework_is_removed_in_all_of_its_roles() -> None:
+    allocator = an_allocator([A1], F1, F2, DB)
+    allocator.remove_framework(F2.framework_id)
+    assert list(allocator.order.least_served()) == [F1]
+    assert not allocator.may_offer(DB, A1, NODE, now_ms=0)
+
+
+def test_a_call_stops_as_soon_as_its_checks_are_used_up() -> None:
+    allocator = an_allocator((A1, A2), F1)
+    assert list(allocator.allocate(Free(A1, A2), 0, checks_max=2)) == [(A1, F1, NODE)]
+
+
+def test_jobs_do_not_overtake_frameworks_on_agents_that_are_yet_to_be_examined() -> None:
+    allocator = an_allocator((A1, A2), F1)
+    allocator.wake(JOBS_OF_ALL)
+    assert list(allocator.allocate(Free(A1, A2), 0, checks_max=1)) == [(A1, F1, NODE)]
+
+
+@pytest.mark.parametrize(("limit_milli", "held_back"), [(0, [A1]), (20_000, [])])
+def test_an_agent_is_held_back_only_if_a_limit_cuts_its_offer(
+    limit_milli: int, held_back: list[AgentId]
+) -> None:
+    allocator = an_allocator([A1], DB)
+    limit = Quantities((Quantity("cpus", limit_milli),))
+    allocator.order.roles = {"db": RoleRecord("db", limit=limit)}
+    allocator.order.apply_settings(["db"])
+    allocate(allocator, Free(A1))
+    assert allocator.take_held_back() == held_back
+
+
+def test_jobs_keep_what_is_too_small_to_offer() -> None:
+    allocator = an_allocator([A1], F1, JOBS_OF_ALL)
+    allocator.order.set_used(JOBS_OF_ALL, NODE)
+    assert allocator.is_next(JOBS_OF_ALL, A1, Resources.of({"cpus": 1}), lambda _: False, 0)

@@ -1,5 +1,7 @@
 """The parts of an agent's resources always add up to its total."""
 
+from collections.abc import Callable
+
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
@@ -9,6 +11,7 @@ from trimast.master.leader.allocator.ledger import OfferLedger, signed_offer_id,
 from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId
+from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING, Resources, total_of
 
 AGENT, FRAMEWORK = AgentId("a1"), FrameworkId("f1")
@@ -152,3 +155,102 @@ def test_an_offer_of_others_is_not_known() -> None:
     assert not was_offered(OFFER, F, A, [b"other"])
     for text in ("", "-", "c-1-O8" + OFFER[6:], "\udce9"):
         assert not was_offered(OfferId(text), F, A, [SECRET])
+
+
+OTHER = Participant(FrameworkId("f2"), "*")
+
+
+def pass_on(
+    ledger: OfferLedger, holder: Participant, resources: Resources = PART
+) -> list[Participant]:
+    """Make an offer that is not used, and return all who have passed on the agent."""
+    offer = Offer(OfferId("unused"), holder.framework_id, AGENT, resources)
+    ledger.open(offer, made_ms=0, expires_ms=5)
+    ledger.close(offer.offer_id)
+    return list(ledger.accounts[AGENT].passed_by)
+
+
+def test_a_new_round_begins_when_a_framework_is_offered_the_same_again() -> None:
+    ledger = a_ledger()
+    pass_on(ledger, HOLDER)
+    pass_on(ledger, OTHER)
+    assert pass_on(ledger, HOLDER, TOTAL) == [HOLDER, OTHER]
+    assert pass_on(ledger, HOLDER, TOTAL) == [HOLDER]
+
+
+def test_an_agent_remembers_a_limited_number_of_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("trimast.master.leader.allocator.ledger.PASSED_MAX", 1)
+    ledger = a_ledger()
+    pass_on(ledger, HOLDER)
+    assert pass_on(ledger, OTHER) == [OTHER]
+
+
+@pytest.mark.parametrize(("launcher", "passed"), [(HOLDER, [OTHER]), (Participant(JOBS, "*"), [])])
+def test_a_launch_undoes_the_pass_of_its_framework_and_a_job_undoes_all(
+    launcher: Participant, passed: list[Participant]
+) -> None:
+    ledger = a_ledger()
+    pass_on(ledger, HOLDER)
+    pass_on(ledger, OTHER)
+    ledger.promise(AGENT, launcher, PART)
+    assert list(ledger.accounts[AGENT].passed_by) == passed
+
+
+def test_idle_reservations_follow_the_free_resources() -> None:
+    reserved = Resources.of({"cpus(db)": 1_000})
+    ledger = OfferLedger()
+    ledger.add_agent(AGENT, reserved)
+    assert ledger.idle == {"db": reserved.amounts}
+    ledger.promise(AGENT, HOLDER, reserved)
+    assert ledger.idle == {}
+    ledger.cancel_promise(AGENT, HOLDER, reserved)
+    assert ledger.held == {}
+    ledger.set_total(AGENT, reserved + reserved)
+    assert ledger.idle == {"db": Resources.of({"cpus": 2_000})}
+    ledger.remove_agent(AGENT)
+    assert ledger.idle == {}
+
+
+def a_ledger_with_two_tasks() -> OfferLedger:
+    ledger = a_ledger()
+    for holder in (HOLDER, OTHER):
+        ledger.promise(AGENT, holder, PART)
+        ledger.commit_promise(AGENT, PART)
+    return ledger
+
+
+def test_what_a_shrunk_agent_has_lost_does_not_become_free() -> None:
+    ledger = a_ledger_with_two_tasks()
+    ledger.set_total(AGENT, PART)
+    ledger.release(AGENT, HOLDER, PART)
+    assert ledger.accounts[AGENT].free == NOTHING
+
+
+def test_lost_tasks_count_for_no_share_until_their_agent_returns() -> None:
+    ledger = a_ledger_with_two_tasks()
+    ledger.mark_unreachable(AGENT, {HOLDER: PART})
+    ledger.release(AGENT, OTHER, PART)
+    assert ledger.held == {}
+    ledger.mark_reachable(AGENT)
+    assert ledger.held_by(HOLDER) == PART
+
+
+MOVES: dict[str, Callable[[OfferLedger], object]] = {
+    "open": lambda ledger: ledger.open(an_offer(2, PART), made_ms=0, expires_ms=5),
+    "close": lambda ledger: ledger.close(OfferId("o1")),
+    "promise": lambda ledger: ledger.promise(AGENT, HOLDER, PART),
+    "commit": lambda ledger: ledger.commit_promise(AGENT, PART),
+    "cancel": lambda ledger: ledger.cancel_promise(AGENT, HOLDER, PART),
+    "convert": lambda ledger: ledger.convert(AGENT, PART, PART),
+    "release": lambda ledger: ledger.release(AGENT, HOLDER, PART),
+}
+
+
+@pytest.mark.parametrize("move", MOVES)
+def test_an_unbalanced_account_stops_the_leader_at_its_next_change(move: str) -> None:
+    ledger = a_ledger_with_two_tasks()
+    ledger.open(an_offer(1, PART), made_ms=0, expires_ms=5)
+    ledger.promise(AGENT, HOLDER, PART)
+    ledger.accounts[AGENT].free += PART
+    with pytest.raises(AssertionError):
+        MOVES[move](ledger)

@@ -53,3 +53,18 @@ def test_declining_the_same_agent_repeatedly_takes_no_more_memory() -> None:
     assert len(filters._expiries[F1]) == 1
     assert filters.drop_expired(1_098) == []
     assert filters.drop_expired(1_099) == [A1]
+
+
+def test_a_shortened_filter_expires_at_the_earlier_time() -> None:
+    filters = OfferFilters()
+    for until_ms in (90, 50, 50):
+        filters.add(F1, A1, SOME, until_ms)
+    assert len(filters._expiries[F1]) == 2
+    assert filters.drop_expired(50) == [A1]
+
+
+def test_a_participant_is_forgotten_with_its_last_filter() -> None:
+    filters = OfferFilters()
+    filters.add(F1, A1, SOME, until_ms=50)
+    filters.drop_expired(50)
+    assert F1.role not in filters.by_role()

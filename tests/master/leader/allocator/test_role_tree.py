@@ -4,12 +4,13 @@ from collections import Counter
 from fractions import Fraction
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.registry.records import Participant, RoleRecord
-from trimast.model.ids import FrameworkId
+from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import NOTHING, Resources
@@ -186,3 +187,98 @@ def test_the_order_equals_a_sort_of_the_whole_tree(
         depth = min(len(a), len(b)) if common is None else common
         own = [shares(earlier)[depth], shares(later)[depth]]
         assert own[0] <= own[1], (earlier, later)
+
+
+ENG, OPS = in_roles("eng", "ops")
+
+
+def test_roles_that_neither_use_nor_want_anything_take_no_memory() -> None:
+    tree = a_tree(
+        a_role("limited", limit=1), a_role("owed", guarantee=1), a_role("weighted", weight=2)
+    )
+    [removed, finished, asking, assumed] = in_roles("removed", "finished", "asking", "assumed")
+    tree.add(removed)
+    tree.remove(removed)
+    for resources in (CORE, NOTHING):
+        tree.set_used(finished, resources)
+        tree.set_idle("reserving", resources)
+    tree.set_past({"former": {"cpus": 1.0}})
+    tree.set_past({})
+    with tree.assuming(used={assumed: CORE}):
+        tree.allowed(asking)
+    assert set(tree._root.children) == {"limited", "owed"}
+
+
+def test_a_guarantee_outlives_the_frameworks_of_the_parent_role() -> None:
+    tree = a_tree(a_role("eng/a", guarantee=4))
+    tree.add(ENG)
+    tree.remove(ENG)
+    tree.set_used(Participant(JOBS, "eng/a"), CORE)
+    assert tree.allowed(OPS) == {"cpus": 8_000}
+
+
+@pytest.mark.parametrize("is_past", [False, True])
+def test_usage_is_remembered_while_a_role_wants_nothing(is_past: bool) -> None:
+    tree = a_tree()
+    if is_past:
+        tree.set_past({"eng": {"cpus": 1_000.0}})
+    else:
+        tree.set_used(ENG, CORE)
+    tree.add(ENG)
+    tree.add(OPS)
+    assert tree.in_order([ENG, OPS]) == [OPS, ENG]
+
+
+def test_idle_reservations_and_assumed_usage_are_part_of_a_guarantee() -> None:
+    tree = a_tree(a_role("ops", guarantee=4))
+    tree.set_idle("ops", CORE)
+    assert tree.allowed(ENG) == {"cpus": 8_000}
+    with tree.assuming(used={OPS: CORE}):
+        assert tree.used("ops", "cpus") == 2_000
+        assert tree.allowed(ENG) == {"cpus": 8_000}
+
+
+def test_usage_on_a_draining_agent_takes_nothing_from_the_cluster() -> None:
+    tree = a_tree(a_role("ops", guarantee=4))
+    for used in (CORE.times(2), CORE):
+        tree.set_used(ENG, used)
+        tree.set_outside(AgentId("a1"), used)
+        assert tree.allowed(ENG) == {"cpus": 8_000}
+
+
+@pytest.mark.parametrize("is_wanting", [False, True])
+@pytest.mark.parametrize(("used", "ahead"), [(1, [OPS]), (2, [OPS]), (3, [])])
+def test_others_are_ahead_unless_their_share_is_larger(
+    is_wanting: bool, used: int, ahead: list[Participant]
+) -> None:
+    tree = a_tree()
+    tree.add(OPS)
+    if is_wanting:
+        tree.add(ENG)
+    tree.set_used(ENG, CORE.times(3))
+    tree.set_used(OPS, CORE.times(used))
+    assert tree.ahead_of(ENG, released={ENG: CORE}) == ahead
+
+
+@pytest.mark.parametrize(
+    ("used", "asked", "exceeded"), [(1, "cpus", []), (2, "cpus", ["cpus"]), (3, "mem", [])]
+)
+def test_a_limit_stands_only_against_more_of_its_resource_than_is_left(
+    used: int, asked: str, exceeded: list[str]
+) -> None:
+    tree = a_tree(a_role("eng", limit=2))
+    tree.set_used(ENG, CORE.times(used))
+    limits = tree.limits_against("eng", Resources.of({asked: 1_000}))
+    assert [name for _, name, _, _ in limits] == exceeded
+
+
+@pytest.mark.parametrize(
+    ("used", "is_below", "can_spare"), [(1, True, False), (2, False, False), (3, False, True)]
+)
+def test_a_role_can_spare_what_exceeds_its_guarantee(
+    used: int, is_below: bool, can_spare: bool
+) -> None:
+    tree = a_tree(a_role("eng", guarantee=2))
+    tree.set_used(ENG, CORE.times(used))
+    assert tree.is_below_guarantee("eng") == is_below
+    assert tree.can_spare("eng", CORE, "ops") == can_spare

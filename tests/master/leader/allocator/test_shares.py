@@ -1,6 +1,7 @@
 """Dominant share: the largest fraction of any one resource."""
 
-from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share, within
+from trimast.model.resources import Resources
 
 CLUSTER = {"cpus": 9_000, "mem": 18_000_000}
 
@@ -13,3 +14,13 @@ def test_the_largest_fraction_counts() -> None:
 def test_resources_that_the_cluster_lacks_do_not_count() -> None:
     assert dominant_share([], CLUSTER) == 0
     assert dominant_share([("gpus", 1_000)], CLUSTER) == 0
+
+
+def test_resources_that_fit_a_quota_exactly_are_not_cut() -> None:
+    resources = Resources.of(CLUSTER)
+    assert within(resources, CLUSTER) is resources
+
+
+def test_an_exhausted_quota_leaves_reserved_resources() -> None:
+    resources = Resources.of({"cpus": 1_000, "cpus(db)": 2_000})
+    assert within(resources, {"cpus": 0}) == Resources.of({"cpus(db)": 2_000})
