@@ -20,15 +20,19 @@ from tests.harness.leader.led_cluster import (
     updates_in,
 )
 from tests.harness.registry.access_commands import FOUND
+from trimast.master.leader.allocator.ledger import holder_of
+from trimast.master.leader.allocator.pacing import BURST
 from trimast.master.leader.effects import CountOffers, Propose, SendOrder, SendUpdate
 from trimast.master.leader.events import (
     CommandDecided,
     CommandRequested,
+    FrameworkDisconnected,
     FrameworkSubscribed,
     OffersAccepted,
     ReportAcknowledged,
 )
 from trimast.master.leader.frameworks import accept_steps
+from trimast.master.leader.frameworks.accept import validate_task_memory
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import InvalidTask, TaskGroup
@@ -284,3 +288,89 @@ def test_the_limit_does_not_hold_for_operators_and_unknown_clients(level: Level)
     cluster = a_cluster(level, is_enrolled=level is Level.OPERATOR)
     assert launch(cluster, "large", data=bytes(2 * MIB)) == []
     assert launch(cluster, "next") == []
+
+
+def test_tasks_may_take_exactly_the_memory_limit_of_their_user() -> None:
+    cluster = a_cluster()
+    launch(cluster, "first")
+    state = cluster.leader.state
+    [task] = cluster.registry.tasks.values()
+    state.settings = LeaderSettings(
+        user_task_bytes_max=cluster.registry.bytes_taken_by(task.framework_id)
+    )
+    foreign = FrameworkId("foreign")
+    cluster.framework_subscribes(foreign, stream_id=StreamId(3))
+    cluster.registry.extra_bytes[foreign] = MIB
+    assert validate_task_memory(state, state.frameworks.streams[STREAM]) is None
+
+
+@pytest.mark.parametrize(
+    ("tasks", "refuse_ms", "filters"), [(0, 1, 1), (1, 1, 1), (1, 0, 0), (2, 1, 0)]
+)
+def test_a_filter_needs_a_remainder_and_a_duration(
+    tasks: int, refuse_ms: int, filters: int
+) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    launches = [a_task(TaskId(f"t{number}")) for number in range(tasks)]
+    cluster.accept(*launches, offers=[cluster.next_offer().offer_id], refuse_ms=refuse_ms)
+    assert len(cluster.leader.state.allocator.filters) == filters
+
+
+def test_a_launch_earns_credit_for_further_offers() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    pacer = cluster.leader.state.allocator.pacer
+    for _ in range(BURST):
+        if not pacer.has_exhausted:
+            pacer.charge(holder_of(offer), AGENT)
+    cluster.accept(a_task(), offers=[offer.offer_id])
+    assert not pacer.has_exhausted
+
+
+def test_the_id_of_a_running_task_is_refused_without_asking_the_log() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    offer = cluster.next_offer()
+    cluster.holds_log = True
+    [update] = updates_in(cluster.accept(a_task(), offers=[offer.offer_id]))
+    assert update.message == f"Task has duplicate ID: {TASK}"
+
+
+def undecided_launch() -> tuple[LedCluster, Propose]:
+    """Return a cluster whose only agent is promised to a launch, and the proposal."""
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.holds_log = True
+    cluster.accept(a_task(resources=TWO_CORES), offers=[offer.offer_id])
+    [proposal] = cluster.held_back
+    assert cluster.offers_within(30) == []
+    return cluster, proposal
+
+
+def test_the_resources_of_an_invalid_launch_are_offered_again_at_once() -> None:
+    cluster, proposal = undecided_launch()
+    cluster.feed(
+        CommandDecided(proposal.entry.command, 0, refused(RefusalReason.INVALID, "bad"), 0)
+    )
+    assert cluster.next_offer().resources == TWO_CORES
+
+
+def test_the_log_may_refuse_the_launch_of_a_framework_that_has_left() -> None:
+    cluster, proposal = undecided_launch()
+    cluster.feed(FrameworkDisconnected(STREAM))
+    busy = refused(RefusalReason.OVERLOADED, "busy")
+    assert updates_in(cluster.feed(CommandDecided(proposal.entry.command, 0, busy, 0))) == []
+
+
+def test_batches_that_propose_nothing_continue_in_later_iterations(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(accept_steps, "STEPS_MAX", 1)
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.agent_connects(AgentId("a2"), link_id=LinkId(2))
+    steps = (InvalidTask(TASK, "bad"), InvalidTask(SECOND, "bad"))
+    for offer in cluster.offers_within(30):
+        effects = cluster.feed(OffersAccepted(STREAM, (offer.offer_id,), steps, 0))
+        assert [update.task_id for update in updates_in(effects)] == [TASK]
+    assert [update.task_id for update in updates_in(cluster.wait(30))] == [SECOND, SECOND]
+    assert not cluster.leader.state.accepts

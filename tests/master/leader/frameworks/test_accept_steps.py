@@ -24,13 +24,17 @@ from trimast.master.leader.effects import LogOperation, Propose, SendOrder
 from trimast.master.leader.events import (
     AgentDisconnected,
     CommandRequested,
+    FrameworkDisconnected,
     FrameworkSubscribed,
     OffersAccepted,
+    ReconciliationRequested,
 )
-from trimast.master.leader.frameworks.accept_steps import KINDS_MAX
-from trimast.master.leader.presence import StreamId
+from trimast.master.leader.frameworks.accept_steps import KIND_CHARS_MAX, KINDS_MAX, can_launch_on
+from trimast.master.leader.presence import LinkStage, StreamId
 from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.steps import InvalidOperation
 from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.records import AgentState
 from trimast.model.access import Grant, Level
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.agent_link import Inventory, KeepVolumes, LinkId, RunTask, VolumesDestroyed
@@ -236,3 +240,57 @@ def test_a_client_cannot_cut_an_agent_into_thousands_of_pieces() -> None:
 def test_labels_of_reservations_have_a_limit() -> None:
     [fault] = label_errors("x" * 9_000, "x" * 10_000)
     assert fault == "its role, labels and path have more than 10000 characters"
+
+
+def test_a_reservation_may_reach_both_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("trimast.master.leader.frameworks.accept_steps.KINDS_MAX", 1)
+    shortest = Kind("mem", "greedy", "c2", (("label", "x"),)).text
+    longest_label = "x" * (1 + KIND_CHARS_MAX - len(shortest))
+    [error] = label_errors(longest_label, "second")
+    assert error.startswith("c2 has 1 different reservations")
+
+
+@pytest.mark.parametrize("obstacle", ["unknown", "unreachable", "being marked", "no account"])
+def test_nothing_is_launched_on_an_agent_that_is_lost(obstacle: str) -> None:
+    state = a_cluster().leader.state
+    agents = state.registry.agents
+    assert can_launch_on(state, AGENT)
+    if obstacle == "unknown":
+        del agents[AGENT]
+    elif obstacle == "unreachable":
+        agents[AGENT] = replace(agents[AGENT], state=AgentState.UNREACHABLE)
+    elif obstacle == "being marked":
+        state.agents.marking.add(AGENT)
+    else:
+        state.ledger.remove_agent(AGENT)
+    assert not can_launch_on(state, AGENT)
+
+
+def test_malformed_operations_are_only_logged() -> None:
+    cluster = a_cluster()
+    steps = (InvalidOperation("CREATE", "no volume"), Operation(OperationKind.RESERVE, SMALL))
+    _, unreadable, without_role = cluster.feed(
+        OffersAccepted(STREAM, (cluster.next_offer().offer_id,), steps, 0)
+    )
+    assert unreadable == LogOperation(FRAMEWORK, AGENT, "CREATE", "", "no volume")
+    assert isinstance(without_role, LogOperation)
+    assert "not reserved for a role" in without_role.error
+
+
+def test_a_task_behind_an_operation_is_undecided_until_its_framework_leaves() -> None:
+    cluster = a_cluster()
+    event = accepted(cluster, RESERVE, a_task(resources=SMALL))
+    cluster.holds_log = True
+    cluster.feed(event)
+    assert cluster.feed(ReconciliationRequested(STREAM, ((TASK, AGENT),))) == []
+    cluster.feed(FrameworkDisconnected(STREAM))
+    cluster.release_log()
+    assert not cluster.leader.state.accepted
+
+
+def test_an_agent_receives_no_volumes_before_it_is_admitted() -> None:
+    cluster = a_cluster()
+    event = accepted(cluster, RESERVE, CREATE)
+    cluster.leader.state.agents.link_of[AGENT].stage = LinkStage.ADMITTING
+    assert orders_in(cluster.feed(event), KeepVolumes) == []
+    assert cluster.registry.volumes[AGENT]

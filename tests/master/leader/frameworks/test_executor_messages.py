@@ -17,6 +17,7 @@ from tests.harness.leader.led_cluster import (
 )
 from trimast.master.leader.effects import AnnounceExecutorExit, SendExecutorMessage, SendOrder
 from trimast.master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
+from trimast.master.leader.presence import StreamId
 from trimast.model.agent_link import (
     ExecutorExited,
     ExecutorMessage,
@@ -78,3 +79,8 @@ def test_shutting_down_a_built_in_executor_kills_its_tasks(
     assert cluster.feed(elsewhere) == []
     effects = cluster.feed(dataclasses.replace(elsewhere, agent_id=AGENT))
     assert orders_in(effects, KillTask) == [KillTask(FRAMEWORK, TASK, None)] * is_killed
+
+
+def test_messages_from_a_closed_stream_are_dropped() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    assert cluster.feed(FrameworkMessageReceived(StreamId(9), AGENT, NAME, b"hi")) == []

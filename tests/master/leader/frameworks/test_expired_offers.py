@@ -29,11 +29,12 @@ from trimast.master.leader.events import (
     OffersAccepted,
     OffersDeclined,
 )
+from trimast.master.leader.frameworks.offers import rescind_expired
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.outcome import APPLIED
-from trimast.master.registry.records import Participant
+from trimast.master.registry.records import Drain, Participant
 from trimast.model.agent_link import Inventory, KillTask, LinkId, RunTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
 from trimast.model.resources import Resources
@@ -245,3 +246,53 @@ def test_the_roles_are_not_searched_for_each_expired_offer() -> None:
         [update] = updates_in(cluster.accept(a_task(SECOND), offers=[*expired, OfferId("x")]))
     assert update.message.endswith("Offer x is no longer valid")
     assert search.call_count == 1
+
+
+def closed_offer(cluster: LedCluster) -> OfferId:
+    return cluster.leader.state.ledger.close(cluster.next_offer().offer_id).offer_id
+
+
+@pytest.mark.parametrize("obstacle", ["reserved for a job", "draining", "full disk", "removed"])
+def test_a_closed_offer_gives_no_access_to_an_agent_that_is_not_offered(obstacle: str) -> None:
+    cluster = a_cluster()
+    offer_id = closed_offer(cluster)
+    state = cluster.leader.state
+    agents = cluster.registry.agents
+    if obstacle == "reserved for a job":
+        state.jobs.reservations.by_agent[AGENT] = {}
+    elif obstacle == "draining":
+        agents[AGENT] = replace(agents[AGENT], drain=Drain(None))
+    elif obstacle == "full disk":
+        state.agents.link_of[AGENT].is_short_of_space = True
+    else:
+        del agents[AGENT]
+    cluster.holds_log = True
+    [update] = updates_in(cluster.accept(a_task(), offers=[offer_id]))
+    assert update.state is TaskState.DROPPED
+
+
+def test_a_launch_on_a_closed_offer_is_a_response_but_declines_nothing() -> None:
+    cluster = a_cluster()
+    cluster.accept(a_task(), offers=[closed_offer(cluster)], refuse_ms=60_000)
+    assert FRAMEWORK in cluster.leader.state.frameworks.answered
+    assert cluster.next_offer().resources == ONE_CORE
+
+
+def test_an_open_offer_names_the_agent_of_a_closed_one() -> None:
+    cluster = a_cluster()
+    offer_id = closed_offer(cluster)
+    cluster.leader.state.offer_soon([AGENT], cluster.now_ms)
+    cluster.accept(offers=[offer_id, cluster.next_offer().offer_id], refuse_ms=60_000)
+    assert cluster.offers_within(100) == []
+
+
+@pytest.mark.parametrize(("idle_ms", "is_renewed"), [(EXPIRY_MS - 1, True), (EXPIRY_MS, False)])
+def test_an_offer_is_renewed_only_after_a_recent_launch(idle_ms: int, is_renewed: bool) -> None:
+    cluster = a_cluster()
+    offer = cluster.next_offer()
+    state = cluster.leader.state
+    now_ms = cluster.now_ms + EXPIRY_MS
+    state.frameworks.streams[STREAM].launched_ms = now_ms - idle_ms
+    rescind_expired(state, now_ms)
+    assert (offer.offer_id in state.ledger.open_offers) == is_renewed
+    assert state.ledger.expired_offers(now_ms, limit=1) == []

@@ -14,13 +14,16 @@ from tests.harness.leader.led_cluster import (
     a_task,
     updates_in,
 )
+from tests.harness.leader.operations import a_cluster, accepted
+from trimast.framework.operations import create_volume, reserve
 from trimast.master.leader.events import OffersAccepted
+from trimast.master.leader.steps import TaskGroup
 from trimast.master.leader.takeover import take_over
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, FrameworkId, TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
-from trimast.model.task import ExecutorInfo, TaskInfo
+from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 SECOND = TaskId("t2")
@@ -138,3 +141,40 @@ def test_a_launch_is_dropped_if_its_executor_has_just_exited() -> None:
         StatusReason.EXECUTOR_TERMINATED,
     )
     assert used(cluster) == cpus(0)
+
+
+def test_groups_that_share_an_executor_can_fill_an_agent() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    groups = tuple(TaskGroup((by_executor(TaskId(name)),)) for name in ("a", "b", "c"))
+    cluster.feed(OffersAccepted(STREAM, (cluster.next_offer().offer_id,), groups, 0))
+    assert used(cluster) == cpus(2_000)
+    assert {task.role for task in cluster.registry.tasks.values()} == {"*"}
+
+
+def test_executors_with_different_ids_may_differ() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    other = replace(INFO, executor_id=ExecutorId("y"), name="other")
+    assert launch(cluster, by_executor(), by_executor(SECOND, other)) == []
+
+
+def test_a_running_executor_cannot_be_redefined() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    launch(cluster, by_executor())
+    cluster.holds_log = True
+    [error] = launch(cluster, by_executor(SECOND, replace(INFO, name="other")))
+    assert error.startswith("ExecutorInfo is not compatible")
+
+
+@pytest.mark.parametrize(
+    ("kind", "errors"),
+    [
+        (ExecutorKind.CUSTOM, []),
+        (ExecutorKind.DEFAULT, ["Persistent volumes are not supported for the default executor"]),
+    ],
+)
+def test_only_a_custom_executor_can_have_a_volume(kind: ExecutorKind, errors: list[str]) -> None:
+    cluster = a_cluster()
+    create = create_volume("db", "files", "data", disk_mib=64)
+    cluster.feed(accepted(cluster, reserve("db", disk_mib=64), create))
+    executor = replace(INFO, kind=kind, resources=create.resources)
+    assert launch(cluster, by_executor(info=executor)) == errors

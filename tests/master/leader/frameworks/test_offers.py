@@ -1,5 +1,6 @@
 """Free resources are offered to the least served framework, for a limited time."""
 
+import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import (
@@ -9,15 +10,17 @@ from tests.harness.leader.led_cluster import (
     ONE_CORE,
     STREAM,
     TWO_CORES,
+    LedCluster,
     a_cluster_with_agent_and_framework,
     a_report,
 )
-from trimast.master.leader.effects import RescindOffer
+from trimast.master.leader.effects import CountOffers, RescindOffer
 from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
+from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.frameworks.unanswered_offers import FIRST_WAIT_MS
 from trimast.master.leader.presence import StreamId
 from trimast.model.agent_link import LinkId
-from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
@@ -109,3 +112,43 @@ def test_resources_of_finished_tasks_are_offered_at_once() -> None:
     cluster.next_offer()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     assert cluster.next_offer().resources == ONE_CORE
+
+
+def test_only_the_holder_of_an_open_offer_can_decline_it() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_ids = (OfferId("unknown"), cluster.next_offer().offer_id)
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    assert cluster.feed(OffersDeclined(StreamId(2), offer_ids, refuse_ms=0)) == []
+    assert cluster.feed(OffersDeclined(STREAM, offer_ids, refuse_ms=0)) == [
+        CountOffers("declined", 1)
+    ]
+    assert cluster.leader.state.frameworks.answered == {FRAMEWORK}
+
+
+@pytest.mark.parametrize("how", ["revive", "fail over"])
+def test_a_framework_can_ask_again_for_what_it_has_declined(how: str) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.feed(OffersDeclined(STREAM, (cluster.next_offer().offer_id,), refuse_ms=60_000))
+    if how == "revive":
+        cluster.feed(OffersRevived(STREAM))
+    else:
+        cluster.framework_subscribes(stream_id=StreamId(2))
+    assert cluster.next_offer().resources == TWO_CORES
+
+
+@pytest.mark.parametrize(
+    ("hostname", "address"), [("host-1", "10.0.0.1"), ("10.0.0.2", "10.0.0.2")]
+)
+def test_a_new_agent_is_offered_at_once_with_its_address(hostname: str, address: str) -> None:
+    cluster = LedCluster()
+    cluster.framework_subscribes()
+    cluster.wait(100)
+    cluster.agent_connects(info=replace(AGENT_INFO, hostname=hostname))
+    cluster.leader.state.agents.link_of[AGENT].ip_address = "10.0.0.1"
+    assert cluster.next_offer().ip_address == address
+
+
+def test_rescinded_offers_are_counted() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.next_offer()
+    assert CountOffers("rescinded", 1) in withdraw_offers_of_agent(cluster.leader.state, AGENT)

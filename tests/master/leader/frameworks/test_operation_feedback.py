@@ -24,10 +24,19 @@ from trimast.master.leader.events import (
     OperationAcknowledged,
     OperationStatesRequested,
 )
+from trimast.master.leader.frameworks.deliveries import Delivery
+from trimast.master.leader.frameworks.operation_feedback import (
+    on_operation_acknowledgement_decided,
+    repeat_operation_updates,
+    report_failed_operation,
+)
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.steps import InvalidOperation
+from trimast.master.registry.outcome import refused
+from trimast.master.registry.reservations import AcknowledgeOperation
 from trimast.model.ids import AgentId, OfferId, OperationId
 from trimast.model.operation import OperationState, OperationUpdate
+from trimast.model.refusal import RefusalReason
 
 
 def test_a_committed_operation_is_finished_with_its_converted_resources() -> None:
@@ -157,3 +166,41 @@ def test_many_unacknowledged_results_are_sent_in_batches(monkeypatch: pytest.Mon
     assert len(told(cluster.feed(OperationStatesRequested(STREAM, ())))) == 1_000
     assert len(told(cluster.wait(2 * SETTINGS.report_retry_first_ms))) == 1_000
     assert max(batch_sizes) <= 200
+
+
+@pytest.mark.parametrize("operation_id", [OPERATION, OperationId("forgotten")])
+def test_an_outdated_result_is_not_repeated(operation_id: OperationId) -> None:
+    cluster, update = reserved()
+    state = cluster.leader.state
+    state.operation_deliveries.add(Delivery((FRAMEWORK, operation_id), b"outdated", 1, 0))
+    assert told(repeat_operation_updates(state, SETTINGS.report_retry_max_ms)) == [update]
+
+
+def test_a_disconnected_framework_is_sent_neither_repeats_nor_failures() -> None:
+    cluster, _ = reserved()
+    cluster.feed(FrameworkDisconnected(STREAM))
+    state = cluster.leader.state
+    assert repeat_operation_updates(state, SETTINGS.report_retry_max_ms) == []
+    assert report_failed_operation(state, FRAMEWORK, AGENT, RESERVE, "failed") == []
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_repeated"), [(RefusalReason.OVERLOADED, True), (RefusalReason.INVALID, False)]
+)
+def test_a_result_is_repeated_if_the_log_had_no_room_for_its_acknowledgement(
+    reason: RefusalReason, is_repeated: bool
+) -> None:
+    cluster, update = reserved()
+    state = cluster.leader.state
+    command = AcknowledgeOperation(FRAMEWORK, OPERATION, update.uuid)
+    on_operation_acknowledgement_decided(state, command, refused(reason, "refused"))
+    assert (update.uuid in state.operation_deliveries) == is_repeated
+
+
+def test_duplicate_operations_and_wrong_acknowledgements_do_not_reach_the_log() -> None:
+    cluster, _ = reserved()
+    duplicate = accepted(cluster, RESERVE)
+    cluster.holds_log = True
+    cluster.feed(duplicate)
+    cluster.feed(OperationAcknowledged(STREAM, OPERATION, b"-" * 16))
+    assert cluster.held_back == []

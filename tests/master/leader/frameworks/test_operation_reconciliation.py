@@ -4,7 +4,8 @@ from tests.harness.leader.led_cluster import AGENT, LINK, STREAM, LedCluster
 from tests.harness.leader.operations import OPERATION, RESERVE, a_cluster, accepted, reserved, told
 from trimast.framework.operations import reserve, tracked
 from trimast.master.leader.events import AgentDisconnected, OperationStatesRequested
-from trimast.model.ids import AgentId, OperationId
+from trimast.master.leader.presence import StreamId
+from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.operation import OperationState
 
 LOST = OperationId("lost")
@@ -44,3 +45,14 @@ def test_undecided_operations_are_pending() -> None:
         (OPERATION, pending, AGENT),
         (second, pending, AGENT),
     ]
+
+
+def test_an_operation_is_pending_only_under_its_own_id_and_framework() -> None:
+    cluster = a_cluster()
+    event = accepted(cluster, RESERVE)
+    cluster.framework_subscribes(FrameworkId("f2"), stream_id=StreamId(2))
+    cluster.holds_log = True
+    cluster.feed(event)
+    for stream_id, operation_id in ((STREAM, LOST), (StreamId(2), OPERATION)):
+        [update] = told(cluster.feed(OperationStatesRequested(stream_id, ((operation_id, None),))))
+        assert update.state is OperationState.UNKNOWN

@@ -4,6 +4,7 @@ import pytest
 
 from tests.harness.leader.led_cluster import (
     FRAMEWORK,
+    FRAMEWORK_INFO,
     STREAM,
     LedCluster,
     a_cluster_with_agent_and_framework,
@@ -14,7 +15,9 @@ from tests.harness.leader.led_cluster import (
 from trimast.master.leader.effects import CloseFrameworkStream, NotifyWhenDrained, SendUpdate
 from trimast.master.leader.events import (
     FrameworkDisconnected,
+    FrameworkUpdateRequested,
     ReconciliationRequested,
+    ReportAcknowledged,
     StreamDrained,
 )
 from trimast.master.leader.frameworks import paced_responses
@@ -86,3 +89,25 @@ def test_a_framework_that_does_not_read_responses_is_disconnected(
     cluster.leader.handle(question, cluster.now_ms)
     [closed] = cluster.leader.handle(question, cluster.now_ms)
     assert isinstance(closed, CloseFrameworkStream)
+
+
+def test_a_batch_also_ends_after_many_items_without_a_response() -> None:
+    stream = a_cluster_with_agent_and_framework().leader.state.frameworks.streams[STREAM]
+    items = range(paced_responses.BATCH_ITEMS_MAX)
+    effects = paced_responses.respond_in_batches(stream, items, lambda *_: [], now_ms=0)
+    assert effects == [NotifyWhenDrained(STREAM)]
+
+
+def test_a_task_that_is_forgotten_between_batches_is_skipped() -> None:
+    cluster = a_cluster_with_five_tasks()
+    cluster.holds_reading = True
+    cluster.feed(ReconciliationRequested(STREAM, ()))
+    cluster.feed(FrameworkUpdateRequested(STREAM, FRAMEWORK_INFO, frozenset(), 1))
+    fence = cluster.registry.tasks[TaskKey(FRAMEWORK, TASKS[4])].fence
+    finished = a_report(TaskState.FINISHED, 1, fence=fence, task_id=TASKS[4])
+    cluster.report(finished)
+    cluster.feed(ReportAcknowledged(STREAM, finished.task_id, finished.uuid))
+    cluster.wait(100)
+    cluster.holds_reading = False
+    updates = updates_in(cluster.feed(StreamDrained(STREAM)))
+    assert [update.task_id for update in updates] == TASKS[2:4]

@@ -167,3 +167,11 @@ def test_a_kill_on_a_stream_that_has_closed_is_refused() -> None:
     cluster = a_cluster_with_agent_and_framework()
     [response] = cluster.feed(KillRequested(StreamId(99), TASK, None, None, request=5))
     assert response == RespondToOperator(5, NOT_SUBSCRIBED, 0)
+
+
+def test_killing_a_finished_task_is_answered_with_its_last_report() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    finished = a_report(TaskState.FINISHED, 2, fence=cluster.running_task())
+    cluster.report(replace(finished, executor_id=ExecutorId("x")))
+    [update] = updates_in(cluster.feed(KillRequested(STREAM, TASK, None, None)))
+    assert (update.state, update.executor_id) == (TaskState.FINISHED, ExecutorId("x"))

@@ -18,6 +18,7 @@ from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader import effects as fx
 from trimast.master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator
 from trimast.master.leader.events import (
+    CommandDecided,
     CommandRequested,
     FrameworkDisconnected,
     FrameworkSubscribed,
@@ -26,10 +27,12 @@ from trimast.master.leader.events import (
     OffersRevived,
     TeardownRequested,
 )
-from trimast.master.leader.presence import StreamId
+from trimast.master.leader.frameworks.offers import rescind_unanswered
+from trimast.master.leader.presence import FrameworkPresence, StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.registry.auth import GrantAccess
-from trimast.master.registry.outcome import APPLIED
+from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.registry.outcome import APPLIED, refused
 from trimast.master.registry.records import FrameworkState
 from trimast.master.views.offer_reasons import Verdict, reasons, verdicts
 from trimast.model.access import Grant, Level
@@ -221,8 +224,8 @@ def test_a_client_may_have_a_limited_number_of_frameworks(holds_log: bool) -> No
         cluster.feed(CommandRequested(1, GrantAccess(name, Grant(level))))
     cluster.holds_log = holds_log
     assert [*subscribe_as(cluster, "ann", 1), *subscribe_as(cluster, "ann", 2)] == []
-    [refused] = subscribe_as(cluster, "ann", 3)
-    assert refused.error.startswith("ann has reached the limit of frameworks (2)")
+    [closed] = subscribe_as(cluster, "ann", 3)
+    assert closed.error.startswith("ann has reached the limit of frameworks (2)")
     for number in range(3):
         assert subscribe_as(cluster, "olga", number) == []
         assert subscribe_as(cluster, "local", number, is_enrolled=False) == []
@@ -365,3 +368,46 @@ def test_agents_with_tasks_of_the_framework_are_told_once() -> None:
         cluster.running_task(a_task(TaskId(name)))
     effects = cluster.feed(update())
     assert orders_in(effects, FrameworkChanged) == [FrameworkChanged(FRAMEWORK, RENAMED)]
+
+
+def test_neither_other_users_nor_a_repeated_subscription_count_for_the_limit() -> None:
+    cluster = LedCluster(settings=LeaderSettings(user_frameworks_max=1))
+    cluster.feed(CommandRequested(1, FOUND))
+    cluster.feed(CommandRequested(1, GrantAccess("ann", Grant(Level.DEVELOPER))))
+    cluster.framework_subscribes()
+    cluster.holds_log = True
+    for _ in range(2):
+        assert subscribe_as(cluster, "ann", 1) == []
+
+
+def test_a_subscription_that_the_log_refuses_leaves_no_stream() -> None:
+    cluster = LedCluster(holds_log=True)
+    cluster.framework_subscribes()
+    [proposal] = cluster.held_back
+    busy = refused(RefusalReason.OVERLOADED, "busy")
+    assert fx.CloseFrameworkStream(STREAM) in cluster.feed(
+        CommandDecided(proposal.entry.command, 0, busy, STREAM)
+    )
+    assert not cluster.leader.state.frameworks.streams
+
+
+@pytest.mark.parametrize("history", ["declined", "ignored", "disconnected"])
+def test_the_leader_keeps_nothing_of_a_removed_framework(history: str) -> None:
+    cluster = LedCluster()
+    cluster.agent_connects()
+    cluster.feed(FrameworkSubscribed(STREAM, FRAMEWORK, FRAMEWORK_INFO, by="ann", is_enrolled=True))
+    state = cluster.leader.state
+    offer = cluster.next_offer()
+    if history == "declined":
+        cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=60_000))
+    elif history == "ignored":
+        rescind_unanswered(state, [offer], cluster.now_ms)
+        del state.frameworks.backoffs[FrameworkId("client/ann")]  # The user's backoff stays.
+    else:
+        cluster.feed(FrameworkDisconnected(STREAM))
+    cluster.feed(CommandRequested(1, RemoveFramework(FRAMEWORK, None)))
+    assert state.frameworks == FrameworkPresence()
+    assert not state.allocator.order.wanting
+    assert offer.role not in state.allocator.filters.by_role()
+    assert not state.allocator.filters.shared
+    assert not state.retiring

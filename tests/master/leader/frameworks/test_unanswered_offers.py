@@ -1,15 +1,39 @@
 """The leader backs off exponentially from a framework that ignores its offers."""
 
-from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, STREAM, LedCluster, a_task
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.led_cluster import (
+    AGENT,
+    FRAMEWORK,
+    FRAMEWORK_INFO,
+    ONE_CORE,
+    STREAM,
+    LedCluster,
+    a_task,
+)
+from trimast.master.leader.allocator.ledger import OpenOffer, holder_of
 from trimast.master.leader.events import (
     FrameworkDisconnected,
     FrameworkSubscribed,
+    FrameworkUpdateRequested,
     OffersDeclined,
     OffersRevived,
 )
-from trimast.master.leader.frameworks.unanswered_offers import FIRST_WAIT_MS, LONGEST_WAIT_MS
+from trimast.master.leader.frameworks.unanswered_offers import (
+    FIRST_WAIT_MS,
+    LONGEST_WAIT_MS,
+    PATIENCE_MS,
+    UNUSED_MS,
+    back_off_from_offer,
+    clear_filters_of,
+    offers_for_others,
+    reset_backoff,
+    unanswered_offers,
+)
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
+from trimast.master.registry.records import Participant
 from trimast.model.agent_link import LinkId
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId
@@ -153,14 +177,96 @@ def test_a_framework_that_declines_all_the_time_keeps_no_agent_from_others() -> 
     assert takers.count(FRAMEWORK) >= 9
 
 
-def test_an_offer_may_stay_open_for_longer_than_its_users_backoff_is_remembered() -> None:
-    timeout_ms = LONGEST_WAIT_MS + 20 * TICK_MS
-    settings = LeaderSettings(agent_timeout_ms=4_000_000, offer_timeout_ms=timeout_ms)
-    cluster = LedCluster(settings=settings)
-    cluster.agent_connects(AgentId("a1"), link_id=LinkId(1))
+def first_offer_to_a_user() -> tuple[LedCluster, Offer]:
+    cluster = LedCluster()
+    cluster.agent_connects()
     subscribe_unresponsive(cluster, "ann", 1)
-    cluster.wait(timeout_ms - 10 * TICK_MS)
-    cluster.agent_connects(AgentId("a2"), link_id=LinkId(2))
-    offer = cluster.next_offer(2 * TICK_MS)
-    cluster.wait(timeout_ms + 2 * TICK_MS)
-    assert offer.offer_id not in cluster.leader.state.ledger.open_offers
+    return cluster, cluster.next_offer()
+
+
+@pytest.mark.parametrize(
+    ("made_ms", "now_ms", "wait_ms"),
+    [
+        (0, 10, FIRST_WAIT_MS),
+        (1, LONGEST_WAIT_MS, 2 * FIRST_WAIT_MS),
+        (1, LONGEST_WAIT_MS + 1, FIRST_WAIT_MS),
+        (0, LONGEST_WAIT_MS + 1, FIRST_WAIT_MS),
+    ],
+)
+def test_a_users_backoff_doubles_for_a_later_offer_while_it_is_remembered(
+    made_ms: int, now_ms: int, wait_ms: int
+) -> None:
+    cluster, offer = first_offer_to_a_user()
+    state = cluster.leader.state
+    back_off_from_offer(state, OpenOffer(offer, expires_ms=0, made_ms=0), now_ms=0)
+    back_off_from_offer(state, OpenOffer(offer, expires_ms=now_ms, made_ms=made_ms), now_ms)
+    filters = state.allocator.filters
+    assert filters.of(filters.shared[offer.framework_id])[AGENT].until_ms == now_ms + wait_ms
+
+
+def test_a_change_of_roles_withholds_an_agent_until_the_framework_responds() -> None:
+    cluster, offer = first_offer_to_a_user()
+    state = cluster.leader.state
+    stream = state.frameworks.stream_of[offer.framework_id]
+    info = replace(cluster.registry.frameworks[offer.framework_id].info, roles=("web",))
+    cluster.feed(FrameworkUpdateRequested(stream.stream_id, info, frozenset(), 1))
+    assert cluster.offers_within(100) == []
+    reset_backoff(state, stream, cluster.now_ms)
+    assert cluster.next_offer().role == "web"
+
+
+def test_a_framework_with_tasks_has_responded_to_an_earlier_leader() -> None:
+    cluster = a_cluster()
+    cluster.running_task()
+    cluster.elect("m2")
+    cluster.feed(FrameworkSubscribed(STREAM, FRAMEWORK, FRAMEWORK_INFO, by="ann", is_enrolled=True))
+    assert not cluster.leader.state.allocator.filters.shared
+
+
+def test_an_ignored_agent_stays_withheld_while_another_offer_is_open() -> None:
+    cluster = a_cluster(agents=2)
+    ignored, _ = cluster.offers_within(30)
+    state = cluster.leader.state
+    back_off_from_offer(state, state.ledger.open_offers[ignored.offer_id], cluster.now_ms)
+    state.ledger.close(ignored.offer_id)
+    clear_filters_of(state, FRAMEWORK, [ignored.role])
+    assert ignored.agent_id in state.allocator.filters.of(holder_of(ignored))
+
+
+@pytest.mark.parametrize(
+    ("age_ms", "silent_ms", "is_unanswered"),
+    [
+        (PATIENCE_MS - 1, PATIENCE_MS + 1, False),
+        (PATIENCE_MS, PATIENCE_MS + 1, True),
+        (PATIENCE_MS, PATIENCE_MS, False),
+        (UNUSED_MS - 1, 0, False),
+        (UNUSED_MS, 0, True),
+    ],
+)
+def test_a_responsive_framework_may_keep_an_offer_for_longer(
+    age_ms: int, silent_ms: int, is_unanswered: bool
+) -> None:
+    cluster = a_cluster()
+    offer = cluster.next_offer()
+    state = cluster.leader.state
+    now_ms = state.ledger.open_offers[offer.offer_id].made_ms + age_ms
+    state.frameworks.streams[STREAM].answered_ms = now_ms - silent_ms
+    assert (offer in unanswered_offers(state, now_ms, PATIENCE_MS, limit=1)) == is_unanswered
+
+
+@pytest.mark.parametrize("obstacle", ["has resources", "has passed", "has declined"])
+def test_an_offer_is_rescinded_only_for_a_starved_framework_that_may_want_it(obstacle: str) -> None:
+    cluster = a_cluster()
+    offer = cluster.next_offer()
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    state = cluster.leader.state
+    other = Participant(OTHER, offer.role)
+    now_ms = cluster.now_ms + UNUSED_MS
+    assert offers_for_others(state, now_ms) == [offer]
+    if obstacle == "has resources":
+        state.ledger.resume(other, ONE_CORE)
+    elif obstacle == "has passed":
+        state.ledger.accounts[AGENT].passed_by[other] = offer.resources
+    else:
+        state.allocator.filters.add(other, AGENT, offer.resources, until_ms=now_ms + 1)
+    assert offers_for_others(state, now_ms) == []
