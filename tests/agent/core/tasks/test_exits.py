@@ -145,7 +145,10 @@ def test_the_last_error_line_comes_from_merged_output(merges: bool, output: str,
     agent = welcomed_agent()
     key = TaskKey(JOBS, TaskId("j.0.0"))
     [run] = run_order(key).tasks
-    said(agent, RunTasks((replace(run, options=replace(run.options, merges_stderr=merges)),)))
+    said(
+        agent,
+        RunTasks((replace(run, options=replace(run.options, output="log" if merges else "")),)),
+    )
     on_disk(agent)
     summary = replace(NO_SUMMARY, last_error_line="err")
     feed(
