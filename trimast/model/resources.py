@@ -90,11 +90,10 @@ class Resources(Value):
             return Resources(tuple(sorted(scalars.items())), self.ranges, self.sets)
         if not (self.ranges or self.sets):
             return Resources(tuple(sorted(scalars.items())), other.ranges, other.sets)
-        return Resources.of(
-            scalars,
-            _joined(self.ranges, other.ranges),
-            _joined(self.sets, other.sets),
-        )
+        # The scalars bypass `of`, because a sum may exceed the limit for a single amount.
+        ranges = _joined(self.ranges, other.ranges)
+        merged = Resources.of(ranges=ranges, sets=_joined(self.sets, other.sets))
+        return Resources(tuple(sorted(scalars.items())), merged.ranges, merged.sets)
 
     def __sub__(self, other: "Resources") -> "Resources":
         if self == other:  # An offer usually takes all that is free.

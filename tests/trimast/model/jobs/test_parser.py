@@ -329,3 +329,9 @@ def test_results_go_to_the_default_store_unless_the_job_chooses(
 
 def test_the_name_may_be_left_out() -> None:
     assert job_from_fields({"command": "true"}).name == ""
+
+
+def test_a_sum_of_resources_above_the_limit_is_refused() -> None:
+    fields = {"command": "x", "resources": "cpus:1000000000000;ids:[1-2]", "publish": ["80:80"]}
+    with pytest.raises(ValueError, match="cpus"):
+        job_from_fields(fields)
