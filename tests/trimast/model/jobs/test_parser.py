@@ -333,5 +333,5 @@ def test_the_name_may_be_left_out() -> None:
 
 def test_a_sum_of_resources_above_the_limit_is_refused() -> None:
     fields = {"command": "x", "resources": "cpus:1000000000000;ids:[1-2]", "publish": ["80:80"]}
-    with pytest.raises(ValueError, match="cpus"):
+    with pytest.raises(ValueError, match="an amount must be at most"):
         job_from_fields(fields)
