@@ -5,14 +5,20 @@ from typing import Any
 import pytest
 
 from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.leader.jobs.feasibility import Room
-from trimast.master.leader.jobs.placement import Placer
+from trimast.master.leader.jobs.placement import Placer, find_home
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.records import AgentRecord, AgentState, Drain
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.ports import PortPicker, as_resources, ports_in
 from trimast.model.resources import Resources
+from trimast.model.task_lifecycle import TaskState
+
+A1 = AgentId("a1")
 
 
 def a_job(**fields: Any) -> JobInfo:
@@ -77,3 +83,29 @@ def test_each_instance_gets_ports_of_its_own() -> None:
     assert a_placer(a_job(ports=2), rooms).place(3) == {"a1": 2}
     assert room.ports == [1, 2, 3, 4]
     assert ports_in(room.free) == (5,)
+
+
+def test_instances_that_are_placed_singly_use_up_room() -> None:
+    placer = a_placer(a_job(), [a_room("a1", 1), a_room("a2", 3), a_room("a3", 2)])
+    assert placer.place_on(A1)
+    assert not placer.place_on(A1)
+    assert placer.place_again([], may_return=False) == "a3"
+    assert placer.place(9) == {"a3": 1, "a2": 3}
+    assert placer.place_again([A1], may_return=True) is None
+
+
+@pytest.mark.parametrize(
+    ("reason", "home"), [(StopReason.MOVED, None), (StopReason.RESTARTED, "a1")]
+)
+def test_an_instance_returns_to_its_data_unless_moved_or_the_agent_is_gone(
+    reason: StopReason, home: str | None
+) -> None:
+    cluster = with_agents(1)
+    name = cluster.submit()
+    with_volume = a_job(name=name, image="redis", volumes=["/srv/redis:/data"])
+    cluster.decide(StopInstances(name, (0,), reason))
+    assert find_home(cluster.registry, with_volume, 0) == home
+    cluster.end("job.0.0", state=TaskState.KILLED, wait_ms=0)
+    assert find_home(cluster.registry, with_volume, 0) == home
+    del cluster.registry.agents[A1]
+    assert find_home(cluster.registry, with_volume, 0) is None

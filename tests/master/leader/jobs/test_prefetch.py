@@ -1,12 +1,27 @@
 """Short instances wait on their agent for the end of others, and start there at once."""
 
+from collections.abc import Callable
+
+import pytest
+
 from tests.harness.leader.job_cluster import JobCluster, an_agent
-from trimast.master.leader.jobs.prefetch import WAIT_MAX_MS
+from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
+from trimast.master.leader.jobs.memory.pace import AHEAD_MS, Pace
+from trimast.master.leader.jobs.memory.reservations import Purpose
+from trimast.master.leader.jobs.prefetch import (
+    WAIT_MAX_MS,
+    prefetch_behind,
+    revoke_overdue_prefetches,
+)
+from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.views.job_rows import explanation
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.task_lifecycle import TaskState
+
+JOB = JobName("job")
+WEB = JobName("web")
 
 
 def a_cluster(cpus: int = 1, agents: int = 1) -> JobCluster:
@@ -142,3 +157,46 @@ def test_at_most_so_many_run_at_once_as_the_job_allows() -> None:
         assert len(cluster.all_running) <= 2
         cluster.end(cluster.all_running[0])
     assert cluster.state() is JobState.DONE
+
+
+def plan_prefetch(cluster: SteppedCluster, depth: int) -> list[Command]:
+    cluster.scheduler.paces[JOB] = Pace(0, each_ms=AHEAD_MS // (depth - 1))
+    task = cluster.registry.task_of_instance(JOB, 0)
+    return cluster.step(lambda state, now_ms: prefetch_behind(state, [task], now_ms))
+
+
+def test_a_queue_is_refilled_when_half_empty_and_by_one_command_at_a_time() -> None:
+    cluster = with_agents(1)
+    cluster.submit(count=20)
+    assert len(in_line(cluster)) == 2
+    assert plan_prefetch(cluster, depth=3) == []
+    assert plan_prefetch(cluster, depth=4)
+    assert plan_prefetch(cluster, depth=4) == []
+
+
+def test_the_last_prefetch_dequeues_the_job_and_is_revoked_on_time() -> None:
+    cluster = with_agents(1)
+    cluster.submit(count=2)
+    cluster.decide(*plan_prefetch(cluster, depth=2))
+    assert JOB not in cluster.scheduler.queue
+    due_ms = cluster.now_ms + WAIT_MAX_MS
+    assert not revoke_overdue_prefetches(cluster.leader.state, due_ms - 1)
+    assert revoke_overdue_prefetches(cluster.leader.state, due_ms)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda cluster: cluster.order(JOB, JobAction.HOLD), id="held"),
+        pytest.param(lambda cluster: cluster.registry.jobs.records.pop(JOB), id="removed"),
+        pytest.param(lambda cluster: cluster.reserve(WEB, Purpose.STARVATION, "a1"), id="reserved"),
+    ],
+)
+def test_nothing_is_prefetched_that_could_not_start(
+    change: Callable[[SteppedCluster], object],
+) -> None:
+    cluster = with_agents(1)
+    cluster.submit(count=3)
+    cluster.submit(name=WEB)
+    change(cluster)
+    assert plan_prefetch(cluster, depth=2) == []

@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.tasks import RequestKill
@@ -10,6 +11,8 @@ from trimast.master.views.job_rows import explanation
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
+
+A1 = AgentId("a1")
 
 HEALTH = {"command": "false"}
 
@@ -71,3 +74,25 @@ def test_an_agent_on_which_all_instances_are_unhealthy_counts_as_failing() -> No
         kill_as_unhealthy(cluster)
     streaks = cluster.leader.state.jobs.failing.streaks[cluster.job().info.name]
     assert streaks[AgentId("broken")].is_long
+
+
+def test_a_report_with_another_fence_is_confirmed_without_the_log() -> None:
+    cluster = with_agents(1)
+    cluster.submit()
+    cluster.holds_log = True
+    report = cluster.ended(TaskId("job.0.0"), TaskState.FAILED, A1)
+    cluster.report_from(A1, replace(report, fence=report.fence - 1))
+    assert cluster.confirmed == {report.uuid}
+    assert cluster.held_back == []
+
+
+def test_a_success_counts_although_its_agent_leaves_before_the_commit() -> None:
+    cluster = with_agents(1)
+    name = cluster.submit(count=2)
+    cluster.scheduler.failing.record_failure(name, A1, now_ms=0)
+    cluster.holds_log = True
+    cluster.end("job.0.0")
+    cluster.disconnect(A1)
+    cluster.release_log()
+    assert not cluster.scheduler.failing.streaks[name]
+    assert not cluster.confirmed

@@ -1,20 +1,28 @@
 """Services that are submitted again: a few instances at a time change to the new version."""
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
+from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
+from trimast.master.leader.jobs.rolling_updates import advance_rolling_updates
 from trimast.master.registry.agents import DrainAgent
-from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.records import JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
-from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, ScaleJob
 from trimast.master.registry.records import Drain
 from trimast.master.views.job_rows import explanation, job_row
-from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
+
+WEB = JobName("web")
+A1 = AgentId("a1")
 
 
 def a_service() -> Service:
@@ -296,3 +304,90 @@ def test_a_drain_moves_one_instance_of_a_service_after_the_other() -> None:
     cluster.settle(10_000)
     assert cluster.all_running == [f"web.{number}.1" for number in range(5)]
     assert not cluster.running[AgentId("a1")]
+
+
+def before_the_first_step(**fields: Any) -> SteppedCluster:
+    cluster = with_agents(2)
+    cluster.deploy(count=1)
+    cluster.deploy("v2", count=1, **fields)
+    return cluster
+
+
+def with_a_new_attempt(**fields: Any) -> SteppedCluster:
+    cluster = before_the_first_step(**fields)
+    [stop] = cluster.step(advance_rolling_updates)
+    assert WEB in cluster.scheduler.reservations.by_job
+    cluster.decide(stop)
+    assert cluster.step(advance_rolling_updates) == []
+    cluster.end("web.0.0", state=TaskState.KILLED)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda cluster: cluster.change_job(WEB, cancelled="by alice"), id="cancelled"),
+        pytest.param(lambda cluster: cluster.registry.jobs.records.pop(WEB), id="removed"),
+        pytest.param(lambda cluster: cluster.scheduler.rollouts.end(WEB), id="ended"),
+        pytest.param(lambda cluster: cluster.configure(place_jobs=False), id="placement off"),
+    ],
+)
+def test_an_update_takes_no_step_once_it_is_called_off(
+    change: Callable[[SteppedCluster], object],
+) -> None:
+    cluster = before_the_first_step()
+    cluster.scheduler.rollouts.unchecked.append(WEB)
+    change(cluster)
+    assert cluster.step(advance_rolling_updates) == []
+
+
+def test_neither_old_failures_nor_an_earlier_lack_of_room_block_an_update() -> None:
+    cluster = before_the_first_step()
+    cluster.change_instance(WEB, 0, failures=1)
+    cluster.scheduler.rollouts.without_room.add(WEB)
+    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+    assert not cluster.scheduler.rollouts.without_room
+
+
+@pytest.mark.parametrize(("message", "reason"), [("no disk", "no disk"), ("", "it has failed")])
+def test_a_rollback_quotes_the_failure(message: str, reason: str) -> None:
+    cluster = with_a_new_attempt()
+    report = cluster.ended(TaskId("web.0.1"), TaskState.FAILED, A1)
+    cluster.report_from(A1, replace(report, message=message))
+    assert cluster.step(advance_rolling_updates) == [FinishUpdate(WEB, 2, f"instance 0: {reason}")]
+
+
+@pytest.mark.parametrize(
+    ("fields", "was_healthy", "is_proven"),
+    [
+        ({}, False, True),
+        ({"health": {"command": "true"}}, False, False),
+        ({"health": {"command": "true"}}, True, True),
+    ],
+)
+def test_a_successful_exit_proves_a_version_unless_it_was_never_healthy(
+    fields: dict[str, Any], was_healthy: bool, is_proven: bool
+) -> None:
+    cluster = with_a_new_attempt(update={"max_parallel": 2}, **fields)
+    if was_healthy:
+        task = cluster.registry.task_of_instance(WEB, 0)
+        cluster.report_from(A1, cluster.running_report(task, healthy=True))
+    cluster.step(advance_rolling_updates)
+    assert not cluster.scheduler.rollouts.without_room
+    cluster.end("web.0.1", wait_ms=0)
+    assert (cluster.step(advance_rolling_updates) == [FinishUpdate(WEB, 2)]) == is_proven
+
+
+def test_only_a_new_version_forgives_failing_agents() -> None:
+    cluster = with_agents(2)
+    cluster.deploy(count=1)
+    failing = cluster.scheduler.failing
+    failing.record_failure(WEB, A1, now_ms=0)
+    cluster.deploy(count=2)
+    assert WEB in failing.streaks
+    cluster.deploy("v2", count=2)
+    assert WEB not in failing.streaks
+    failing.record_failure(WEB, A1, now_ms=0)
+    cluster.decide(ScaleJob(WEB, 3))
+    assert WEB in failing.streaks
+    assert not cluster.scheduler.stops.numbers

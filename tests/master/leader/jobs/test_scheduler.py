@@ -1,7 +1,11 @@
 """The scheduler prefetches instances, tracks failing agents and forgets finished jobs."""
 
-import pytest
+from typing import Any
 
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.jobs.memory.failing_agents import (
     BACKOFF_INITIAL_MS,
     BACKOFF_MAX_MS,
@@ -10,8 +14,13 @@ from trimast.master.leader.jobs.memory.failing_agents import (
 )
 from trimast.master.leader.jobs.memory.pace import INITIAL_PREFETCH_DEPTH, PREFETCH_DEPTH_MAX, Pace
 from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
+from trimast.master.leader.jobs.memory.queue import JobQueue
+from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
+from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.starts import PrefetchInstances, PrefetchQueue
 from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.task_lifecycle import TaskState
 
 JOB = JobName("job")
 
@@ -120,3 +129,70 @@ def test_a_finished_job_is_forgotten() -> None:
     agents = failing(FAILURES_MAX)
     agents.forget(JOB)
     assert agents == FailingAgents()
+
+
+def test_a_job_of_the_same_name_inherits_no_bookkeeping() -> None:
+    cluster = with_agents(1)
+    cluster.submit()
+    scheduler = cluster.scheduler
+    scheduler.waiting.blocked_by_services[JOB] = None
+    scheduler.failing.record_failure(JOB, AGENT, now_ms=0)
+    scheduler.preemption.unfinished.add(JOB)
+    scheduler.rollouts.begin_restart(JOB)
+    scheduler.scaling[JOB] = ScalingHistory()
+    scheduler.cron.check_soon(JOB)
+    scheduler.stops.covered.add(JOB)
+    cluster.end("job.0.0", wait_ms=0)
+    assert scheduler.queue == JobQueue(cluster=scheduler.queue.cluster)
+    assert not scheduler.waiting.blocked_by_services
+    assert not scheduler.failing.streaks
+    assert not scheduler.paces
+    assert not scheduler.preemption.unfinished
+    assert not scheduler.rollouts.by_job
+    assert not scheduler.scaling
+    assert not scheduler.cron.check_at_ms
+    assert not scheduler.stops.covered
+
+
+def with_a_retry(**fields: Any) -> SteppedCluster:
+    cluster = with_agents(1)
+    cluster.submit(retries=1, **fields)
+    cluster.end("job.0.0", state=TaskState.FAILED, wait_ms=0)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "changes", [{"held": "by alice"}, {"cancelled": "by alice"}, {"ended_at_ms": 1}]
+)
+def test_an_inactive_job_neither_starts_nor_waits_for_a_retry(changes: dict[str, Any]) -> None:
+    cluster = with_a_retry()
+    due_ms = cluster.scheduler.waiting.retry_at_ms[JOB]
+    cluster.change_job(JOB, **changes)
+    update_jobs(cluster.leader.state, [JOB], cluster.now_ms)
+    assert cluster.scheduler.startable(cluster.job(), 1, due_ms) == []
+    assert not cluster.scheduler.waiting.retry_at_ms
+
+
+@pytest.mark.parametrize(
+    ("ahead_ms", "numbers"), [(0, [0]), (LONGEST_DELAY_MS, []), (LONGEST_DELAY_MS + 1, [0])]
+)
+def test_a_retry_waits_unless_its_time_is_from_a_wrong_clock(
+    ahead_ms: int, numbers: list[int]
+) -> None:
+    cluster = with_a_retry()
+    due_ms = cluster.scheduler.waiting.retry_at_ms[JOB]
+    assert cluster.scheduler.startable(cluster.job(), 1, due_ms - ahead_ms) == numbers
+
+
+def test_too_many_retries_hold_back_new_instances(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("trimast.master.leader.jobs.scheduler.WAITING_CHECKED", 1)
+    cluster = with_a_retry(count=2)
+    cluster.wait(30)
+    assert cluster.all_running == []
+
+
+def test_a_surplus_instance_is_not_retried() -> None:
+    cluster = with_a_retry()
+    due_ms = cluster.scheduler.waiting.retry_at_ms[JOB]
+    cluster.change_job(JOB, info=replace(cluster.job().info, count=0))
+    assert cluster.scheduler.startable(cluster.job(), 1, due_ms) == []

@@ -1,17 +1,30 @@
 """Jobs from submission to their result."""
 
+from typing import Any
+
 import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
-from tests.harness.leader.led_cluster import a_task
+from tests.harness.leader.led_cluster import WALL_OFFSET_MS, a_task
+from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs import starts
+from trimast.master.leader.jobs.feasibility import jobs_of
+from trimast.master.leader.jobs.memory.failing_agents import FAILURES_MAX, Streak
+from trimast.master.leader.jobs.queue_updates import retry_instances, wake_for_changes
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import JobState
-from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.registry.jobs.submission import JobAction, SubmitJob
 from trimast.master.views.job_rows import open_instances
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
+
+JOB = JobName("job")
+A1 = AgentId("a1")
 
 
 def test_a_job_runs_and_is_done() -> None:
@@ -211,3 +224,117 @@ def test_large_jobs_start_in_separate_iterations(monkeypatch: pytest.MonkeyPatch
     cluster.connect("a1")
     cluster.wait(100)
     assert len(set(iterations)) == len(cluster.all_running) == 2
+
+
+def before_a_turn(*cpus: int, **fields: Any) -> SteppedCluster:
+    """Return a cluster in which a job of the role `team` is queued, but has had no turn."""
+    cluster = with_agents(*cpus)
+    described = {"name": JOB, "command": ["true"], "cpus": 1, "memory": 1, "role": "team"}
+    cluster.decide(SubmitJob(job_from_fields(described | fields)))
+    cluster.step(wake_for_changes)
+    cluster.leader.state.allocator.jobs.clear()
+    return cluster
+
+
+def starts_in_turn(cluster: SteppedCluster, checks_max: int = starts.CHECKS_MAX) -> bool:
+    effects, _ = starts.take_turn(cluster.leader.state, "team", checks_max, cluster.now_ms)
+    return bool(effects)
+
+
+def test_a_role_that_runs_out_of_checks_stays_awake() -> None:
+    cluster = before_a_turn(1)
+    assert not starts_in_turn(cluster, checks_max=1)
+    assert jobs_of("team") in cluster.leader.state.allocator.jobs
+
+
+def test_a_turn_passes_over_a_job_that_was_just_removed() -> None:
+    cluster = before_a_turn(1)
+    del cluster.registry.jobs.records[JOB]
+    assert not starts_in_turn(cluster)
+    assert not cluster.scheduler.rounds.over_quota
+
+
+def test_an_outdated_round_is_followed_by_one_for_the_skipped_jobs() -> None:
+    cluster = before_a_turn(1)
+    current = cluster.scheduler.rounds.resume("team", cluster.now_ms)
+    current.skipped.add(JOB)
+    current.is_outdated = True
+    assert not starts_in_turn(cluster)
+    assert jobs_of("team") in cluster.leader.state.allocator.jobs
+    assert starts_in_turn(cluster)
+    assert JOB not in cluster.scheduler.queue
+
+
+@pytest.mark.parametrize(
+    ("is_outdated", "late_ms", "continues"), [(True, 0, True), (True, 1, False), (False, 1, True)]
+)
+def test_an_outdated_round_restarts_after_a_tick(
+    is_outdated: bool, late_ms: int, continues: bool
+) -> None:
+    cluster = before_a_turn(1, count=2)
+    current = cluster.scheduler.rounds.resume("team", cluster.now_ms)
+    current.is_outdated = is_outdated
+    cluster.now_ms += cluster.settings.tick_ms + late_ms
+    assert starts_in_turn(cluster)
+    assert (cluster.scheduler.rounds.resume("team", cluster.now_ms) is current) == continues
+    assert jobs_of("team") in cluster.leader.state.allocator.jobs
+
+
+def test_only_large_gangs_start_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(starts, "STARTED_MAX", 2)
+    cluster = before_a_turn(8, count=3, gang=True)
+    assert starts_in_turn(cluster)
+    large = cluster.submit(name="large", count=3, gang=True)
+    cluster.submit(name="small", count=2, gang=True)
+    assert cluster.all_running == ["small.0.0", "small.1.0"]
+    assert large in cluster.scheduler.waiting.backing_off
+
+
+@pytest.mark.parametrize(("strategy", "on_first"), [("spread", 1), ("pack", 2)])
+def test_only_a_spreading_job_searches_beyond_its_own_agents(
+    monkeypatch: pytest.MonkeyPatch, strategy: str, on_first: int
+) -> None:
+    monkeypatch.setattr(starts, "SAMPLE", 1)
+    monkeypatch.setattr(starts, "STARTED_MAX", 1)
+    cluster = with_agents(4, 4, 8)
+    cluster.submit(count=2, strategy=strategy)
+    assert [len(tasks) for tasks in cluster.running.values()] == [on_first, 2 - on_first, 0]
+
+
+def test_a_gang_avoids_a_failing_agent() -> None:
+    cluster = before_a_turn(2, 2, count=2, gang=True)
+    cluster.scheduler.failing.streaks[JOB] = {A1: Streak(FAILURES_MAX)}
+    assert starts_in_turn(cluster)
+    assert A1 not in cluster.scheduler.starts.on_agents[JOB]
+
+
+@pytest.mark.parametrize("due_in_ms", [0, 1])
+def test_a_failing_agent_is_probed_when_its_backoff_ends(due_in_ms: int) -> None:
+    cluster = before_a_turn(1)
+    cluster.scheduler.failing.streaks[JOB] = {
+        AgentId("gone"): Streak(FAILURES_MAX),
+        A1: Streak(FAILURES_MAX, cluster.now_ms + due_in_ms),
+    }
+    assert starts_in_turn(cluster) == (due_in_ms == 0)
+
+
+def test_a_retry_returns_to_an_avoided_agent_after_a_delay() -> None:
+    cluster = with_agents(1, 1)
+    cluster.submit(role="team", retries=1)
+    cluster.submit(name="holder")
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    due_ms = cluster.scheduler.waiting.retry_at_ms[JOB] - WALL_OFFSET_MS
+    cluster.now_ms = due_ms + starts.AVOID_MS - 1
+    cluster.step(retry_instances)
+    assert not starts_in_turn(cluster)
+    assert JOB in cluster.scheduler.waiting.backing_off
+    cluster.now_ms += 1
+    assert starts_in_turn(cluster)
+
+
+def test_a_refused_start_returns_its_resources_and_is_repeated() -> None:
+    cluster = before_a_turn(1)
+    [start] = cluster.step(lambda state, now_ms: starts.take_turn(state, "team", 9, now_ms)[0])
+    cluster.feed(CommandDecided(start, 0, Refused(RefusalReason.OVERLOADED, ""), 0))
+    cluster.wait(30)
+    assert cluster.all_running == ["job.0.0"]

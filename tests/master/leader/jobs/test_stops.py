@@ -5,11 +5,17 @@ from typing import Any
 import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.stepped_cluster import with_agents
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.jobs import stops
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.lifecycle import stop_task
 from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
 
 JOB = JobName("job")
@@ -73,3 +79,75 @@ def test_a_task_that_its_user_has_killed_is_not_started_again() -> None:
     stop_task(cluster.registry, TaskId("job.0.0"))
     cluster.wait(LOST_MS)
     assert (cluster.state(), alive(cluster)) == (JobState.FAILED, [])
+
+
+def test_a_cancelled_job_is_stopped_in_batches_and_each_instance_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(stops, "STOPPED_MAX", 1)
+    cluster = with_agents(3)
+    cluster.submit(count=3)
+    cluster.decide(StopInstances(JOB, (0,), StopReason.MOVED))
+    cluster.decide(ControlJob(JOB, JobAction.CANCEL))
+    assert cluster.step(stops.stop_instances) == [StopInstances(JOB, (1,), StopReason.CANCELLED)]
+    assert cluster.continues_at_once(PeriodicTask.STOP_INSTANCES)
+    stops.stop_if_cancelled(cluster.leader.state, [JOB], cluster.now_ms)
+    assert cluster.step(stops.stop_instances) == [StopInstances(JOB, (2,), StopReason.CANCELLED)]
+
+
+def test_active_finished_and_removed_jobs_have_nothing_to_stop() -> None:
+    cluster = with_agents(1)
+    finished = cluster.submit(name="finished")
+    cluster.change_job(finished, cancelled="by alice", ended_at_ms=1)
+    removed = JobName("removed")
+    state = cluster.leader.state
+    stops.stop_if_cancelled(state, [cluster.submit(), finished, removed], cluster.now_ms)
+    assert not cluster.scheduler.stops.numbers
+    stops.restart_instances(state, removed, cluster.now_ms)
+    cluster.scheduler.stops.add(removed, [0])
+    assert cluster.step(stops.stop_instances) == []
+
+
+@pytest.mark.parametrize("fields", [{}, {"service": True, "gang": True}])
+@pytest.mark.parametrize(
+    ("later", "commands"), [(0, []), (1, [StopInstances(JOB, (0,), StopReason.RESTARTED)])]
+)
+def test_a_restart_stops_only_earlier_attempts(
+    fields: dict[str, bool], later: int, commands: list[Command]
+) -> None:
+    cluster = with_agents(1)
+    cluster.submit(**fields)
+    cluster.change_job(JOB, restart_before=cluster.registry.task_of_instance(JOB, 0).fence + later)
+    stops.restart_instances(cluster.leader.state, JOB, cluster.now_ms)
+    assert cluster.step(stops.stop_instances) == commands
+
+
+def test_a_refused_cancellation_for_a_dependency_is_considered_again() -> None:
+    cluster = with_agents(1)
+    cancel = ControlJob(cluster.submit(), JobAction.CANCEL, is_for_dependency=True)
+    cluster.feed(CommandDecided(cancel, 0, Refused(RefusalReason.OVERLOADED, ""), 0))
+    assert JOB in cluster.scheduler.waiting.backing_off
+
+
+def test_lost_instances_are_replaced_on_time_and_in_batches(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(stops, "STOPPED_MAX", 1)
+    cluster = with_agents(*[1] * 10)
+    cluster.submit(count=2)
+    for number in range(2):
+        cluster.disconnect(cluster.registry.task_of_instance(JOB, number).agent_id)
+    patience_ms = cluster.job().info.policy.lost_after_ms
+    assert patience_ms is not None
+    cluster.now_ms = cluster.scheduler.lost.since_ms[DEAD] + patience_ms
+    assert cluster.step(stops.replace_lost_instances) == [StopInstances(JOB, (0,), StopReason.LOST)]
+    assert cluster.continues_at_once(PeriodicTask.REPLACE_LOST_INSTANCES)
+
+
+def test_an_idle_lost_agent_is_given_up_and_a_removed_one_forgotten() -> None:
+    cluster = with_agents(1)
+    cluster.disconnect(DEAD)
+    lost = cluster.scheduler.lost
+    lost.since_ms[AgentId("removed")] = 0
+    cluster.step(stops.replace_lost_instances)
+    assert lost.given_up == set(lost.since_ms) == {DEAD}

@@ -1,5 +1,6 @@
 """New instances of a service start before the old ones stop, where there is room."""
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -8,10 +9,15 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import WALL_OFFSET_MS
 from tests.harness.leader.service import HEALTHY_MS, Service
-from trimast.master.leader.jobs.surges import NO_ROOM_MS
+from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
+from trimast.master.leader.jobs.rolling_updates import advance_rolling_updates
+from trimast.master.leader.jobs.surges import NO_ROOM_MS, advance_surges
+from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.agents import DrainAgent
-from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.records import JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import JobAction, ScaleJob
+from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.records import Drain
 from trimast.master.views.rollouts import describe_rollout
 from trimast.master.views.service_addresses import serving_task
@@ -213,3 +219,70 @@ def test_the_old_instance_stays_while_the_agent_of_the_new_one_is_disconnected()
     cluster.disconnect(A2)
     cluster.wait(HEALTHY_MS)
     assert "web.0.0" not in cluster.killed
+
+
+def in_a_surge() -> SteppedCluster:
+    """Return a service whose old attempt runs on a1, and whose new attempt is about to start."""
+    cluster = with_agents(1, 1)
+    cluster.deploy(count=1, update={"surge": "auto"})
+    cluster.run("web.0.0")
+    cluster.decide(SurgeInstances(WEB, (0,), SurgeStep.BEGIN, StopReason.RESTARTED))
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("phase", "due_ms", "step"),
+    [("waiting", NO_ROOM_MS, SurgeStep.REVERT), ("up", HEALTHY_MS, SurgeStep.RETIRE)],
+)
+def test_a_surge_ends_when_its_phase_has_lasted(phase: str, due_ms: int, step: SurgeStep) -> None:
+    cluster = in_a_surge()
+    if phase == "up":
+        cluster.settle()
+    cluster.step(advance_surges)
+    cluster.now_ms += due_ms - 1
+    assert cluster.step(advance_surges) == []
+    assert PeriodicTask.ADVANCE_SURGES in cluster.leader.state.due_ms
+    cluster.now_ms += 1
+    assert cluster.step(advance_surges) == [SurgeInstances(WEB, (0,), step)]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda cluster: cluster.wait(30), id="started"),
+        pytest.param(lambda cluster: cluster.change_instance(WEB, 0, failures=1), id="failed"),
+        pytest.param(lambda cluster: cluster.disconnect(A1), id="old attempt lost"),
+        pytest.param(lambda cluster: cluster.configure(place_jobs=False), id="placement off"),
+    ],
+)
+def test_a_surge_is_reverted_only_for_lack_of_room(
+    change: Callable[[SteppedCluster], object],
+) -> None:
+    cluster = in_a_surge()
+    change(cluster)
+    cluster.step(advance_surges)
+    cluster.now_ms += NO_ROOM_MS
+    assert cluster.step(advance_surges) == []
+
+
+def test_a_retired_attempt_is_awaited_only_while_its_agent_works() -> None:
+    cluster = in_a_surge()
+    cluster.settle()
+    retire = SurgeInstances(WEB, (0,), SurgeStep.RETIRE)
+    cluster.decide(retire)
+    assert cluster.step(advance_surges) == []
+    cluster.disconnect(A1)
+    assert cluster.step(advance_surges) == [retire]
+
+
+def test_a_surge_may_end_before_its_check() -> None:
+    cluster = with_agents(1)
+    cluster.scheduler.surges.unchecked.append(WEB)
+    assert cluster.step(advance_surges) == []
+
+
+def test_a_new_attempt_is_replaced_at_once_while_the_old_one_serves() -> None:
+    cluster = in_a_surge()
+    cluster.settle()
+    cluster.deploy("v2", count=1, update={"surge": "auto"})
+    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]

@@ -1,0 +1,144 @@
+"""Preemption stops only the instances that a waiting job needs and is entitled to."""
+
+from typing import Any
+
+import pytest
+
+from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
+from trimast.master.leader.jobs import preemption
+from trimast.master.leader.jobs.memory.reservations import Purpose
+from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS, preempt_instances
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.model.ids import JobName
+
+JOB = JobName("job")
+
+
+def find_victims(cluster: SteppedCluster, waited_ms: int = PREEMPT_AFTER_MS) -> list[str]:
+    cluster.skip_wait(JOB, waited_ms)
+    victims: list[str] = []
+    for command in cluster.step(preempt_instances):
+        assert isinstance(command, StopInstances)
+        victims += [command.job] * len(command.numbers)
+    return sorted(victims)
+
+
+def behind_lower_priority(*cpus: int, **fields: Any) -> SteppedCluster:
+    cluster = with_agents(*cpus, preempt=True)
+    cluster.submit(name="low", count=sum(cpus))
+    cluster.submit(priority=50, **fields)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("preempt", "waited_ms", "victims"),
+    [
+        (True, PREEMPT_AFTER_MS - 1, []),
+        (True, PREEMPT_AFTER_MS, ["low"]),
+        (False, PREEMPT_AFTER_MS, []),
+    ],
+)
+def test_a_priority_preempts_after_a_delay_if_enabled(
+    preempt: bool, waited_ms: int, victims: list[str]
+) -> None:
+    cluster = behind_lower_priority(1)
+    cluster.configure(preempt=preempt)
+    assert find_victims(cluster, waited_ms) == victims
+
+
+def test_a_claimant_that_has_left_the_queue_only_uses_up_its_turn() -> None:
+    cluster = behind_lower_priority(1)
+    cluster.scheduler.preemption.claimants = {JobName("low"): None}
+    assert find_victims(cluster) == []
+    assert find_victims(cluster) == ["low"]
+
+
+def test_nothing_is_preempted_for_a_removed_claimant() -> None:
+    cluster = behind_lower_priority(1)
+    cluster.scheduler.preemption.claimants = {JOB: None}
+    del cluster.registry.jobs.records[JOB]
+    assert find_victims(cluster) == []
+
+
+def test_a_starving_job_preempts_once() -> None:
+    cluster = behind_lower_priority(1)
+    cluster.reserve(JOB, Purpose.STARVATION, "a1")
+    assert find_victims(cluster) == ["low"]
+    assert find_victims(cluster) == []
+
+
+def test_a_stopping_instance_counts_as_room_and_is_no_victim() -> None:
+    cluster = with_agents(2, preempt=True)
+    leaving = cluster.submit(name="leaving")
+    cluster.submit(name="low", priority=1)
+    cluster.submit(priority=50, cpus=2)
+    cluster.order(leaving, JobAction.CANCEL)
+    assert find_victims(cluster) == ["low"]
+
+
+def test_a_victim_is_spared_if_a_larger_one_must_stop_anyway() -> None:
+    cluster = with_agents(3, preempt=True)
+    cluster.submit(name="small")
+    cluster.submit(name="large", cpus=2, priority=1)
+    cluster.submit(priority=50, cpus=2)
+    assert find_victims(cluster) == ["large"]
+
+
+def test_the_lowest_priority_is_exhausted_on_all_agents_first() -> None:
+    cluster = with_agents(2, 2, preempt=True)
+    cluster.submit(name="low", count=2, max_per_agent=1)
+    cluster.submit(name="middle", count=2, priority=20)
+    cluster.submit(priority=50, count=2)
+    assert find_victims(cluster) == ["low", "low"]
+
+
+def test_a_search_that_is_cut_short_resumes_at_the_next_agent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(preemption, "TASKS_MAX", 2)
+    cluster = with_agents(1, 1, preempt=True)
+    cluster.submit(name="equal", priority=50)
+    cluster.submit(name="low")
+    cluster.submit(priority=50)
+    assert find_victims(cluster) == []
+    assert find_victims(cluster) == ["low"]
+
+
+def test_a_job_that_needs_several_batches_waits_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(preemption, "PREEMPTED_FOR_MAX", 1)
+    cluster = behind_lower_priority(2, count=3)
+    since_ms = cluster.scheduler.waiting.since_ms[JOB]
+    assert find_victims(cluster) == ["low"]
+    cluster.end("low.0.0")
+    assert cluster.scheduler.waiting.since_ms[JOB] == since_ms
+    cluster.end("low.1.0")  # This room was not made by a preemption.
+    assert cluster.scheduler.waiting.since_ms[JOB] > since_ms
+    assert not cluster.scheduler.preemption.unfinished
+
+
+@pytest.mark.parametrize(
+    ("waited_ms", "count"), [(OWED_AFTER_MS - 1, 0), (OWED_AFTER_MS, 1), (PREEMPT_AFTER_MS, 1)]
+)
+def test_another_role_loses_only_what_the_guarantee_covers(waited_ms: int, count: int) -> None:
+    cluster = behind_lower_priority(3, role="owed", count=3)
+    cluster.set_role("owed", guarantee="cpus:1")
+    assert find_victims(cluster, waited_ms) == ["low"] * count
+
+
+def test_two_jobs_do_not_preempt_for_the_same_guarantee() -> None:
+    cluster = behind_lower_priority(1, 1, role="owed")
+    cluster.set_role("owed", guarantee="cpus:1")
+    cluster.reserve(cluster.submit(name="other", role="owed"), Purpose.PREEMPTION, "a1")
+    assert find_victims(cluster, OWED_AFTER_MS) == []
+
+
+def test_a_guarantee_displaces_only_roles_that_exceed_theirs() -> None:
+    cluster = with_agents(3, preempt=True)
+    cluster.submit(name="borrower", priority=5)
+    cluster.submit(name="sibling", role="owed")
+    cluster.submit(name="protected", role="safe")
+    cluster.set_role("safe", guarantee="cpus:1")
+    cluster.set_role("owed", guarantee="cpus:2")
+    cluster.submit(role="owed", priority=50)
+    assert find_victims(cluster, OWED_AFTER_MS) == ["borrower"]
