@@ -109,3 +109,8 @@ def test_an_instance_returns_to_its_data_unless_moved_or_the_agent_is_gone(
     assert find_home(cluster.registry, with_volume, 0) == home
     del cluster.registry.agents[A1]
     assert find_home(cluster.registry, with_volume, 0) is None
+
+
+def test_a_chosen_agent_takes_instances_until_it_is_full() -> None:
+    placer = a_placer(a_job(), [a_room("a1", 2)])
+    assert [placer.place_on(A1) for _ in range(3)] == [True, True, False]

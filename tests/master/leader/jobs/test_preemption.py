@@ -4,13 +4,14 @@ from typing import Any
 
 import pytest
 
+from tests.harness.leader.led_cluster import a_task
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.jobs import preemption
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS, preempt_instances
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.model.ids import JobName
+from trimast.model.ids import JobName, TaskId
 
 JOB = JobName("job")
 
@@ -142,3 +143,14 @@ def test_a_guarantee_displaces_only_roles_that_exceed_theirs() -> None:
     cluster.set_role("owed", guarantee="cpus:2")
     cluster.submit(role="owed", priority=50)
     assert find_victims(cluster, OWED_AFTER_MS) == ["borrower"]
+
+
+def test_the_task_of_a_framework_is_no_victim_whatever_its_name() -> None:
+    cluster = with_agents(2, preempt=True)
+    cluster.submit(name="low")
+    cluster.framework_subscribes()
+    task = a_task(TaskId("low.1.0"))
+    cluster.accept(task, offers=[cluster.next_offer().offer_id])
+    cluster.set_role("owed", guarantee="cpus:2")
+    cluster.submit(role="owed", count=2)
+    assert find_victims(cluster) == ["low"]

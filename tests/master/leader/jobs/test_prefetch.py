@@ -200,3 +200,13 @@ def test_nothing_is_prefetched_that_could_not_start(
     cluster.submit(name=WEB)
     change(cluster)
     assert plan_prefetch(cluster, depth=2) == []
+
+
+def test_a_new_leader_prefetches_nothing_before_it_has_started_an_instance() -> None:
+    cluster = with_agents(1)
+    cluster.submit(count=20)
+    cluster.elect("m2")
+    cluster.connect("a1", an_agent(cpus=1))
+    cluster.wait(30)
+    cluster.end("job.0.0")
+    assert in_line(cluster) == ["job.2.0"]

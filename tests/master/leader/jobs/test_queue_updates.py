@@ -1,13 +1,21 @@
 """Changes requeue jobs in bounded batches, and wake only the roles that they may help."""
 
+from collections.abc import Callable
+
 import pytest
 
 from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.leader.jobs import queue_updates
 from trimast.master.leader.jobs.feasibility import jobs_of
 from trimast.master.leader.jobs.memory.reservations import Purpose
-from trimast.master.leader.jobs.queue_updates import requeue_jobs, retry_instances, wake_for_changes
+from trimast.master.leader.jobs.queue_updates import (
+    requeue_jobs,
+    retry_instances,
+    update_jobs,
+    wake_for_changes,
+)
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.ids import AgentId, JobName
@@ -131,3 +139,52 @@ def test_a_role_leaves_fair_sharing_with_its_last_waiting_job() -> None:
     cluster.decide(ControlJob(JOB, JobAction.HOLD))
     assert jobs_of("team") not in cluster.leader.state.allocator.order
     assert not cluster.scheduler.waiting.since_ms
+
+
+def test_a_job_is_queued_only_while_an_agent_could_run_it() -> None:
+    cluster = with_agents(1)
+    cluster.submit(cpus=2)
+    assert JOB in cluster.scheduler.waiting.unschedulable
+    large = cluster.connect("large")
+    cluster.step(wake_for_changes)
+    assert not cluster.scheduler.waiting.unschedulable
+    assert JOB in cluster.scheduler.uncompared
+    cluster.disconnect(large)
+    cluster.step(wake_for_changes)
+    assert JOB not in cluster.scheduler.queue
+
+
+def test_only_the_failure_of_a_dependency_dooms_a_job_and_its_retry_revives_it() -> None:
+    cluster = with_agents(1)
+    first = cluster.submit(name="first")
+    cluster.submit(after=[first])
+    backlog = cluster.scheduler.backlog
+    update_jobs(cluster.leader.state, [first, JOB], cluster.now_ms)
+    assert not backlog.outdated
+    assert not backlog.doomed
+    cluster.end("first.0.0", state=TaskState.FAILED, wait_ms=0)
+    cluster.step(wake_for_changes)
+    assert PeriodicTask.REQUEUE_JOBS in cluster.leader.state.due_ms
+    cluster.decide(*cluster.step(requeue_jobs))
+    cluster.decide(ControlJob(first, JobAction.RETRY))
+    assert JOB in backlog.outdated
+
+
+@pytest.mark.parametrize("change", [queue_updates.wake, queue_updates.withdraw])
+def test_waking_or_withdrawing_a_role_ends_its_sleep_and_allocates(
+    change: Callable[[LeaderState, str, int], None],
+) -> None:
+    cluster = with_agents(1)
+    cluster.submit(role="team", count=2)
+    cluster.scheduler.rounds.over_quota = {"team": {}, "other": {}}
+    cluster.step(lambda state, now_ms: change(state, "team", now_ms))
+    assert list(cluster.scheduler.rounds.over_quota) == ["other"]
+    assert PeriodicTask.MAKE_OFFERS in cluster.leader.state.due_ms
+
+
+def test_the_quota_left_includes_the_latest_exit() -> None:
+    cluster = with_agents(2)
+    cluster.set_role("team", limit="cpus:1")
+    cluster.submit(role="team")
+    cluster.end("job.0.0", wait_ms=0)
+    assert queue_updates.quota_left(cluster.leader.state, "team")["limit", "cpus"] == 1_000

@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.stepped_cluster import with_agents
+from trimast.master.leader.jobs.samples import samples_of
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.tasks import RequestKill
@@ -96,3 +97,10 @@ def test_a_success_counts_although_its_agent_leaves_before_the_commit() -> None:
     cluster.release_log()
     assert not cluster.scheduler.failing.streaks[name]
     assert not cluster.confirmed
+
+
+def test_a_disconnected_agent_has_no_samples() -> None:
+    cluster = with_agents(1)
+    name = cluster.submit()
+    cluster.disconnect(A1)
+    assert not list(samples_of(cluster.registry, cluster.leader.state.agents, name))

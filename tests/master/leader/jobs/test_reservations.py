@@ -3,23 +3,28 @@
 import pytest
 
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
+from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs import reservations
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.preemption import OWED_AFTER_MS
 from trimast.master.leader.jobs.queue_updates import update_jobs
-from trimast.master.leader.jobs.replacements import keep_room_for_replacements
+from trimast.master.leader.jobs.replacements import can_move, keep_room_for_replacements
 from trimast.master.leader.jobs.reservations import (
     RESERVE_AFTER_MS,
     STOP_WITHIN_MS,
     maintain_reservations,
 )
+from trimast.master.leader.jobs.rolling_updates import advance_rolling_updates, on_job_changed
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
-from trimast.master.registry.jobs.submission import ControlJob, JobAction
-from trimast.model.ids import JobName
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.outcome import Applied
+from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
+
+A1 = AgentId("a1")
 
 JOB = JobName("job")
 WEB = JobName("web")
@@ -186,3 +191,33 @@ def test_a_surplus_instance_does_not_renew_a_reservation() -> None:
     reservation = cluster.scheduler.reservations.by_job[WEB]
     cluster.deploy(count=1)
     assert cluster.scheduler.reservations.by_job[WEB] is reservation
+
+
+def test_a_service_that_is_removed_before_its_change_is_announced_keeps_no_room() -> None:
+    cluster = with_agents(1)
+    cluster.reserve(cluster.submit(service=True), Purpose.REPLACEMENT, "a1")
+    submission = SubmitJob(cluster.registry.jobs.records.pop(JOB).info)
+    decided = CommandDecided(submission, cluster.index, Applied(), 0)
+    on_job_changed(cluster.leader.state, submission, decided, cluster.now_ms)
+    assert not cluster.scheduler.reservations.by_job
+
+
+def test_the_room_of_a_replacement_follows_a_change_of_its_size() -> None:
+    cluster = with_agents(2)
+    cluster.deploy(count=1)
+    cluster.decide(StopInstances(WEB, (0,), StopReason.MOVED))
+    cluster.deploy(count=1, cpus=2)
+    reserved = cluster.scheduler.reservations
+    assert reserved.on(A1).scalar_milli("cpus") == 2_000
+    reserved.drop(WEB)
+    cluster.step(advance_rolling_updates)
+    assert reserved.on(A1).scalar_milli("cpus") == 2_000
+
+
+def test_a_service_at_its_limit_can_move_to_offered_room() -> None:
+    cluster = with_agents(1, 1)
+    cluster.set_role("team", limit="cpus:1")
+    cluster.deploy(count=1, role="team")
+    cluster.framework_subscribes()
+    assert cluster.offers_within(30)
+    assert can_move(cluster.leader.state, cluster.job(WEB), 0)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
+from trimast.master.leader.jobs.replacements import find_replaceable
 from trimast.master.leader.jobs.rolling_updates import advance_rolling_updates
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.records import JobState, StopReason
@@ -391,3 +392,38 @@ def test_only_a_new_version_forgives_failing_agents() -> None:
     cluster.decide(ScaleJob(WEB, 3))
     assert WEB in failing.streaks
     assert not cluster.scheduler.stops.numbers
+
+
+def test_a_larger_version_takes_its_room_from_offers() -> None:
+    cluster = before_the_first_step(cpus=2)
+    cluster.framework_subscribes()
+    assert cluster.offers_within(30)
+    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+
+
+def test_a_failure_in_a_restart_neither_rolls_back_nor_lets_it_advance() -> None:
+    cluster = with_agents(2)
+    cluster.deploy(count=2)
+    cluster.order(WEB, JobAction.RESTART)
+    assert not cluster.scheduler.is_down_in_update(WEB)
+    cluster.scheduler.rollouts.by_job[WEB].proven.add((0, 1))
+    cluster.end("web.0.0", state=TaskState.FAILED)
+    assert cluster.step(advance_rolling_updates) == []
+    assert not cluster.scheduler.rollouts.without_room
+
+
+def test_a_surplus_instance_does_not_delay_an_update() -> None:
+    cluster = with_agents(2)
+    cluster.deploy(count=2)
+    cluster.deploy("v2", count=1)
+    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+
+
+def test_a_gang_that_fills_the_cluster_is_updated_in_its_own_room() -> None:
+    cluster = with_agents(3)
+    cluster.submit(name=WEB, service=True, gang=True, count=3)
+    chosen, agents = find_replaceable(
+        cluster.leader.state, cluster.job(WEB), [0, 1, 2], 3, takes_offers=False
+    )
+    assert chosen == [0]
+    assert agents == {A1: 3}

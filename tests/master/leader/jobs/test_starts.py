@@ -9,13 +9,17 @@ from tests.harness.leader.led_cluster import WALL_OFFSET_MS, a_task
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs import starts
-from trimast.master.leader.jobs.feasibility import jobs_of
+from trimast.master.leader.jobs import starts, stops
+from trimast.master.leader.jobs.feasibility import Snapshot, jobs_of
 from trimast.master.leader.jobs.memory.failing_agents import FAILURES_MAX, Streak
+from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.queue_updates import retry_instances, wake_for_changes
+from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
 from trimast.master.views.job_rows import open_instances
 from trimast.model.ids import AgentId, JobName
@@ -338,3 +342,57 @@ def test_a_refused_start_returns_its_resources_and_is_repeated() -> None:
     cluster.feed(CommandDecided(start, 0, Refused(RefusalReason.OVERLOADED, ""), 0))
     cluster.wait(30)
     assert cluster.all_running == ["job.0.0"]
+
+
+@pytest.mark.parametrize("fields", [{}, {"image": "redis", "volumes": ["/srv/redis:/data"]}])
+def test_retries_stay_within_the_limit_of_a_turn(fields: dict[str, Any]) -> None:
+    cluster = with_agents(2)
+    cluster.submit(count=2, retries=1, **fields)
+    cluster.end("job.0.0", "job.1.0", state=TaskState.FAILED)
+    state = cluster.leader.state
+    job = cluster.job()
+    start = starts.try_to_start(
+        state, Snapshot(state, job.info), job, 1, cluster.now_ms + LONGEST_DELAY_MS
+    )
+    assert isinstance(start, StartInstances)
+    assert len(start.numbers) == 1
+
+
+def test_an_instance_starts_elsewhere_if_the_agent_with_its_data_is_full() -> None:
+    cluster = with_agents(1)
+    cluster.submit(retries=1, image="redis", volumes=["/srv/redis:/data"])
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    cluster.submit(name="holder")
+    other = cluster.connect("a2")
+    cluster.wait(3_000)
+    assert list(cluster.running[other]) == ["job.0.1"]
+
+
+def test_a_gang_avoids_the_agent_on_which_it_has_failed() -> None:
+    cluster = with_agents(2, 4)
+    cluster.submit(count=2, gang=True, retries=1)
+    cluster.end("job.0.0", "job.1.0", state=TaskState.FAILED, wait_ms=3_000)
+    assert [len(tasks) for tasks in cluster.running.values()] == [0, 2]
+
+
+def test_a_start_that_commits_late_makes_a_lost_agent_matter_again() -> None:
+    cluster = with_agents(1)
+    cluster.holds_log = True
+    cluster.submit()
+    cluster.release_one(cluster.held_back.pop())
+    cluster.wait(30)
+    cluster.disconnect(A1)
+    cluster.step(stops.replace_lost_instances)
+    assert cluster.scheduler.lost.given_up == {A1}
+    cluster.release_log()
+    assert not cluster.scheduler.lost.given_up
+
+
+def test_a_start_on_reserved_room_begins_a_new_wait_and_an_allocation() -> None:
+    cluster = before_a_turn(1, count=2)
+    cluster.reserve(JOB, Purpose.STARVATION, "a1")
+    cluster.leader.state.due_ms.clear()
+    cluster.now_ms += 1
+    assert starts_in_turn(cluster)
+    assert cluster.scheduler.waiting.since_ms[JOB] == cluster.now_ms + WALL_OFFSET_MS
+    assert PeriodicTask.MAKE_OFFERS in cluster.leader.state.due_ms

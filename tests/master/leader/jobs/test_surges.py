@@ -286,3 +286,21 @@ def test_a_new_attempt_is_replaced_at_once_while_the_old_one_serves() -> None:
     cluster.settle()
     cluster.deploy("v2", count=1, update={"surge": "auto"})
     assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+
+
+def test_a_rollout_lasts_until_the_outgoing_attempt_has_exited() -> None:
+    cluster = in_a_surge()
+    cluster.settle()
+    rollouts = cluster.scheduler.rollouts
+    rollouts.begin_restart(WEB)
+    rollouts.by_job[WEB].proven.add((0, 1))
+    cluster.step(advance_rolling_updates)
+    assert rollouts.is_restarting(WEB)
+
+
+def test_a_cancellation_stops_the_outgoing_attempt_of_a_stopping_instance() -> None:
+    cluster = in_a_surge()
+    cluster.settle()
+    cluster.decide(StopInstances(WEB, (0,), StopReason.UPDATED))
+    cluster.order(WEB, JobAction.CANCEL)
+    assert cluster.killed == {"web.0.0", "web.0.1"}
