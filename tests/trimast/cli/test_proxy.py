@@ -158,7 +158,7 @@ def test_drivers_need_an_address_that_they_can_use(host: str) -> None:
 
 def test_a_link_from_an_old_master_fails_with_the_remedy(tmp_path: Path) -> None:
     async def health(_request: web.Request) -> web.Response:
-        return web.json_response({"id": "m1"})
+        return web.json_response({"id": "m1", "leader": "m1", "term": 1})
 
     async def main() -> None:
         app = new_application()

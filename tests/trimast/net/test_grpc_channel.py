@@ -8,7 +8,6 @@ import pytest
 
 from tests.harness.clients.cluster_of_fakes import master
 from tests.harness.virtual_time_loop import run_in_virtual_time
-from trimast.cli.errors import Failed, cli_errors
 from trimast.net.grpc_channel import batches, open_channel
 from trimast.process.clock import monotonic_ms
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
@@ -72,7 +71,6 @@ def test_a_listing_without_new_batches_times_out() -> None:
             await anext(reading)
         assert ended.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
         assert call.is_cancelled
-        with pytest.raises(Failed, match="timeout: no response for 10 s"), cli_errors():
-            raise ended.value
+        assert ended.value.details() == "no response for 10 s"
 
     run_in_virtual_time(story())
