@@ -233,7 +233,7 @@ def _once_batch_work_ends(
     snapshot = Snapshot(cluster, job, agent_ids)
     for agent_id, room in snapshot.rooms.items():
         staying = services.get(agent_id, ())
-        used = total_of(task.info.resources.amounts for task in staying)
+        used = total_of(task.info.resources for task in staying)
         room.free = room.total - room.total.common(used)
         room.is_failing = False  # A backoff also passes with time.
         room.running = sum(1 for task in staying if task.instance_id.job == job.name)

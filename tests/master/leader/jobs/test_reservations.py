@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs import reservations
@@ -47,6 +48,15 @@ def test_a_reservation_ends_if_a_service_has_the_room(
     assert stays_reserved(cluster) != is_service
     assert (PeriodicTask.MAKE_OFFERS in cluster.leader.state.due_ms) == is_service
     assert PeriodicTask.MAINTAIN_RESERVATIONS in cluster.leader.state.due_ms
+
+
+@pytest.mark.parametrize("is_service", [False, True])
+def test_a_reservation_ends_if_a_service_has_the_ports(is_service: bool) -> None:
+    cluster = SteppedCluster()
+    cluster.connect("a1", an_agent(cpus=2, ports=(31_000, 31_000)))
+    cluster.submit(name="holder", ports=1, service=is_service)
+    cluster.reserve(cluster.submit(ports=1), Purpose.STARVATION, "a1")
+    assert stays_reserved(cluster) != is_service
 
 
 @pytest.mark.parametrize(
