@@ -22,7 +22,7 @@ from trimast.master.leader.jobs.feasibility import (
     eligible_agents,
     jobs_of,
 )
-from trimast.master.leader.jobs.interfaces import PlanContext
+from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.preemption import PreemptionSearch
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation, Reservations
@@ -154,11 +154,41 @@ def _number_promised(order: RoleTree, reservations: Reservations, job: JobInfo, 
     return order.times_owed(job.policy.role, needed, limit) - left
 
 
+class _Losses:
+    """The resources that each role loses with its victims, including the rest of their gangs."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._by_role: dict[str, Resources] = {}
+        self._jobs: set[JobName] = set()
+
+    def copy(self) -> "_Losses":
+        other = _Losses(self._cluster)
+        other._by_role = dict(self._by_role)
+        other._jobs = set(self._jobs)
+        return other
+
+    def add(self, task: TaskRecord) -> None:
+        self._by_role[task.role] = self.total_with(task)
+        self._jobs.add(task.instance_id.job)
+
+    def total_with(self, task: TaskRecord) -> Resources:
+        """Return the loss of the task's role if this task is stopped as well."""
+        name = task.instance_id.job
+        loss = self._by_role.get(task.role, NOTHING)
+        amounts = task.info.resources.amounts
+        if not self._cluster.registry.jobs.records[name].info.policy.is_gang:
+            return loss + amounts
+        if name in self._jobs:
+            return loss  # The whole gang was counted with its first victim.
+        return loss + amounts.times(self._cluster.jobs.number_running(name))
+
+
 class _Plan:
     """Chooses victims for one instance after the other, the newest of the lowest priority first.
 
-    The choice is greedy, so it may stop more work than the best plan would. A member of a gang
-    counts as one victim, although the rest of its gang stops with it.
+    The choice is greedy, so it may stop more work than the best plan would. In particular, it
+    does not count on the room that the rest of a victim's gang frees.
 
     Args:
         owed: The number of instances that the role's guarantee covers. Only these may displace
@@ -175,7 +205,7 @@ class _Plan:
         self.victims: list[TaskRecord] = []
         self._owed = owed
         self._has_waited = has_waited
-        self._taken: dict[str, Resources] = {}
+        self._losses = _Losses(snapshot.cluster)
         self._candidates: dict[AgentId, list[TaskRecord]] = {}
         self._own_role: list[TaskRecord] = []
         self._victim_ids: set[int] = set()
@@ -260,20 +290,20 @@ class _Plan:
         snapshot = self.snapshot
         job = self.snapshot.job
         trial = copy(snapshot.rooms[agent_id])
-        taken = dict(self._taken)
+        losses = self._losses.copy()
         chosen = list[TaskRecord]()
         count = self.agents[agent_id] + 1
-        for task in self._choose(self._candidates[agent_id], priority, taken):
+        for task in self._choose(self._candidates[agent_id], priority, losses):
             if count_placeable(job, trial, count) == count:
                 break
             chosen.append(task)
-            taken[task.role] = taken.get(task.role, NOTHING) + task.info.resources.amounts
+            losses.add(task)
             trial.add_free(task.info.resources)
         if count_placeable(job, trial, count) < count:
             return False
         chosen = self._without_needless(snapshot.rooms[agent_id], chosen, count)
         # The quota may still be in the way. Victims of the same role free it on any agent.
-        same_role = self._choose(self._own_role, priority, taken)
+        same_role = self._choose(self._own_role, priority, losses)
         extra_victims = (task for task in same_role if task not in chosen)
         while (obstacle := self._find_quota_obstacle(chosen)) is not None:
             if obstacle is Obstacle.MAX_PARALLEL:
@@ -285,15 +315,13 @@ class _Plan:
         for task in chosen:
             snapshot.release(task)
             self._victim_ids.add(id(task))
-            self._taken[task.role] = (
-                self._taken.get(task.role, NOTHING) + task.info.resources.amounts
-            )
+            self._losses.add(task)
         self.victims += chosen
         self.agents[agent_id] = count
         return True
 
     def _choose(
-        self, tasks: list[TaskRecord], priority: int | None, taken: dict[str, Resources]
+        self, tasks: list[TaskRecord], priority: int | None, losses: _Losses
     ) -> Iterator[TaskRecord]:
         """Yield the tasks that may still be stopped. Every other role keeps its guarantee."""
         order = self.snapshot.cluster.allocator.order
@@ -303,7 +331,7 @@ class _Plan:
                 return
             if id(task) in self._victim_ids:
                 continue
-            role_loss = taken.get(task.role, NOTHING) + task.info.resources.amounts
+            role_loss = losses.total_with(task)
             is_owed = self.agents.total() < self._owed
             if task.role == role or (is_owed and order.can_spare(task.role, role_loss, role)):
                 yield task

@@ -145,6 +145,17 @@ def test_a_guarantee_displaces_only_roles_that_exceed_theirs() -> None:
     assert find_victims(cluster, OWED_AFTER_MS) == ["borrower"]
 
 
+@pytest.mark.parametrize(("guarantee", "victims"), [("cpus:1", ["gang", "gang"]), ("cpus:2", [])])
+def test_a_role_must_be_able_to_spare_a_whole_gang(guarantee: str, victims: list[str]) -> None:
+    cluster = with_agents(4, preempt=True)
+    cluster.submit(name="gang", role="safe", gang=True, count=3)
+    cluster.submit(name="single", role="safe", priority=5)
+    cluster.set_role("safe", guarantee=guarantee)
+    cluster.set_role("owed", guarantee="cpus:2")
+    cluster.submit(role="owed", cpus=2)
+    assert find_victims(cluster, OWED_AFTER_MS) == victims
+
+
 def test_the_task_of_a_framework_is_no_victim_whatever_its_name() -> None:
     cluster = with_agents(2, preempt=True)
     cluster.submit(name="low")
