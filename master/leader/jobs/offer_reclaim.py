@@ -1,12 +1,20 @@
 """Starts waiting instances on resources that frameworks were offered and do not use."""
 
+from itertools import islice
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import rescind_unanswered
 from trimast.master.leader.frameworks.unanswered_offers import unanswered_offers
-from trimast.master.leader.jobs.feasibility import Snapshot, assess, candidate_agents
+from trimast.master.leader.jobs.feasibility import (
+    Obstacle,
+    Snapshot,
+    assess,
+    assess_limits,
+    candidate_agents,
+)
 from trimast.master.leader.jobs.interfaces import PlanContext
+from trimast.master.leader.jobs.needed_offers import find_needed_offers
 from trimast.master.leader.jobs.placement import Placer
 from trimast.master.leader.jobs.queue_updates import RECLAIM_OFFERS_AFTER_MS, wake_for_changes
 from trimast.master.leader.jobs.starts import CHECKS_MAX, CHECKS_PER_JOB, STARTED_MAX, try_to_start
@@ -63,21 +71,21 @@ def _choose_offers(
 ) -> tuple[list[Offer], int]:
     """Return the offers to rescind for a job, and how many instances it should then start."""
     info = job.info
-    agent_ids = [offer.agent_id for offer in offers]
-    if info.policy.is_gang:
-        agent_ids += candidate_agents(state, info)  # It may need offered and free room together.
-    snapshot = Snapshot(state, info, dict.fromkeys(agent_ids))
-    for offer in offers:
-        snapshot.rescind(offer)
     wanted = len(state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms)))
     if not wanted:
         return [], 0
+    agent_ids = [offer.agent_id for offer in offers]
+    if info.policy.is_gang:
+        agent_ids += candidate_agents(state, info)  # It may need offered and free room together.
+    elif assess_limits(Snapshot(state, info), 1).obstacle is Obstacle.QUOTA:
+        # The offers may hold only the quota, while the room is free on another agent.
+        agent_ids += islice(candidate_agents(state, info), wanted)
+    snapshot = Snapshot(state, info, dict.fromkeys(agent_ids))
+    for offer in offers:
+        snapshot.rescind(offer)
     count = assess(snapshot, wanted).instances
     if not count:
         return [], 0
     # A trial placement shows which offers are needed. It must not advance the real port picker.
     agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count)
-    # This is an approximation: the count assumes the quota of all offers, but only these are
-    # rescinded. The start checks the quota again.
-    taken = [offer for offer in offers if offer.agent_id in agents]
-    return taken, count
+    return find_needed_offers(snapshot, offers, agents), count

@@ -23,11 +23,13 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.health import is_instance_up
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
+from trimast.master.leader.jobs.needed_offers import find_needed_offers
 from trimast.master.leader.jobs.placement import Placer, find_home
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
 from trimast.master.registry.state import RegistryState
+from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, JobName
 from trimast.model.ports import PortPicker
 
@@ -37,6 +39,14 @@ TRIED_MAX: Final = 50
 
 class ReplacementContext(PlanContext, OfferContext, Proposer, Protocol):
     """The parts that find room for replacements, take it from offers, and propose the stops."""
+
+
+class ReplacementPlan(NamedTuple):
+    """The instances to stop, the agents for all pending replacements, and the offers to rescind."""
+
+    numbers: list[int]
+    agents: Counter[AgentId]
+    offers: list[Offer]
 
 
 class _Option(NamedTuple):
@@ -67,19 +77,14 @@ def replace_instances(
         if not candidates:
             continue
         for takes_offers in offer_choices:
-            chosen, agents = find_replaceable(
+            chosen, agents, offers = find_replaceable(
                 state, job, candidates, limit, takes_offers=takes_offers, surges=surges
             )
             if not chosen:
                 continue
             # The room is reserved before anything is freed, so that no other job takes it.
             reserve_replacements(state, job, chosen, agents, now_ms)
-            effects: list[LeaderEffect] = []
-            if takes_offers:
-                offers = [
-                    offer for agent_id in agents for offer in state.ledger.offers_of(agent_id)
-                ]
-                effects += rescind(state, offers, now_ms)
+            effects = rescind(state, offers, now_ms)
             command: SurgeInstances | StopInstances
             if surges:
                 command = SurgeInstances(name, tuple(chosen), SurgeStep.BEGIN, reason)
@@ -122,8 +127,8 @@ def find_replaceable(
     *,
     takes_offers: bool,
     surges: bool = False,
-) -> tuple[list[int], Counter[AgentId]]:
-    """Return the instances that may be stopped, and the agents for all pending replacements.
+) -> ReplacementPlan:
+    """Return the instances that may be stopped, and what their replacements need.
 
     Args:
         surges: The instances keep running, so their replacements need room beside them.
@@ -139,13 +144,12 @@ def find_replaceable(
         numbers = numbers[:1]
         limit = 1
     snapshot = Snapshot(cluster, info, eligible_agents(cluster, info))
-    for agent_id, room in snapshot.rooms.items():
-        if info.policy.is_gang:
+    if info.policy.is_gang:
+        for room in snapshot.rooms.values():
             room.is_failing = False  # A gang uses failing agents as a last resort.
-        if takes_offers:
-            for offer in cluster.ledger.offers_of(agent_id):
-                # This is cautious: the offer still counts against quotas.
-                room.add_free(offer.resources)
+    offers: list[Offer] = []
+    if takes_offers:
+        offers = _assume_offers_rescinded(snapshot)
     for number in pending:
         if instances[number].is_running:
             snapshot.release(registry.task_of_instance(info.name, number))
@@ -175,7 +179,16 @@ def find_replaceable(
         None, (find_home(cluster.registry, info, number) for number in (*pending, *chosen))
     )
     agents = Counter(islice(filter(placer.place_on, homes), count))
-    return chosen, agents + Counter(placer.place(count - agents.total()))
+    agents.update(placer.place(count - agents.total()))
+    return ReplacementPlan(chosen, agents, find_needed_offers(snapshot, offers, agents))
+
+
+def _assume_offers_rescinded(snapshot: Snapshot) -> list[Offer]:
+    """Free and return all open offers. Even those of unsuitable agents may hold the quota."""
+    offers = [opened.offer for opened in snapshot.cluster.ledger.open_offers.values()]
+    for offer in offers:
+        snapshot.rescind(offer)
+    return offers
 
 
 def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
@@ -187,9 +200,7 @@ def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
     if info.policy.is_gang:
         has_room = bool(others)
     elif info.policy.is_service:
-        for agent_id in others:
-            for offer in cluster.ledger.offers_of(agent_id):
-                snapshot.rescind(offer)
+        _assume_offers_rescinded(snapshot)
         snapshot.release(task)
         has_room = assess(snapshot, 1).instances > 0
     else:
@@ -201,8 +212,8 @@ def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
     if not info.policy.is_service:
         return True
     # Instances of the service that are down already may need the same room.
-    chosen, _ = find_replaceable(cluster, job, [number], 1, takes_offers=True)
-    return bool(chosen)
+    plan = find_replaceable(cluster, job, [number], 1, takes_offers=True)
+    return bool(plan.numbers)
 
 
 def reserve_replacements(
@@ -243,7 +254,7 @@ def keep_room_for_replacements(state: PlanContext, name: JobName, now_ms: int) -
     # The room of a preempted instance belongs to the job that preempted it.
     is_needed = reasons - {None, StopReason.PREEMPTED} or state.jobs.is_down_in_update(name)
     if down and is_needed and (reservation is None or reservation.instances < len(down)):
-        _, agents = find_replaceable(state, job, (), 0, takes_offers=False)
+        agents = find_replaceable(state, job, (), 0, takes_offers=False).agents
         if agents:
             reserve_replacements(state, job, [], agents, now_ms)
 

@@ -7,6 +7,7 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import a_task
+from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.leader import events as ev
 from trimast.master.leader.effects import Propose
 from trimast.master.leader.jobs.offer_reclaim import reclaim_offers
@@ -14,6 +15,7 @@ from trimast.master.leader.jobs.queue_updates import RECLAIM_OFFERS_AFTER_MS
 from trimast.master.leader.jobs.starts import CHECKS_MAX, CHECKS_PER_JOB
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import StreamId
+from trimast.master.registry.jobs.starts import StartInstances
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId
 from trimast.model.resources import Resources
@@ -175,3 +177,19 @@ def test_a_step_ends_with_the_first_job_that_starts() -> None:
     effects = reclaim_offers(state, crowd.now_ms + PROMPT_MS)
     assert isinstance(effects[-1], Propose)
     assert state.jobs.uncompared == ["first"]
+
+
+@pytest.mark.parametrize("limit", [3, 4])
+def test_offers_of_other_agents_are_rescinded_as_far_as_their_quota_is_needed(limit: int) -> None:
+    cluster = with_agents(1, 1, 1)
+    cluster.set_role("*", limit=f"cpus:{limit}")
+    cluster.framework_subscribes()
+    cluster.wait(100)
+    cluster.connect("large", an_agent(cpus=2))
+    cluster.wait(100)
+    offers = cluster.leader.state.ledger.open_offers
+    assert len(offers) == limit
+    cluster.skip_wait(cluster.submit(cpus=2), PROMPT_MS)
+    [start] = cluster.step(reclaim_offers)
+    assert isinstance(start, StartInstances)
+    assert len(offers) == limit - 2

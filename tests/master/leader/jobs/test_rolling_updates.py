@@ -401,6 +401,18 @@ def test_a_larger_version_takes_its_room_from_offers() -> None:
     assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
 
 
+@pytest.mark.parametrize("cpus", [(2,), (2, 1)])
+def test_a_larger_version_takes_its_quota_from_offers(cpus: tuple[int, ...]) -> None:
+    cluster = with_agents(*cpus)
+    cluster.set_role("*", limit="cpus:2")
+    cluster.deploy(count=1)
+    cluster.deploy("v2", count=1, cpus=2)
+    cluster.framework_subscribes()
+    assert cluster.offers_within(30)
+    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+    assert not cluster.leader.state.ledger.open_offers
+
+
 def test_a_failure_in_a_restart_neither_rolls_back_nor_lets_it_advance() -> None:
     cluster = with_agents(2)
     cluster.deploy(count=2)
@@ -422,8 +434,8 @@ def test_a_surplus_instance_does_not_delay_an_update() -> None:
 def test_a_gang_that_fills_the_cluster_is_updated_in_its_own_room() -> None:
     cluster = with_agents(3)
     cluster.submit(name=WEB, service=True, gang=True, count=3)
-    chosen, agents = find_replaceable(
+    plan = find_replaceable(
         cluster.leader.state, cluster.job(WEB), [0, 1, 2], 3, takes_offers=False
     )
-    assert chosen == [0]
-    assert agents == {A1: 3}
+    assert plan.numbers == [0]
+    assert plan.agents == {A1: 3}
