@@ -195,7 +195,11 @@ class MasterLocator:
     def _record_failure(self, address: str, error: OSError | ValueError) -> None:
         if _is_unreachable(error):
             self._rejecting.discard(address)
-            self._outcomes[address] = f"cannot be reached ({error})"
+            outcome = f"cannot be reached ({error})"
+            if isinstance(error, TimeoutError):
+                # The error of a TLS handshake would suggest a problem with certificates.
+                outcome = "does not respond in time"
+            self._outcomes[address] = outcome
             return
         self._rejecting.add(address)
         reason = str(error)

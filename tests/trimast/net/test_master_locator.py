@@ -1,6 +1,7 @@
 """Users find the leader over HTTP, also if they name a gRPC port."""
 
 import asyncio
+import socket
 from pathlib import Path
 
 import pytest
@@ -39,3 +40,10 @@ def test_a_failed_search_reports_each_master() -> None:
         assert "127.0.0.1:1 cannot be reached" in str(failure.value)
 
     run(story())
+
+
+def test_a_frozen_master_is_reported_as_unresponsive() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        with pytest.raises(NoLeader, match=f"{address} does not respond in time"):
+            MasterLocator([address], None, {}).search(0, accepts_follower=False)
