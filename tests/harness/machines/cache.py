@@ -1,0 +1,108 @@
+"""Builds the slow parts of the test bed once: Debian, its kernel, our package, and a disk.
+
+All checkouts of a user share the cache. An entry is named after its inputs and never changes.
+"""
+
+import fcntl
+import hashlib
+import os
+import re
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from deploy import release
+from tests.harness.machines.host import run
+
+CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "trimast-machines")
+_DEBIAN_PACKAGES: Final = (
+    "systemd,systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,tzdata,libstdc++6"
+)
+_PACKAGING: Final = ("deploy/release.py", "deploy/requirements.lock", "deploy/packages", "setup.py")
+_SOURCES: Final = (
+    "agent",
+    "deploy",
+    "master",
+    "protos",
+    "replication",
+    "trimast",
+    "pyproject.toml",
+)
+
+
+def debian() -> Path:
+    """Return the root directory of a minimal Debian 12."""
+
+    def build(root: Path) -> None:
+        # The mounts of an interrupted mmdebstrap disappear with its namespace.
+        options = ("--variant=apt", f"--include={_DEBIAN_PACKAGES}")
+        run("unshare", "--mount", "mmdebstrap", *options, "bookworm", root)
+
+    return _cached(f"debian-{_digest(_DEBIAN_PACKAGES)}", build)
+
+
+def kernel() -> Path:
+    """Return the files of Debian's cloud kernel, which boots from NVMe without an initramfs."""
+
+    def build(files: Path) -> None:
+        dependencies = run("apt-cache", "depends", "linux-image-cloud-amd64")
+        [name] = re.findall(r"Depends: (\S+)", dependencies)
+        run("apt-get", "download", name, cwd=files.parent)
+        run("dpkg", "--extract", *files.parent.glob("*.deb"), files)
+
+    return _cached("kernel", build)
+
+
+def package(*, is_exact: bool) -> Path:
+    """Return our Debian package.
+
+    Args:
+        is_exact: Require the present source code. Otherwise the present packaging is enough.
+    """
+
+    def build(target: Path) -> None:
+        release.build_release(["packages"], target.parent)
+        [built] = target.parent.glob("*.deb")
+        built.rename(target)
+
+    inputs = list(_PACKAGING)
+    if is_exact:
+        inputs += _SOURCES
+    listed = run("git", "ls-files", "-co", "--exclude-standard", *inputs, cwd=release.ROOT)
+    names = sorted(name for name in listed.splitlines() if (release.ROOT / name).is_file())
+    checksums = run("sha256sum", *names, cwd=release.ROOT)
+    return _cached(f"trimast-{_digest(checksums)}.deb", build)
+
+
+def disk(installed_package: Path) -> Path:
+    """Return an ext4 image of Debian with the package installed."""
+    system = debian()
+
+    def build(image: Path) -> None:
+        root = image.with_name("root")
+        run("cp", "--archive", system, root)
+        run("dpkg", f"--root={root}", "--force-unsafe-io", "--install", installed_package)
+        run("mke2fs", "-q", "-t", "ext4", "-d", root, image, "8G")
+
+    return _cached(f"{system.name}-{installed_package.stem}.img", build)
+
+
+def _cached(name: str, build: Callable[[Path], None]) -> Path:
+    """Return an entry. If it is missing, `build` creates it at a path in an empty directory."""
+    entry = CACHE / name
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with (CACHE / f"{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not entry.exists():
+            sys.stderr.write(f"Building {entry}\n")
+            with TemporaryDirectory(dir=CACHE) as directory:
+                unfinished = Path(directory, "entry")
+                build(unfinished)
+                unfinished.rename(entry)
+    return entry
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
