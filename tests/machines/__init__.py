@@ -1,0 +1,1 @@
+"""Tests of the Debian package on machines that reboot, stop, die and get cloned."""
