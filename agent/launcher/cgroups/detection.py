@@ -156,8 +156,14 @@ def drop_abandoned(parents: Iterable[str], launcher_cgroup: str) -> list[str]:
     opened = [open_directory(parent) for parent in dict.fromkeys(parents) if os.path.isdir(parent)]
     try:
         names = {name for parent in opened for name in directories_in(parent)} - {launcher_cgroup}
-        dropped = [name for name in sorted(names) if _is_abandoned(opened, name)]
-        for name in dropped:
+        dropped: list[str] = []
+        for name in sorted(names):
+            if not _is_abandoned(opened, name):
+                continue
+            # `cgroup.procs` hides the processes of other PID namespaces, but `rmdir` counts them.
+            if not all(remove_directory(parent, f"{name}/{LAUNCHER}") for parent in opened):
+                continue
+            dropped.append(name)
             for parent in opened:
                 for directory in directories_below(parent, name):
                     remove_directory(parent, directory)
