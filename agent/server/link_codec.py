@@ -150,7 +150,7 @@ def message_to_protos(
                 )
                 for sample in message.samples
             )
-            yield pb.AgentMessage(pong=pb.Pong(samples=samples))
+            yield pb.AgentMessage(pong=pb.Pong(samples=samples, probe=message.probe))
         case Inventory():
             held = [
                 pb.HeldTask(framework_id=t.framework_id, task_id=t.task_id, fence=t.fence)

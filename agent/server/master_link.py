@@ -160,7 +160,7 @@ class MasterLink:
         if message.link_id != self._link_id or self._outbox is None:
             return
         if isinstance(message, Pong):
-            message = Pong(message.link_id, self._sample())
+            message = Pong(message.link_id, self._sample(), message.probe)
         try:
             self._outbox.put(message)
         except OverflowError:

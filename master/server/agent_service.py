@@ -296,7 +296,8 @@ def event_from_message(
             reports = message.reports.reports
             return agent_link.StatusReports(link_id, tuple(map(salvage_status_report, reports)))
         case "pong":
-            return agent_link.Pong(link_id, tuple(map(_sample_from_proto, message.pong.samples)))
+            samples = tuple(map(_sample_from_proto, message.pong.samples))
+            return agent_link.Pong(link_id, samples, message.pong.probe)
         case "hello":
             return hello_from_proto(message.hello, link_id, ip_address)
         case "inventory":

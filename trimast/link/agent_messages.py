@@ -10,7 +10,7 @@ from trimast.link.compat.mesos_messages import agent_info_of, put_agent_info
 from trimast.link.orders import LINK_VERSION, OWN_MESSAGES_SINCE
 from trimast.link.values import REPORTED_RESOURCES
 from trimast.model import agent_link
-from trimast.model.agent import AgentInfo, BrokenGpu
+from trimast.model.agent import ANCESTORS_MAX, AgentInfo, BrokenGpu, Incarnation
 from trimast.model.agent_link import Hello, LinkId
 from trimast.model.ids import validate_id
 from trimast.model.resources import Resources
@@ -21,6 +21,7 @@ from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 _PORT_MAX: Final = 65_535
 _BROKEN_GPUS_MAX: Final = 256
+_INCARNATION_CHARS_MAX: Final = 64
 _GPU_CHARS_MAX: Final = 10
 _REASON_CHARS_MAX: Final = 200
 
@@ -72,6 +73,8 @@ def _notice(value_type: Any, message_type: Any) -> MessageMap[Any, Any]:
 
 NOTICES: Final = {
     "goodbye": _notice(agent_link.Goodbye, pb.Goodbye),
+    "stop_announced": _notice(agent_link.StopAnnounced, pb.StopAnnounced),
+    "results_verified": _notice(agent_link.ResultsVerified, pb.ResultsVerified),
     "disk_space": _notice(agent_link.DiskSpace, pb.DiskSpace),
     "stall": _notice(agent_link.Stall, pb.Stall),
     "broken_gpus": _notice(agent_link.BrokenGpus, pb.BrokenGpus),
@@ -118,4 +121,11 @@ def hello_from_proto(message: pb.Hello, link_id: LinkId, ip_address: str) -> Hel
         raise BadMessage("an agent's hostname must not be empty")
     if not 0 <= info.http_port <= _PORT_MAX:
         raise BadMessage(f"an agent's port must be between 0 and {_PORT_MAX}, not {info.http_port}")
+    _check_incarnation(hello.incarnation)
     return replace(hello, ip_address=ip_address)
+
+
+def _check_incarnation(incarnation: Incarnation) -> None:
+    names = (incarnation.id, incarnation.machine, *incarnation.ancestors)
+    if len(incarnation.ancestors) > ANCESTORS_MAX or max(map(len, names)) > _INCARNATION_CHARS_MAX:
+        raise BadMessage("an agent's incarnation is too long")

@@ -54,6 +54,7 @@ SINGLE_ORDERS: Final[dict[str, MessageMap[Any, Any]]] = {
     "framework_updated": MessageMap(agent_link.FrameworkChanged, pb.FrameworkUpdated, _FRAMEWORKS),
     "keep_volumes": MessageMap(agent_link.KeepVolumes, pb.KeepVolumes, _VOLUMES),
     "ping": MessageMap(agent_link.Ping, pb.Ping),
+    "verify_results": MessageMap(agent_link.VerifyResults, pb.VerifyResults),
     "rejected": MessageMap(agent_link.AgentRejected, pb.AgentRejected),
 }
 """The orders that are sent one per message, by field of `MasterMessage`. Others are batched."""

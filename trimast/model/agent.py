@@ -148,3 +148,23 @@ def inventory_digest(tasks: Iterable[HeldTask]) -> bytes:
     """
     lines = [f"{task.framework_id}\n{task.task_id}\n{task.fence}\n" for task in sorted(tasks)]
     return hashlib.sha256("".join(lines).encode()).digest()
+
+
+ANCESTORS_MAX: Final = 64
+
+
+class Incarnation(Value):
+    """One life of an agent's processes, which a reboot, a new container or a copied disk ends.
+
+    Attributes:
+        id: A random string, or "" for an agent of release 1.0.
+        machine: A hash of what identifies the machine across reboots.
+        ancestors: The ids of the incarnations that have used this disk before, newest first.
+    """
+
+    id: str = ""
+    machine: str = ""
+    ancestors: tuple[str, ...] = ()
+
+
+NO_INCARNATION: Final = Incarnation()

@@ -4,16 +4,25 @@ Orders have the names and fields of their messages in `agent_link.proto`. A mess
 an effect of the agent's core and an event for the leader's core.
 """
 
-from typing import NewType
+from typing import Final, NewType
 
 from trimast.model.access import AccessRules
-from trimast.model.agent import AgentInfo, BrokenGpu, HeldTask, HeldVolume, VolumeRecord
+from trimast.model.agent import (
+    NO_INCARNATION,
+    AgentInfo,
+    BrokenGpu,
+    HeldTask,
+    HeldVolume,
+    Incarnation,
+    VolumeRecord,
+)
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import (
     AgentId,
     ExecutorId,
     ExecutorKey,
     FrameworkId,
+    JobName,
     MasterId,
     TaskId,
     TaskKey,
@@ -26,6 +35,8 @@ from trimast.model.value import Value
 
 LinkId = NewType("LinkId", int)
 """The number of a connection. Agent and master number their connections independently."""
+DEFAULT_GRACE_MS: Final = 3_000
+"""The grace period of a task that has none, unless its agent is configured otherwise."""
 
 
 class Welcome(Value):
@@ -177,9 +188,28 @@ class Ping(Value):
 
     Attributes:
         next_ms: The time until the next ping.
+        probe: A number for the pong to repeat, which proves that the pong is recent; or 0.
     """
 
     next_ms: int = 0
+    probe: int = 0
+
+
+class ExpectedResult(Value):
+    number: int
+    attempt: int
+
+
+class VerifyResults(Value):
+    """Asks whether the results of successful attempts are intact; see `ResultsVerified`.
+
+    Attributes:
+        job_index: The log index of the job's submission.
+    """
+
+    job: JobName
+    job_index: int
+    results: tuple[ExpectedResult, ...]
 
 
 class AgentRejected(Value):
@@ -187,10 +217,12 @@ class AgentRejected(Value):
 
     Attributes:
         is_permanent: The rejection is permanent, so the agent must not retry.
+        is_copy: The id belongs to another machine, with which this one shares a disk image.
     """
 
     reason: str
     is_permanent: bool = False
+    is_copy: bool = False
 
 
 Order = (
@@ -205,6 +237,7 @@ Order = (
     | KeepVolumes
     | AccessRules
     | Ping
+    | VerifyResults
     | AgentRejected
 )
 
@@ -222,6 +255,7 @@ class Hello(Value):
         broken_gpus: See `BrokenGpus`.
         volume_roots: The directories that images may mount.
         stall: See `Stall`.
+        is_stopping: See `StopAnnounced`.
     """
 
     link_id: LinkId
@@ -235,6 +269,25 @@ class Hello(Value):
     broken_gpus: tuple[BrokenGpu, ...] = ()
     volume_roots: tuple[str, ...] = ()
     stall: str = ""
+    incarnation: Incarnation = NO_INCARNATION
+    is_stopping: bool = False
+
+
+class StopAnnounced(Value):
+    """The agent is about to terminate its tasks and exit, usually because its machine stops."""
+
+    link_id: LinkId
+
+
+class ResultsVerified(Value):
+    """The response to `VerifyResults`.
+
+    Attributes:
+        lost: The numbers of the instances whose results are damaged or missing.
+    """
+
+    link_id: LinkId
+    lost: tuple[int, ...]
 
 
 class Stall(Value):
@@ -294,10 +347,12 @@ class Pong(Value):
 
     Attributes:
         samples: One for each running task that counts calls or belongs to a service.
+        probe: That of the ping.
     """
 
     link_id: LinkId
     samples: tuple[TaskSample, ...] = ()
+    probe: int = 0
 
 
 class Goodbye(Value):
@@ -340,6 +395,8 @@ AgentMessage = (
     | StatusReports
     | Pong
     | Goodbye
+    | StopAnnounced
+    | ResultsVerified
     | MessageFromExecutor
     | ExecutorExited
     | VolumesDestroyed

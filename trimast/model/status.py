@@ -152,7 +152,7 @@ class MissingAgent:
         id: The id of the agent.
         hostname: The host name of the agent.
         state: `disconnected` at first, and `unreachable` after the agent timeout. A connected
-            agent is `stalled` or `short_of_space`.
+            agent is `stalled` or `short_of_space`. One that has announced its exit is `stopped`.
         stall: Why a stalled agent cannot start tasks, or "".
     """
 
@@ -163,19 +163,37 @@ class MissingAgent:
 
 
 @dataclass(frozen=True, slots=True)
+class CopiedAgent:
+    """An agent whose id was claimed by a second machine with a copy of its disk.
+
+    Attributes:
+        id: The id of the agent.
+        address: The `host:port` of the machine that has the id.
+        copy_address: That of the machine that was refused.
+    """
+
+    id: str
+    address: str
+    copy_address: str
+
+
+@dataclass(frozen=True, slots=True)
 class AgentSummary:
     """The agents of a cluster.
 
     Attributes:
         states: The number of agents in each state: active, draining, short_of_space, stalled,
-            disconnected, unreachable, or retired (drained and switched off).
+            disconnected, stopping, stopped, unreachable, gone, or retired (drained and switched
+            off).
         versions: The number of connected agents with each version.
-        missing: Up to 20 agents that are neither active, draining nor retired.
+        missing: Up to 20 agents that should accept tasks, but do not.
         backlog: The number of agents that wait for the leader to register them.
         unresponsive: The number of missing agents whose tasks may still be running.
-        is_brake_engaged: Whether those outnumber the connected agents, so that the leader does
+        is_brake_engaged: Whether those suggest a network partition, so that the leader does
             not give up on their tasks.
         distrusted: The claims that are not trusted, by agent id, for up to 20 connected agents.
+        copies: Up to 20 agents of which a copy was refused during the last day.
+        successors: For each missing agent whose machine was reinstalled, the agent that runs there.
     """
 
     states: dict[str, int]
@@ -185,6 +203,8 @@ class AgentSummary:
     unresponsive: int = 0
     is_brake_engaged: bool = False
     distrusted: dict[str, str] = field(default_factory=dict)
+    copies: list[CopiedAgent] = field(default_factory=list)
+    successors: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +254,7 @@ class ClusterSummary:
         paused_pools: The last error of each pool that is paused.
         master_tokens: The tokens for masters that can still be used.
         master_identities: The ids of all machines that have the keys of a master.
+        lost_results: The number of lost results of each finished job that has some.
     """
 
     agents: AgentSummary
@@ -242,6 +263,7 @@ class ClusterSummary:
     paused_pools: dict[str, str] = field(default_factory=dict)
     master_tokens: list[MasterToken] = field(default_factory=list)
     master_identities: list[str] = field(default_factory=list)
+    lost_results: dict[str, int] = field(default_factory=dict)
 
 
 def majority_of(members: int) -> int:

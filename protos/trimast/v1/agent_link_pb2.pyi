@@ -110,6 +110,8 @@ class AgentMessage(_message.Message):
     BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     GOODBYE_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
+    STOP_ANNOUNCED_FIELD_NUMBER: _builtins.int
+    RESULTS_VERIFIED_FIELD_NUMBER: _builtins.int
     REPORTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
@@ -134,6 +136,10 @@ class AgentMessage(_message.Message):
     @_builtins.property
     def stall(self) -> Global___Stall: ...
     @_builtins.property
+    def stop_announced(self) -> Global___StopAnnounced: ...
+    @_builtins.property
+    def results_verified(self) -> Global___ResultsVerified: ...
+    @_builtins.property
     def reports(self) -> Global___StatusReports:
         """Only in version 1."""
 
@@ -151,13 +157,15 @@ class AgentMessage(_message.Message):
         broken_gpus: Global___BrokenGpus | None = ...,
         goodbye: Global___Goodbye | None = ...,
         stall: Global___Stall | None = ...,
+        stop_announced: Global___StopAnnounced | None = ...,
+        results_verified: Global___ResultsVerified | None = ...,
         reports: Global___StatusReports | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "stall", b"stall", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "stall", b"stall", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "reports"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "reports"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -180,6 +188,7 @@ class MasterMessage(_message.Message):
     KEEP_VOLUMES_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
     FRAMEWORK_UPDATED_FIELD_NUMBER: _builtins.int
+    VERIFY_RESULTS_FIELD_NUMBER: _builtins.int
     GREETING_FIELD_NUMBER: _builtins.int
     RUN_FIELD_NUMBER: _builtins.int
     FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
@@ -210,6 +219,8 @@ class MasterMessage(_message.Message):
     @_builtins.property
     def framework_updated(self) -> Global___FrameworkUpdated: ...
     @_builtins.property
+    def verify_results(self) -> Global___VerifyResults: ...
+    @_builtins.property
     def greeting(self) -> Global___Greeting: ...
     @_builtins.property
     def run(self) -> Global___RunTasks:
@@ -233,15 +244,16 @@ class MasterMessage(_message.Message):
         keep_volumes: Global___KeepVolumes | None = ...,
         access: Global___AccessRules | None = ...,
         framework_updated: Global___FrameworkUpdated | None = ...,
+        verify_results: Global___VerifyResults | None = ...,
         greeting: Global___Greeting | None = ...,
         run: Global___RunTasks | None = ...,
         framework_changed: Global___FrameworkChanged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "greeting", "run", "framework_changed"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "greeting", "run", "framework_changed"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -298,6 +310,8 @@ class Hello(_message.Message):
     VOLUME_ROOTS_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
     LINK_VERSION_FIELD_NUMBER: _builtins.int
+    INCARNATION_FIELD_NUMBER: _builtins.int
+    IS_STOPPING_FIELD_NUMBER: _builtins.int
     INFO_FIELD_NUMBER: _builtins.int
     BOOT_ID_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
@@ -317,6 +331,8 @@ class Hello(_message.Message):
     """The newest version of the link that the agent understands. It also understands all earlier
     ones, so the master chooses. Release 1.0 has version 1, and omits this field.
     """
+    is_stopping: _builtins.bool
+    """See StopAnnounced."""
     boot_id: _builtins.str
     version: _builtins.str
     @_builtins.property
@@ -329,6 +345,8 @@ class Hello(_message.Message):
     def volume_roots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The directories that images may mount."""
 
+    @_builtins.property
+    def incarnation(self) -> Global___Incarnation: ...
     @_builtins.property
     def info(self) -> _mesos_pb2.AgentInfo:
         """Only in version 1, instead of the description."""
@@ -346,13 +364,15 @@ class Hello(_message.Message):
         volume_roots: _abc.Iterable[_builtins.str] | None = ...,
         stall: _builtins.str = ...,
         link_version: _builtins.int = ...,
+        incarnation: Global___Incarnation | None = ...,
+        is_stopping: _builtins.bool = ...,
         info: _mesos_pb2.AgentInfo | None = ...,
         boot_id: _builtins.str = ...,
         version: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "info", b"info"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation", "info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "description", b"description", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "link_version", b"link_version", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "link_version", b"link_version", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1262,16 +1282,20 @@ class Ping(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     NEXT_MS_FIELD_NUMBER: _builtins.int
+    PROBE_FIELD_NUMBER: _builtins.int
     next_ms: _builtins.int
     """The maximum time until the next message from the master."""
+    probe: _builtins.int
+    """A number for the pong to repeat, or 0."""
     def __init__(
         self,
         *,
         next_ms: _builtins.int = ...,
+        probe: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_ms", b"next_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_ms", b"next_ms", "probe", b"probe"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1282,6 +1306,8 @@ class Pong(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     SAMPLES_FIELD_NUMBER: _builtins.int
+    PROBE_FIELD_NUMBER: _builtins.int
+    probe: _builtins.int
     @_builtins.property
     def samples(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSample]:
         """One for each running task that counts calls or belongs to a service."""
@@ -1290,10 +1316,11 @@ class Pong(_message.Message):
         self,
         *,
         samples: _abc.Iterable[Global___TaskSample] | None = ...,
+        probe: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["samples", b"samples"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["probe", b"probe", "samples", b"samples"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1350,6 +1377,121 @@ class Goodbye(_message.Message):
 Global___Goodbye: _TypeAlias = Goodbye  # noqa: Y015
 
 @_typing.final
+class StopAnnounced(_message.Message):
+    """The agent is about to terminate its tasks and exit."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StopAnnounced: _TypeAlias = StopAnnounced  # noqa: Y015
+
+@_typing.final
+class Incarnation(_message.Message):
+    """See trimast/model/agent.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    MACHINE_FIELD_NUMBER: _builtins.int
+    ANCESTORS_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    machine: _builtins.str
+    @_builtins.property
+    def ancestors(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        machine: _builtins.str = ...,
+        ancestors: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ancestors", b"ancestors", "id", b"id", "machine", b"machine"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Incarnation: _TypeAlias = Incarnation  # noqa: Y015
+
+@_typing.final
+class VerifyResults(_message.Message):
+    """Asks whether the results of successful attempts have survived a restart of the machine."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Result(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        NUMBER_FIELD_NUMBER: _builtins.int
+        ATTEMPT_FIELD_NUMBER: _builtins.int
+        number: _builtins.int
+        attempt: _builtins.int
+        def __init__(
+            self,
+            *,
+            number: _builtins.int = ...,
+            attempt: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "number", b"number"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    JOB_FIELD_NUMBER: _builtins.int
+    JOB_INDEX_FIELD_NUMBER: _builtins.int
+    RESULTS_FIELD_NUMBER: _builtins.int
+    job: _builtins.str
+    job_index: _builtins.int
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___VerifyResults.Result]: ...
+    def __init__(
+        self,
+        *,
+        job: _builtins.str = ...,
+        job_index: _builtins.int = ...,
+        results: _abc.Iterable[Global___VerifyResults.Result] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["job", b"job", "job_index", b"job_index", "results", b"results"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VerifyResults: _TypeAlias = VerifyResults  # noqa: Y015
+
+@_typing.final
+class ResultsVerified(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOST_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The numbers of the instances whose results are damaged or missing."""
+
+    def __init__(
+        self,
+        *,
+        lost: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lost", b"lost"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResultsVerified: _TypeAlias = ResultsVerified  # noqa: Y015
+
+@_typing.final
 class AgentRejected(_message.Message):
     """The master rejects this agent, and closes the stream."""
 
@@ -1357,18 +1499,22 @@ class AgentRejected(_message.Message):
 
     REASON_FIELD_NUMBER: _builtins.int
     IS_PERMANENT_FIELD_NUMBER: _builtins.int
+    IS_COPY_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     is_permanent: _builtins.bool
     """The agent must not retry with this id."""
+    is_copy: _builtins.bool
+    """The id belongs to another machine, with which this one shares a disk image."""
     def __init__(
         self,
         *,
         reason: _builtins.str = ...,
         is_permanent: _builtins.bool = ...,
+        is_copy: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_permanent", b"is_permanent", "reason", b"reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_copy", b"is_copy", "is_permanent", b"is_permanent", "reason", b"reason"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

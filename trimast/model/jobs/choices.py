@@ -18,6 +18,8 @@ PORTS_MAX: Final = 20
 VOLUMES_MAX: Final = 20
 MEMORY_MIB: Final = 128
 """The memory request of a job that names none."""
+STOP_GRACE_S: Final = 60
+"""By default, the longest grace period of a task that stops with its agent."""
 KILL_GRACE_S: Final = 30
 KILL_SIGNALS: Final = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
 
