@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.pools import admit_machine
-from trimast.master.registry.records import AgentRecord, AgentState, Drain
+from trimast.master.registry.records import Absence, AgentCopy, AgentRecord, AgentState, Drain
 from trimast.master.registry.state import RegistryState
-from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
+from trimast.model.agent import NO_INCARNATION, AgentInfo, AgentTraits, BrokenGpu, Incarnation
 from trimast.model.attributes import format_attributes
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
@@ -21,10 +21,16 @@ UNREACHABLE_MAX: Final = 10_000
 
 
 class AdmitAgent(Command):
-    """Registers an agent, or updates one that has reconnected or changed."""
+    """Registers an agent, or updates one that has reconnected or changed.
+
+    Attributes:
+        incarnation, is_stopping: From its hello. The rules of release 1.0 ignore them.
+    """
 
     agent_id: AgentId
     info: AgentInfo
+    incarnation: Incarnation = NO_INCARNATION
+    is_stopping: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Admit the agent, limited to the traits that it is trusted with.
@@ -40,7 +46,7 @@ class AdmitAgent(Command):
             first_info = info if known is None else known.info
             trusted = (identity.trusted or AgentTraits()).completed(first_info.traits)
             info = info.within(trusted)
-        refusal = _validate_capacity(state, self.agent_id, info.resources)
+        refusal = validate_capacity(state, self.agent_id, info.resources)
         if refusal is not None:
             return refusal
         agent = AgentRecord(
@@ -59,6 +65,8 @@ class AdmitAgent(Command):
                 last_port=known.last_port,
                 broken_gpus=known.broken_gpus,
             )
+        if state.has_rules_of_1_1:
+            agent = self._with_incarnation(agent, known, commit.index)
         state.agents[self.agent_id] = agent
         admit_machine(state, self.agent_id, info, commit.at_ms)
         # This comes last, because the access state has no undo log.
@@ -66,8 +74,83 @@ class AdmitAgent(Command):
             state.access.trust(identity, trusted)
         return APPLIED
 
+    def _with_incarnation(
+        self, agent: AgentRecord, known: AgentRecord | None, index: int
+    ) -> AgentRecord:
+        agent = replace(agent, incarnation=self.incarnation, has_announced_stop=self.is_stopping)
+        if known is None:
+            return agent
+        agent = replace(agent, copy=known.copy)
+        if known.is_continued_by(self.incarnation, self.info):
+            return replace(
+                agent, incarnation_index=known.incarnation_index, is_audit_due=known.is_audit_due
+            )
+        return replace(agent, incarnation_index=index, is_audit_due=True)
+
     def __str__(self) -> str:
         return f"agent {self.agent_id} registers"
+
+
+class UpdateAgent(Command):
+    """Records that an agent is stopping, or its incarnation if earlier rules have admitted it."""
+
+    SINCE: ClassVar[int] = 2
+
+    agent_id: AgentId
+    info: AgentInfo
+    incarnation: Incarnation
+    is_stopping: bool
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        agent = state.agents.get(self.agent_id)
+        if agent is None or not agent.is_continued_by(self.incarnation, self.info):
+            return refused(RefusalReason.AGENT_UNKNOWN, f"{self.agent_id} was replaced")
+        state.agents[self.agent_id] = replace(
+            agent, incarnation=self.incarnation, has_announced_stop=self.is_stopping
+        )
+        return APPLIED
+
+    def __str__(self) -> str:
+        if self.is_stopping:
+            return f"agent {self.agent_id} is stopping"
+        return f"record the incarnation of agent {self.agent_id}"
+
+
+class RecordAgentCopy(Command):
+    """Records the address of a refused copy of an agent, so that every master can show it."""
+
+    SINCE: ClassVar[int] = 2
+
+    agent_id: AgentId
+    address: str
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        agent = state.agents.get(self.agent_id)
+        if agent is None:
+            return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {self.agent_id}")
+        state.agents[self.agent_id] = replace(agent, copy=AgentCopy(self.address, commit.at_ms))
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"refuse a copy of agent {self.agent_id} at {self.address}"
+
+
+class RecordAbsences(Command):
+    """Stores the deadlines of absent agents, or with None that they have returned."""
+
+    SINCE: ClassVar[int] = 2
+
+    absences: tuple[tuple[AgentId, Absence | None], ...]
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        for agent_id, absence in self.absences:
+            agent = state.agents.get(agent_id)
+            if agent is not None:
+                state.agents[agent_id] = replace(agent, absence=absence)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"record the deadlines of {len(self.absences)} agents"
 
 
 class TrustAgent(Command):
@@ -90,7 +173,7 @@ class TrustAgent(Command):
             trusted = trusted.completed(known.info.traits)
             claimed = known.claimed_info
             info = claimed.within(trusted)
-            refusal = _validate_capacity(state, self.agent_id, info.resources)
+            refusal = validate_capacity(state, self.agent_id, info.resources)
             if refusal is not None:
                 return refusal
             state.agents[self.agent_id] = replace(
@@ -131,6 +214,12 @@ class DrainAgent(Command):
         if self.drain is None:
             return f"activate agent {self.agent_id}"
         return f"drain agent {self.agent_id}"
+
+    @property
+    def since(self) -> int:
+        if self.drain is not None and self.drain.grace_max_ms is not None:
+            return 2
+        return 1
 
 
 class RecordBrokenGpus(Command):
@@ -228,7 +317,7 @@ class MarkAgentUnreachable(Command):
         return f"agent {self.agent_id} is unreachable"
 
 
-def _validate_capacity(
+def validate_capacity(
     state: RegistryState, agent_id: AgentId, resources: Resources
 ) -> Refused | None:
     """Return a refusal if `resources` do not cover the agent's reservations and tasks."""

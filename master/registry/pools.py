@@ -189,8 +189,12 @@ class MoveMachine(Command):
 
 def is_in_use(state: RegistryState, agent_id: AgentId) -> bool:
     """Return whether an agent has tasks, reservations or volumes."""
-    has_data = agent_id in state.reserved or bool(state.volumes.get(agent_id))
-    return has_data or state.number_holding_on(agent_id) > 0
+    return has_data(state, agent_id) or state.number_holding_on(agent_id) > 0
+
+
+def has_data(state: RegistryState, agent_id: AgentId) -> bool:
+    """Return whether an agent has reservations or volumes."""
+    return agent_id in state.reserved or bool(state.volumes.get(agent_id))
 
 
 def admit_machine(state: RegistryState, agent_id: AgentId, info: AgentInfo, at_ms: int) -> None:

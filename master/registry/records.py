@@ -4,7 +4,8 @@ import hashlib
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
+from trimast.master.registry.agent_lifecycle import LIFECYCLE, AgentPhase, PhaseRules
+from trimast.model.agent import NO_INCARNATION, AgentInfo, AgentTraits, BrokenGpu, Incarnation
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import InstanceId
@@ -58,10 +59,33 @@ class Drain(Value):
         deadline_ms: The wall clock time at which remaining tasks are killed, or None for never.
         is_maintenance: Whether the maintenance of the agent's machine is the only reason, so that
             the drain ends with it.
+        grace_max_ms: The longest grace period of any task that is killed there, or None.
     """
 
     deadline_ms: int | None
     is_maintenance: bool = False
+    grace_max_ms: int | None = None
+
+
+class Absence(Value):
+    """The deadlines of an agent that does not work, as wall clock times for the next leader.
+
+    Attributes:
+        since_ms: The time from which `lost_after` counts.
+        unreachable_at_ms: When the agent is marked unreachable.
+        is_confirmed: An operator has confirmed its loss by releasing the brake.
+    """
+
+    since_ms: int
+    unreachable_at_ms: int
+    is_confirmed: bool = False
+
+
+class AgentCopy(Value):
+    """Another machine that was refused because it has claimed an agent's id."""
+
+    address: str
+    seen_at_ms: int
 
 
 class AgentRecord(Value):
@@ -76,6 +100,10 @@ class AgentRecord(Value):
         last_port: The port most recently assigned to a job instance, or 0. Its task may have
             finished, but the next leader must not reuse the port immediately.
         broken_gpus: The broken GPUs that the agent last reported, for display only.
+        incarnation: The only incarnation that may act as this agent, without its ancestors.
+        incarnation_index: The log index at which that has replaced another, or 0.
+        has_announced_stop: Whether it has said that it terminates its tasks and exits.
+        is_audit_due: Whether the results of earlier incarnations have yet to be verified.
     """
 
     agent_id: AgentId
@@ -88,11 +116,43 @@ class AgentRecord(Value):
     claimed: AgentTraits | None = None
     last_port: int = 0
     broken_gpus: tuple[BrokenGpu, ...] = ()
+    incarnation: Incarnation = NO_INCARNATION
+    incarnation_index: int = 0
+    has_announced_stop: bool = False
+    is_audit_due: bool = False
+    absence: Absence | None = None
+    copy: AgentCopy | None = None
 
     @property
-    def is_retired(self) -> bool:
-        """Whether the agent was drained and has been switched off, so that nobody misses it."""
-        return self.drain is not None and self.state is AgentState.UNREACHABLE
+    def is_reachable(self) -> bool:
+        """Whether its tasks count as running. It may be disconnected for a short time."""
+        return self.state is AgentState.ACTIVE
+
+    @property
+    def phase(self) -> AgentPhase:
+        if self.state is AgentState.ACTIVE:
+            if self.has_announced_stop:
+                return AgentPhase.STOPPING
+            if self.drain is not None:
+                return AgentPhase.DRAINING
+            return AgentPhase.ACTIVE
+        if self.is_removed:
+            return AgentPhase.GONE
+        if self.drain is not None:
+            return AgentPhase.RETIRED
+        if self.has_announced_stop:
+            return AgentPhase.STOPPED
+        return AgentPhase.UNREACHABLE
+
+    @property
+    def rules(self) -> PhaseRules:
+        return LIFECYCLE[self.phase]
+
+    def is_continued_by(self, incarnation: Incarnation, info: AgentInfo) -> bool:
+        """Return whether a hello comes from the recorded incarnation."""
+        if self.incarnation.id and incarnation.id:
+            return self.incarnation.id == incarnation.id
+        return self.info.boot_id == info.boot_id  # Release 1.0 tells nothing else.
 
     @property
     def claimed_info(self) -> AgentInfo:
@@ -299,14 +359,14 @@ class OperationRecord(Value):
 
 def unreachable_since_ms(agent: AgentRecord | None) -> int:
     """Return the wall clock time at which the agent became unreachable, or 0 if it is not."""
-    if agent is None or agent.state is not AgentState.UNREACHABLE:
+    if agent is None or agent.is_reachable:
         return 0
     return agent.changed_at_ms
 
 
 def visible_state(state: TaskState, agent: AgentRecord | None) -> TaskState:
     """Return the task state that clients see, which is UNREACHABLE while the agent is."""
-    if state.is_terminal or (agent is not None and agent.state is not AgentState.UNREACHABLE):
+    if state.is_terminal or (agent is not None and agent.is_reachable):
         return state
     return TaskState.UNREACHABLE
 

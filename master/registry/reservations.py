@@ -4,7 +4,7 @@ from typing import Final
 
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
-from trimast.master.registry.records import AgentState, OperationRecord
+from trimast.master.registry.records import OperationRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.ids import AgentId, FrameworkId, OperationId
@@ -116,7 +116,7 @@ def _validate_conversion(state: RegistryState, command: ConvertResources) -> Ref
     if command.framework_id and command.framework_id not in state.frameworks:
         return refused(RefusalReason.FRAMEWORK_UNKNOWN, command.framework_id)
     agent = state.agents.get(agent_id)
-    if agent is None or agent.state is not AgentState.ACTIVE:
+    if agent is None or not agent.is_reachable:
         return refused(RefusalReason.AGENT_GONE, "Agent removed")
     error = validate_operation(operation) or validate_operation_id(
         state, command.framework_id, operation.operation_id

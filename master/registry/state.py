@@ -177,6 +177,16 @@ class RegistryState:
         active = AgentState.ACTIVE
         return [agent for agent in self.agents.values() if agent.state is not active]
 
+    def is_inherited(self, task: TaskRecord) -> bool:
+        """Return whether an earlier incarnation of its agent may have received a task."""
+        agent = self.agents.get(task.agent_id)
+        return agent is not None and task.fence <= agent.incarnation_index
+
+    def has_inherited_tasks(self, agent_id: AgentId) -> bool:
+        """Return whether an agent has yet to report the end of tasks from before its restart."""
+        tasks = self.tasks_of_agent(agent_id)
+        return any(self.is_inherited(task) for task in tasks if not task.state.is_terminal)
+
     def absent_among(self, agent_ids: KeysView[AgentId]) -> set[AgentId]:
         """Return those of the agents that are inactive or forgotten."""
         inactive = (agent.agent_id for agent in self.inactive_agents())
@@ -210,7 +220,7 @@ class RegistryState:
         reachable = sum(
             tasks
             for agent_id, tasks in self.jobs.running_on(job).items()
-            if (agent := self.agents.get(agent_id)) and agent.state is not AgentState.UNREACHABLE
+            if (agent := self.agents.get(agent_id)) and agent.is_reachable
         )
         return max(0, self.jobs.number_running(job) - reachable)
 

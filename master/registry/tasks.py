@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.command import EXCLUSIVE_WEIGHT, Command, Commit
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
-from trimast.master.registry.records import AgentState, KillRequest, TaskRecord, executor_key
+from trimast.master.registry.records import KillRequest, TaskRecord, executor_key
 from trimast.master.registry.reservations import validate_parts
 from trimast.master.registry.retention import truncate_update
 from trimast.master.registry.state import RegistryState
@@ -323,7 +323,7 @@ def _validate_launch(state: RegistryState, command: LaunchTask | LaunchGroup) ->
         if TaskKey(command.framework_id, task.task_id) in state.tasks:
             return refused(RefusalReason.TASK_EXISTS, f"Task has duplicate ID: {task.task_id}")
     agent = state.agents.get(first.agent_id)
-    if agent is None or agent.state is not AgentState.ACTIVE:
+    if agent is None or not agent.is_reachable:
         return refused(RefusalReason.AGENT_GONE, "Agent removed")
     executor = executor_key(command.framework_id, first)
     others: dict[TaskKey, None] = {}

@@ -9,9 +9,9 @@ import math
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from struct import Struct
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.master.registry.collections import add_to
 from trimast.model.ids import AgentId, JobName
@@ -50,23 +50,45 @@ class EndReason(StrEnum):
     SUPERSEDED = "superseded"
     """An earlier attempt, on an agent that had been unreachable, succeeded first."""
     OUTPUT_MISSING = "output_missing"
+    AGENT_STOPPED = "agent_stopped"
+    """Its agent terminated it, because the machine, Pod or allocation was stopping."""
+    MACHINE_RESTARTED = "machine_restarted"
+    LAUNCHER_FAILED = "launcher_failed"
 
 
-_INTERRUPTIONS: Final = frozenset(
-    map(
-        EndReason,
-        (
-            "cancelled",
-            "preempted",
-            "drained",
-            "moved",
-            "restarted",
-            "updated",
-            "gang",
-            "superseded",
-        ),
-    )
-)
+class Blame(Enum):
+    """Who has ended an attempt. Only a failure of the task uses up a retry."""
+
+    TASK = auto()
+    PLATFORM = auto()
+    REQUEST = auto()
+    """The masters have stopped it on purpose."""
+
+
+BLAME: Final = {
+    EndReason.EXITED: Blame.TASK,
+    EndReason.SIGNALLED: Blame.TASK,
+    EndReason.OUT_OF_MEMORY: Blame.TASK,
+    EndReason.OUT_OF_DISK: Blame.TASK,
+    EndReason.TIME_LIMIT: Blame.TASK,
+    EndReason.HEALTH_CHECK: Blame.TASK,
+    EndReason.UPLOAD_FAILED: Blame.TASK,
+    EndReason.OUTPUT_MISSING: Blame.TASK,
+    EndReason.NEVER_STARTED: Blame.TASK,
+    EndReason.KILLED: Blame.TASK,
+    EndReason.LOST: Blame.PLATFORM,
+    EndReason.AGENT_STOPPED: Blame.PLATFORM,
+    EndReason.MACHINE_RESTARTED: Blame.PLATFORM,
+    EndReason.LAUNCHER_FAILED: Blame.PLATFORM,
+    EndReason.CANCELLED: Blame.REQUEST,
+    EndReason.PREEMPTED: Blame.REQUEST,
+    EndReason.DRAINED: Blame.REQUEST,
+    EndReason.MOVED: Blame.REQUEST,
+    EndReason.RESTARTED: Blame.REQUEST,
+    EndReason.UPDATED: Blame.REQUEST,
+    EndReason.GANG: Blame.REQUEST,
+    EndReason.SUPERSEDED: Blame.REQUEST,
+}
 
 
 class Attempt(Value):
@@ -76,6 +98,7 @@ class Attempt(Value):
         exit_code, signal: How its process ended, if it did; at most one of them.
         last_error_line: The last line of its stderr, unless it has succeeded.
         is_stored: Whether its results are in the job's result store.
+        is_lost: Whether its agent has found its results damaged or missing.
     """
 
     number: int
@@ -91,15 +114,21 @@ class Attempt(Value):
     message: str = ""
     last_error_line: str = ""
     is_stored: bool = False
+    is_lost: bool = False
 
     @property
     def is_success(self) -> bool:
         return self.reason is EndReason.EXITED and self.exit_code == 0
 
     @property
+    def is_only_on_agent(self) -> bool:
+        """Whether it has results, of which its agent has the only copy."""
+        return self.is_success and not self.is_stored and not self.is_lost
+
+    @property
     def is_failure(self) -> bool:
         """Whether it neither succeeded nor was stopped on purpose."""
-        return not self.is_success and self.reason not in _INTERRUPTIONS
+        return not self.is_success and BLAME[self.reason] is not Blame.REQUEST
 
     @property
     def shell_status(self) -> int:
@@ -120,8 +149,17 @@ _CODES: Final = {reason: code for code, reason in enumerate(_REASONS, 1)}
 _HAS_EXITED: Final = 1
 _IS_SIGNALLED: Final = 2
 _IS_STORED: Final = 4
-Whereabouts = tuple[int | None, AgentId, bool, bool]
-"""The number of an attempt, its agent, whether it is stored, and whether it had a process."""
+_IS_LOST: Final = 8
+
+
+class Whereabouts(NamedTuple):
+    """Where the output of an attempt is. `OutputLocation` documents the fields."""
+
+    attempt: int | None
+    agent_id: AgentId
+    is_stored: bool = False
+    has_output: bool = False
+    is_interrupted: bool = False
 
 
 class Span(Value):
@@ -162,6 +200,7 @@ class JobAttempts(Value):
         agents, texts: The strings that rows refer to by position, the texts counted from 1.
         earlier: Attempts that are not the latest of their instance, oldest first.
         unstored: How many successes have their results only on each agent.
+        lost: How many successes have lost their results on each agent.
     """
 
     job: JobName
@@ -170,6 +209,7 @@ class JobAttempts(Value):
     earlier: tuple[Attempt, ...]
     unstored: Sequence[tuple[AgentId, int]]
     pages: dict[int, bytes]
+    lost: tuple[tuple[AgentId, int], ...] = ()
 
     def latest(self, number: int) -> Attempt | None:
         page, position = divmod(number, ROWS_PER_PAGE)
@@ -222,11 +262,15 @@ class JobAttempts(Value):
             rows = enumerate(_HEAD.iter_unpack(self.pages.get(page, b"")), page * ROWS_PER_PAGE)
             for number, (reason, attempt, agent, flags) in rows:
                 if reason and start <= number < end:
-                    has_started = reason != _CODES[EndReason.NEVER_STARTED]
-                    yield (
-                        number,
-                        (attempt, self.agents[agent], bool(flags & _IS_STORED), has_started),
+                    end_reason = _REASONS[reason - 1]
+                    whereabouts = Whereabouts(
+                        attempt,
+                        self.agents[agent],
+                        is_stored=bool(flags & _IS_STORED),
+                        has_output=end_reason is not EndReason.NEVER_STARTED,
+                        is_interrupted=BLAME[end_reason] is Blame.PLATFORM,
                     )
+                    yield number, whereabouts
 
 
 @dataclass(slots=True)
@@ -238,6 +282,7 @@ class AttemptTable:
     texts: dict[JobName, dict[str, int]] = field(default_factory=dict)
     earlier: dict[JobName, tuple[Attempt, ...]] = field(default_factory=dict)
     unstored: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
+    lost: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
 
     @property
     def jobs(self) -> list[JobName]:
@@ -251,6 +296,7 @@ class AttemptTable:
             earlier=self.earlier.get(job, ()),
             unstored=list(self.unstored[job].items()) if job in self.unstored else [],
             pages=dict(self.pages.get(job, ())),
+            lost=tuple(self.lost[job].items()) if job in self.lost else (),
         )
 
     def latest(self, job: JobName, number: int) -> Attempt | None:
@@ -285,7 +331,7 @@ class AttemptTable:
         self.earlier[job] = (*self.earlier.get(job, ()), attempt)[-EARLIER_MAX:]
 
     def forget(self, job: JobName) -> None:
-        for part in (self.pages, self.agents, self.texts, self.earlier, self.unstored):
+        for part in (self.pages, self.agents, self.texts, self.earlier, self.unstored, self.lost):
             part.pop(job, None)
 
     def restore(self, records: JobAttempts) -> None:
@@ -299,9 +345,13 @@ class AttemptTable:
             self.earlier[job] = records.earlier
         for agent_id, count in records.unstored:
             add_to(self.unstored, job, agent_id, count)
+        for agent_id, count in records.lost:
+            add_to(self.lost, job, agent_id, count)
 
     def _count(self, job: JobName, attempt: Attempt, by: int) -> None:
-        if attempt.is_success and not attempt.is_stored:
+        if attempt.is_lost:
+            add_to(self.lost, job, attempt.agent_id, by)
+        elif attempt.is_only_on_agent:
             add_to(self.unstored, job, attempt.agent_id, by)
 
     def _pack(self, job: JobName, attempt: Attempt) -> bytes:
@@ -309,6 +359,8 @@ class AttemptTable:
         flags = 0
         if attempt.is_stored:
             flags |= _IS_STORED
+        if attempt.is_lost:
+            flags |= _IS_LOST
         status = 0
         if attempt.signal is not None:
             flags |= _IS_SIGNALLED
@@ -367,4 +419,5 @@ def _unpack(number: int, row: bytes, agents: Sequence[AgentId], texts: Sequence[
         message=_text_at(texts, message_position),
         last_error_line=_text_at(texts, line_position),
         is_stored=bool(flags & _IS_STORED),
+        is_lost=bool(flags & _IS_LOST),
     )

@@ -61,7 +61,7 @@ def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:
     if count > INPUT_INSTANCES_MAX:
         return JobInput(name, error=f"it has more than {INPUT_INSTANCES_MAX} instances")
     located = jobs.attempts.of(name).locations(0, count)
-    attempts = tuple(attempt or 0 for _, (attempt, _, is_stored, _) in located if is_stored)
+    attempts = tuple(where.attempt or 0 for _, where in located if where.is_stored)
     if len(attempts) != count:
         return JobInput(name, error="the masters no longer know its attempts; submit it again")
     return JobInput(name, other.info.run.store, other.store_prefix, attempts)

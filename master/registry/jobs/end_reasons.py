@@ -80,6 +80,22 @@ def describe_attempt(
     )
 
 
+def explain_loss(update: StatusUpdate, *, is_inherited: bool) -> EndReason:
+    """Return the exact reason for an attempt that the rules of release 1.0 record as lost.
+
+    Args:
+        is_inherited: Whether it was launched for an earlier incarnation of its agent.
+    """
+    if update.reason is StatusReason.EXECUTOR_TERMINATED:
+        return EndReason.LAUNCHER_FAILED
+    has_exited = update.exit_code is not None or update.signal is not None
+    if is_inherited and not has_exited:
+        return EndReason.MACHINE_RESTARTED
+    if update.reason is StatusReason.AGENT_RESTARTED:
+        return EndReason.AGENT_STOPPED
+    return EndReason.LOST
+
+
 def _find_reason(update: StatusUpdate, outcome: AttemptOutcome) -> EndReason:
     if outcome is AttemptOutcome.SUCCEEDED:
         return EndReason.EXITED

@@ -7,6 +7,7 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
+from trimast.master.registry.jobs.attempts import BLAME, Blame, EndReason
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.records import KillRequest, TaskRecord
@@ -19,7 +20,7 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.model.value import Value
 
 LOSSES_MAX: Final = 5
-"""An instance fails after losing its agent this many times in a row: it may be the cause."""
+"""An instance backs off after losing its agent this many times in a row: it may be the cause."""
 AVOIDED_MAX: Final = 5
 HEALTHY_MS: Final = 300_000
 """An attempt that runs this long resets the backoff, but not the number of retries."""
@@ -59,12 +60,14 @@ class FinishedAttempt(Value):
 
     Attributes:
         at_ms: The time at which its termination was committed, by the leader's wall clock.
+        reason: Why it has ended, or None under the rules of release 1.0.
     """
 
     outcome: AttemptOutcome
     agent_id: AgentId
     ran_ms: int
     at_ms: int
+    reason: EndReason | None = None
 
 
 _OUTCOMES: Final = {
@@ -119,7 +122,9 @@ def next_step(
     if finished.outcome in NEVER_STARTED or is_lost_unstarted:
         return replace(waiting, losses=instance.losses)
 
-    # The loss of an agent uses up no retry, until it is so frequent that the instance is suspect.
+    if finished.reason is not None and BLAME[finished.reason] is Blame.PLATFORM:
+        return _after_loss(f"{job.name}.{number}", waiting, instance.losses, finished)
+    # The rules of release 1.0 count frequent losses as failures.
     if finished.outcome is AttemptOutcome.LOST:
         waiting = _avoid(replace(waiting, losses=instance.losses + 1), finished.agent_id)
         if waiting.losses < LOSSES_MAX:
@@ -141,6 +146,20 @@ def next_step(
     return replace(
         waiting, failures=failures, forgiven=forgiven, not_before_ms=finished.at_ms + delay_ms
     )
+
+
+def _after_loss(name: str, waiting: Instance, losses: int, finished: FinishedAttempt) -> Instance:
+    """Return an instance whose attempt the platform has ended. That never uses up a retry."""
+    if finished.ran_ms >= HEALTHY_MS:
+        losses = 0
+    if finished.reason is EndReason.AGENT_STOPPED:
+        return replace(waiting, losses=losses)  # The instance cannot have caused that.
+    losses += 1
+    waiting = _avoid(replace(waiting, losses=losses), finished.agent_id)
+    if losses < LOSSES_MAX:
+        return waiting
+    delay_ms = backoff_ms(name, losses - LOSSES_MAX + 1)
+    return replace(waiting, not_before_ms=finished.at_ms + delay_ms)
 
 
 def backoff_ms(instance: str, failures: int) -> int:

@@ -159,6 +159,7 @@ class JobRecord(Value):
         request_id: That of the latest `SubmitJob` that took effect.
         is_cancelled_by_dependency: Whether a retry of a dependency revives the job.
         call_counts: In a job with `calls`, the counts of the deciding attempt of each instance.
+        preempted_on: The number of its instances for which others were stopped on each agent.
     """
 
     info: JobInfo
@@ -190,6 +191,7 @@ class JobRecord(Value):
     request_id: str = ""
     is_cancelled_by_dependency: bool = False
     call_counts: bytes = b""
+    preempted_on: tuple[tuple[AgentId, int], ...] = ()
 
     @property
     def result(self) -> "JobRecord":

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
-from trimast.master.registry.jobs.end_reasons import describe_attempt
+from trimast.master.registry.jobs.end_reasons import describe_attempt, explain_loss
 from trimast.master.registry.jobs.lifecycle import (
     NEVER_AGAIN,
     NEVER_STARTED,
@@ -29,7 +29,7 @@ from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.refusal import RefusalReason
 from trimast.model.resources import Resources
-from trimast.model.status_update import NO_SUMMARY, StatusUpdate
+from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
 FAILURES_MAX: Final = 100
@@ -144,6 +144,13 @@ def _finish_attempt(
         state.jobs.set_instance(name, number, replace(instance, outgoing=None))
         return []
     record = describe_attempt(task, update, outcome, instance.stopping, at_ms)
+    # A failure without a known cause uses up a retry, since it might otherwise repeat forever.
+    is_loss = outcome is AttemptOutcome.LOST or update.reason is StatusReason.EXECUTOR_TERMINATED
+    if is_loss and state.has_rules_of_1_1:
+        if record.reason is EndReason.LOST:
+            reason_of_loss = explain_loss(update, is_inherited=state.is_inherited(task))
+            record = replace(record, reason=reason_of_loss)
+        finished = replace(finished, reason=record.reason)
     calls = (update.summary or NO_SUMMARY).calls
     if attempt != instance.attempt or not instance.is_running:
         return _finish_replaced_attempt(
@@ -331,6 +338,8 @@ def _replace_lost(
         outcome = AttemptOutcome.KILLED
         message = "it was killed, and its agent was lost"
     lost = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    if state.has_rules_of_1_1 and outcome is AttemptOutcome.LOST:
+        lost = replace(lost, reason=EndReason.LOST)
     step = next_step(job.info, number, instance, lost)
     state.jobs.set_instance(job.info.name, number, None)
     record = Attempt(

@@ -2,16 +2,17 @@
 
 from collections.abc import Iterable, Iterator
 from itertools import repeat
+from typing import ClassVar
 
 from msgspec.structs import replace
 
-from trimast.master.registry.command import Commit
+from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.dependencies import is_blocked
 from trimast.master.registry.jobs.lifecycle import is_whole_gang
 from trimast.master.registry.jobs.records import Instance, JobRecord
-from trimast.master.registry.outcome import Applied, Outcome, refused
-from trimast.master.registry.records import AgentState, TaskRecord
+from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE, ancestor_roles
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
@@ -132,7 +133,7 @@ def _may_start(state: RegistryState, job: JobRecord, limits: tuple[Quantities, .
 def _spare_slots(state: RegistryState, job: JobInfo, agent_id: AgentId) -> int:
     """Return how many more instances the job may have on an agent. It is negative if too many."""
     agent = state.agents.get(agent_id)
-    if agent is None or agent.state is not AgentState.ACTIVE or agent.drain is not None:
+    if agent is None or not agent.rules.accepts_tasks:
         return -1
     if not job.accepts(agent.info.attributes):
         return -1
@@ -342,3 +343,26 @@ def _is_queue_tail(state: RegistryState, job: JobRecord, task: TaskRecord) -> bo
         and task.instance_id.job == job.info.name
         and task.info.task_id not in state.next_of
     )
+
+
+class RecordPreemption(Command):
+    """Stores the room that was freed for a job, so that a new leader keeps the victims out of it.
+
+    Attributes:
+        agents: The number of instances on each agent; none once the room is used or given up.
+    """
+
+    SINCE: ClassVar[int] = 2
+
+    job: JobName
+    agents: tuple[tuple[AgentId, int], ...]
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None:
+            return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
+        state.jobs.put(replace(job, preempted_on=self.agents), commit.at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"reserve room on {len(self.agents)} agents for job {self.job}"

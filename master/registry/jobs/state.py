@@ -80,6 +80,16 @@ class JobsState:
         found = ((self.find(name), on[agent_id]) for name, on in unstored if agent_id in on)
         return {job.info.name: n for job, n in found if job and not job.info.policy.is_service}
 
+    def count_lost(self, name: JobName) -> int:
+        """Return how many results of a job their agents have found damaged or missing."""
+        if name not in self.attempts.lost:
+            return 0
+        return sum(self.attempts.lost[name].values())
+
+    def list_lost(self) -> dict[str, int]:
+        """Return the number of lost results of each finished job that has some."""
+        return {name: self.count_lost(name) for name in self.attempts.lost if name in self.finished}
+
     def instance(self, job: JobName, number: int) -> Instance | None:
         return self.instances.get(job, {}).get(number)
 

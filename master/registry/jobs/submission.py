@@ -254,7 +254,7 @@ def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
     return replace(job, schedule=replace(job.schedule, last_due_ms=last_due_ms))
 
 
-def _select_done(jobs: JobsState, job: JobRecord, attempts: tuple[tuple[int, int], ...]) -> int:
+def select_done(jobs: JobsState, job: JobRecord, attempts: tuple[tuple[int, int], ...]) -> int:
     """Return a bit set of the instances that are done by exactly these attempts."""
     if not attempts:
         return 0
@@ -297,7 +297,7 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
         case JobAction.RETRY:
             if command.only and not (job.info.policy.is_gang or job.info.policy.is_at_most_once):
                 return _retry_some(jobs, job, job.failed & int.from_bytes(command.only, "little"))
-            lost = _select_done(jobs, job, command.lost)
+            lost = select_done(jobs, job, command.lost)
             if not (job.failed or job.cancelled or job.withdrawn or lost):
                 return job
             job = replace(job, again=job.again | lost, done=job.done - lost.bit_count())

@@ -21,10 +21,13 @@ from trimast.master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
+    RecordAbsences,
+    RecordAgentCopy,
     RecordAgentStall,
     RecordBrokenGpus,
     RemoveAgent,
     TrustAgent,
+    UpdateAgent,
 )
 from trimast.master.registry.auth import MapAccount
 from trimast.master.registry.backups import (
@@ -50,12 +53,14 @@ from trimast.master.registry.frameworks import (
     RetireTasks,
 )
 from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import (
     AgentAssignment,
     PrefetchInstances,
     PrefetchQueue,
+    RecordPreemption,
     StartInstances,
 )
 from trimast.master.registry.jobs.submission import (
@@ -70,7 +75,7 @@ from trimast.master.registry.logins import CreateLink, ExpireLogins, ExpireSessi
 from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from trimast.master.registry.pool_records import PoolInfo, Stage
 from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
-from trimast.master.registry.records import Drain, MachineId, MachineRecord, SecretKey
+from trimast.master.registry.records import Absence, Drain, MachineId, MachineRecord, SecretKey
 from trimast.master.registry.reservations import (
     AcknowledgeOperation,
     ConvertResources,
@@ -87,7 +92,7 @@ from trimast.master.registry.tasks import (
     UpdateTaskStatus,
 )
 from trimast.master.registry.versions import AdoptRules
-from trimast.model.agent import BrokenGpu, HeldVolume
+from trimast.model.agent import BrokenGpu, HeldVolume, Incarnation
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId
 from trimast.model.jobs.info import JOBS
@@ -242,4 +247,10 @@ EVERY_COMMAND: Final[list[Command]] = [
     ReleaseHold((JobName("train"),), is_last=True),
     SetSecret(SecretKey("PASSWORD", user="alice"), b"sealed", is_text=True),
     DeleteSecret(SecretKey("PASSWORD", role="eng")),
+    UpdateAgent(AGENT, AGENT_INFO, Incarnation("first", "machine"), is_stopping=True),
+    RecordAgentCopy(AGENT, "10.0.0.2:5051"),
+    RecordAbsences(((AGENT, Absence(1, 2, is_confirmed=True)), (AgentId("a2"), None))),
+    RecordPreemption(JobName("train"), ((AGENT, 2),)),
+    MarkResultsLost(AGENT, JobName("train"), 7, ((0, 1),)),
+    FinishResultAudit(AGENT, 7),
 ]

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, a_task
+from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.records import (
     AgentRecord,
     AgentState,
@@ -24,7 +25,9 @@ from trimast.master.registry.records import (
 def test_an_agent_is_retired_if_it_is_drained_and_unreachable(
     state: AgentState, drain: Drain | None, expected: bool
 ) -> None:
-    assert AgentRecord(AGENT, AGENT_INFO, state, 0, 0, drain).is_retired is expected
+    assert (
+        AgentRecord(AGENT, AGENT_INFO, state, 0, 0, drain).phase is AgentPhase.RETIRED
+    ) is expected
 
 
 def test_a_forgotten_agent_has_no_time_of_loss() -> None:

@@ -40,6 +40,7 @@ from trimast.master.registry.outcome import Applied
 from trimast.master.registry.pool_records import PoolInfo
 from trimast.master.registry.pools import RequestMachines, SetPool
 from trimast.master.registry.records import (
+    AgentCopy,
     Drain,
     MachineId,
     MachineRecord,
@@ -66,6 +67,7 @@ from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
     AgentRejected,
     ExecutorMessage,
+    ExpectedResult,
     FrameworkChanged,
     KeepVolumes,
     KillTask,
@@ -76,6 +78,7 @@ from trimast.model.agent_link import (
     RunTask,
     ShutDownExecutor,
     TaskSecret,
+    VerifyResults,
 )
 from trimast.model.attributes import Attribute
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
@@ -125,6 +128,7 @@ ORDERS: Final[list[Order]] = [
     ShutDownExecutor(FRAMEWORK, EXECUTOR),
     ReportsTaken((b"1", b"2")),
     Ping(2_000),
+    VerifyResults(JobName("train"), 7, (ExpectedResult(0, 1),)),
     KeepVolumes(()),
     KeepVolumes((VolumeRecord(HeldVolume("db", "v", 7), is_doomed=True),)),
     AccessRules(
@@ -286,7 +290,12 @@ def a_full_registry() -> RegistryState:
     for index, each in enumerate(story, 1):
         outcome = apply(state, index, Entry(state.epoch, 1_000 + index, each, "ann"))
         assert isinstance(outcome, Applied), (index, each, outcome)
-    distrusted = replace(state.agents[AgentId("a1")], agent_id=AgentId("S7"), claimed=SMALL)
+    distrusted = replace(
+        state.agents[AgentId("a1")],
+        agent_id=AgentId("S7"),
+        claimed=SMALL,
+        copy=AgentCopy("10.0.0.2:5051", 7),
+    )
     state.agents[distrusted.agent_id] = distrusted
     state.index_task(TaskRecord(FRAMEWORK, a_task(TaskId("t9")), 99, 1_099, role="eng/ml"))
     failure = Attempt(70, 1, AGENT, EndReason.EXITED, 2, exit_code=3, message="why")

@@ -1,0 +1,83 @@
+"""Commands that record the outcome of an audit of an agent's results."""
+
+from typing import ClassVar
+
+from msgspec.structs import replace
+
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.command import weight_of
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import select_done
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.state import RegistryState
+from trimast.model.ids import AgentId, JobName
+from trimast.model.refusal import RefusalReason
+
+
+class MarkResultsLost(Command):
+    """Records that results are damaged or missing. A job that still runs computes them again.
+
+    Attributes:
+        job_index: The log index of the job, since a later job may have its name.
+        lost: The number and the successful attempt of each instance.
+    """
+
+    SINCE: ClassVar[int] = 2
+
+    agent_id: AgentId
+    job: JobName
+    job_index: int
+    lost: tuple[tuple[int, int], ...]
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.find(self.job)
+        if job is None or job.index != self.job_index:
+            return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
+        records = state.jobs.attempts.of(self.job)
+        for number, attempt in self.lost:
+            latest = records.latest(number)
+            if latest is not None and latest.attempt == attempt:
+                state.jobs.attempts.add(self.job, replace(latest, is_lost=True))
+        if _recomputes(job):
+            repeated = select_done(state.jobs, job, self.lost)
+            job = replace(
+                job,
+                again=job.again | repeated,
+                done=job.done - repeated.bit_count(),
+                first_attempt=job.highest_attempt + 1,
+            )
+            state.jobs.put(job.without_repeated_calls(), commit.at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"{len(self.lost)} results of job {self.job} are lost on agent {self.agent_id}"
+
+    @property
+    def weight(self) -> int:
+        return weight_of(len(self.lost))
+
+
+def _recomputes(job: JobRecord) -> bool:
+    """Return whether single instances may run again without a request of the job's owner."""
+    if job.ended_at_ms is not None or job.cancelled:
+        return False
+    return not (job.info.policy.is_gang or job.info.policy.is_at_most_once)
+
+
+class FinishResultAudit(Command):
+    """Records that an incarnation of an agent has verified all results that it has inherited."""
+
+    SINCE: ClassVar[int] = 2
+
+    agent_id: AgentId
+    incarnation_index: int
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        agent = state.agents.get(self.agent_id)
+        if agent is None or agent.incarnation_index != self.incarnation_index:
+            return refused(RefusalReason.AGENT_UNKNOWN, f"{self.agent_id} was replaced")
+        state.agents[self.agent_id] = replace(agent, is_audit_due=False)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"the results on agent {self.agent_id} are verified"
