@@ -3,7 +3,8 @@
 Only here do agents and frameworks learn of a command: nothing is announced before it is committed.
 """
 
-from trimast.master.leader.agents.drain import on_drain_decided
+from trimast.master.leader.agents.absences import on_absences_decided
+from trimast.master.leader.agents.drain import follow_drain, on_drain_decided
 from trimast.master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
 from trimast.master.leader.agents.registration import (
     on_access_decided,
@@ -15,6 +16,7 @@ from trimast.master.leader.agents.reports import (
     on_report_decided,
     on_task_marked_gone,
 )
+from trimast.master.leader.agents.result_audit import on_results_marked
 from trimast.master.leader.effects import LeaderEffect, RespondToOperator, propose
 from trimast.master.leader.events import CommandDecided, CommandRequested
 from trimast.master.leader.frameworks.accept_steps import on_conversion_decided
@@ -44,16 +46,19 @@ from trimast.master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
+    RecordAbsences,
     RemoveAgent,
     TrustAgent,
+    UpdateAgent,
 )
 from trimast.master.registry.auth import AccessCommand
 from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
 from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.routes import validate_route_labels
-from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
+from trimast.master.registry.jobs.starts import PrefetchInstances, RecordPreemption, StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
 from trimast.master.registry.jobs.surges import SurgeInstances
 from trimast.master.registry.outcome import Outcome
@@ -85,6 +90,7 @@ _RETRIED = (
     RemoveDestroyedVolumes,
     StopInstances,
     RemoveAgent,
+    MarkResultsLost,
 )
 
 
@@ -139,6 +145,17 @@ def on_command_decided(
             return on_agent_admitted(state, command, event, now_ms)
         case MarkAgentUnreachable() as command:
             return on_agent_marked_unreachable(state, command, outcome, now_ms)
+        case UpdateAgent() as command:
+            return follow_drain(state, command.agent_id, now_ms)
+        case RecordAbsences() as command:
+            on_absences_decided(state, command, now_ms)
+            return []
+        case MarkResultsLost() as command:
+            on_results_marked(state, command, now_ms)
+            return []
+        case RecordPreemption() as command:
+            state.jobs.reservations.stored[command.job] = None
+            return []
         case AdmitFramework() as command:
             return on_framework_admitted(state, command, event, now_ms)
         case RemoveFramework() as command:

@@ -5,10 +5,16 @@ from typing import assert_never
 
 from trimast.master.leader import events as ev
 from trimast.master.leader.agents import brake
-from trimast.master.leader.agents.capacity import on_broken_gpus, on_disk_pressure_changed
+from trimast.master.leader.agents.capacity import (
+    on_broken_gpus,
+    on_disk_pressure_changed,
+    on_stop_announced,
+)
+from trimast.master.leader.agents.claims import on_hello, refuse_challenger, withdraw_challenge
 from trimast.master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
-from trimast.master.leader.agents.registration import on_agent_connected, on_inventory_received
+from trimast.master.leader.agents.registration import on_inventory_received
 from trimast.master.leader.agents.reports import on_agent_reported, on_report_acknowledged
+from trimast.master.leader.agents.result_audit import on_results_verified
 from trimast.master.leader.agents.stalls import on_stall_reported
 from trimast.master.leader.decisions import on_command_decided, on_command_requested
 from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
@@ -41,6 +47,7 @@ from trimast.master.leader.frameworks.subscription import (
     on_teardown_requested,
 )
 from trimast.master.leader.operator_commands import on_conversion_requested, on_pause_requested
+from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import on_hook_finished
 from trimast.master.leader.requests import request_number, respond_to_request
 from trimast.master.leader.state import LeaderState
@@ -97,7 +104,11 @@ class Leader:
             case ev.FrameworkDisconnected():
                 return on_framework_disconnected(state, event, now_ms)
             case agent_link.Hello():
-                return on_agent_connected(state, event, now_ms)
+                return on_hello(state, event, now_ms)
+            case agent_link.StopAnnounced():
+                return on_stop_announced(state, event, now_ms)
+            case agent_link.ResultsVerified():
+                return on_results_verified(state, event, now_ms)
             case agent_link.Inventory():
                 return on_inventory_received(state, event, now_ms)
             case agent_link.DiskSpace():
@@ -119,8 +130,10 @@ class Leader:
             case agent_link.Goodbye():
                 return on_goodbye(state, event, now_ms)
             case agent_link.Pong():
-                return on_pong_received(state, event, now_ms)
+                refusal = refuse_challenger(state, event, now_ms)
+                return refusal + on_pong_received(state, event, now_ms)
             case ev.AgentDisconnected():
+                withdraw_challenge(state, event.link_id)
                 return on_agent_disconnected(state, event, now_ms)
             case ev.CommandRequested():
                 return on_command_requested(state, event, now_ms)
@@ -129,6 +142,7 @@ class Leader:
             case ev.HookFinished():
                 return on_hook_finished(state, event, now_ms)
             case ev.BrakeReleased():
+                state.schedule_by(PeriodicTask.RECORD_ABSENCES, now_ms, now_ms)
                 return brake.release(state, now_ms)
             case ev.PauseRequested():
                 return on_pause_requested(state, event)

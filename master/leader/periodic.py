@@ -1,6 +1,7 @@
 """The periodic tasks of a leader."""
 
 from enum import IntEnum, auto
+from typing import Final
 
 
 class PeriodicTask(IntEnum):
@@ -41,3 +42,14 @@ class PeriodicTask(IntEnum):
     ADVANCE_SURGES = auto()
     SCALE_SERVICES = auto()
     SCALE_POOLS = auto()
+    RECORD_ABSENCES = auto()
+    DECIDE_CHALLENGES = auto()
+    AUDIT_RESULTS = auto()
+
+
+ON_DEMAND: Final = {
+    PeriodicTask.RECORD_ABSENCES,
+    PeriodicTask.DECIDE_CHALLENGES,
+    PeriodicTask.AUDIT_RESULTS,
+}
+"""The tasks that are scheduled only by the event that gives them work."""

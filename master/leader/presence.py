@@ -7,9 +7,18 @@ from enum import Enum
 from typing import Any, NewType
 
 from trimast.master.leader.settings import MS_PER_AGENT
-from trimast.model.agent import AgentInfo, BrokenGpu
-from trimast.model.agent_link import LinkId, TaskSample
-from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
+from trimast.master.registry.jobs.lost_results import MarkResultsLost
+from trimast.master.registry.records import TaskRecord
+from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation
+from trimast.model.agent_link import (
+    DEFAULT_GRACE_MS,
+    Hello,
+    KillTask,
+    LinkId,
+    TaskSample,
+    VerifyResults,
+)
+from trimast.model.ids import AgentId, FrameworkId, JobName, OfferId, TaskId, TaskKey
 
 
 class LinkStage(Enum):
@@ -39,6 +48,11 @@ class AgentLink:
         samples: The figures of its tasks from its last pong.
         unknown_tasks, missing_tasks: The fences of the tasks that only the agent has, and of those
             that only the registry has, while the hold after a restore leaves them alone.
+        incarnation: That of its hello, without the ancestors.
+        is_stopping: Whether it has announced its exit.
+        is_shrunk: Whether it has fewer resources than the tasks from before its restart have used.
+        displaced_ms: When this link has replaced another open one, or None.
+        grace_max_ms: The limit that its drain puts on grace periods, or None.
     """
 
     link_id: LinkId
@@ -58,6 +72,52 @@ class AgentLink:
     samples: dict[TaskId, TaskSample] = field(default_factory=dict)
     unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)
     missing_tasks: dict[TaskKey, int] = field(default_factory=dict)
+    incarnation: Incarnation = NO_INCARNATION
+    is_stopping: bool = False
+    is_shrunk: bool = False
+    displaced_ms: int | None = None
+    grace_max_ms: int | None = None
+
+    def order_kill(self, task: TaskRecord) -> KillTask:
+        """Return the order to kill a task of this agent."""
+        grace_ms = None if task.kill is None else task.kill.grace_ms
+        if self.grace_max_ms is not None:
+            if grace_ms is None:
+                grace_ms = task.info.kill_grace_ms
+            if grace_ms is None:
+                grace_ms = DEFAULT_GRACE_MS  # The leader does not know the agent's setting.
+            grace_ms = min(grace_ms, self.grace_max_ms)
+        return KillTask(task.framework_id, task.info.task_id, grace_ms)
+
+
+@dataclass(frozen=True, slots=True)
+class Challenge:
+    """A hello that waits until the connected agent with its id responds to a ping, or fails to.
+
+    Attributes:
+        due_ms: The listening time at which that agent counts as dead.
+    """
+
+    hello: Hello
+    due_ms: int
+
+
+@dataclass(slots=True)
+class ResultAudit:
+    """The progress of verifying the results on one agent.
+
+    Attributes:
+        jobs: The jobs that remain, of which the last is in progress; None before the start.
+        next_number: The first instance of that job that has not been examined.
+        pending: The question whose response has not been received and committed yet.
+        marking: The undecided command with that response.
+    """
+
+    link_id: LinkId
+    jobs: list[JobName] | None = None
+    next_number: int = 0
+    pending: VerifyResults | None = None
+    marking: MarkResultsLost | None = None
 
 
 @dataclass(slots=True)
@@ -80,6 +140,12 @@ class AgentPresence:
         stalled: The connected agents that cannot start tasks, each with the reason.
         announced_stalls: The reasons that operators were last told. They survive a reconnection.
         stalls_held_until_ms: The listening time until which the brake protects stalled agents.
+        grace_until_ms: The listening time before which no instance is replaced, because agents are
+            still reconnecting after a failover or a partition.
+        unrecorded: Agents whose absence may differ from the registry's, oldest change first, each
+            with the listening time at which to record it.
+        challenges: The waiting hello for each id.
+        audits: The agents whose results are being verified.
     """
 
     links: OrderedDict[LinkId, AgentLink] = field(default_factory=OrderedDict)
@@ -98,6 +164,10 @@ class AgentPresence:
     stalled: dict[AgentId, str] = field(default_factory=dict)
     announced_stalls: dict[AgentId, str] = field(default_factory=dict)
     stalls_held_until_ms: int = -(1 << 62)
+    grace_until_ms: int = -(1 << 62)
+    unrecorded: dict[AgentId, int] = field(default_factory=dict)
+    challenges: dict[AgentId, Challenge] = field(default_factory=dict)
+    audits: dict[AgentId, ResultAudit] = field(default_factory=dict)
     _last_ping_ms: int = -(1 << 62)
 
     def connect(self, link: AgentLink) -> AgentLink | None:
@@ -140,7 +210,9 @@ class AgentPresence:
 
     def short_of_space(self) -> frozenset[AgentId]:
         """Return the agents that accept no new tasks because their disk is nearly full."""
-        return frozenset(a for a, link in self.link_of.items() if link.is_short_of_space)
+        return frozenset(
+            a for a, link in self.link_of.items() if link.is_short_of_space and not link.is_stopping
+        )
 
     @property
     def working_count(self) -> int:
@@ -152,9 +224,12 @@ class AgentPresence:
         return agent_id in self.link_of and agent_id not in self.stalled
 
     def refuses_tasks(self, agent_id: AgentId) -> bool:
-        """Return whether the agent has reported a stall or a nearly full disk."""
+        """Return whether the agent is connected, but has said that it cannot take work."""
         link = self.link_of.get(agent_id)
-        return link is not None and (link.is_short_of_space or agent_id in self.stalled)
+        if link is None:
+            return False
+        is_unfit = link.is_short_of_space or link.is_shrunk or agent_id in self.stalled
+        return is_unfit or link.is_stopping
 
     def active_link(self, agent_id: AgentId) -> AgentLink | None:
         link = self.link_of.get(agent_id)

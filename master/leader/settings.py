@@ -43,7 +43,7 @@ class LeaderSettings:
     offer_timeout_ms: int = 30_000
     agent_ping_ms: int = 2_000
     agent_timeout_ms: int = 30_000
-    agent_reregister_timeout_ms: int = 60_000
+    agent_reregister_timeout_ms: int = 30_000
     framework_reregister_timeout_ms: int = 60_000
     heartbeat_ms: int = 2_000
     job_order: QueuePolicy = QueuePolicy.SHARE

@@ -17,7 +17,7 @@ from trimast.master.leader.presence import AgentPresence, FrameworkPresence, Str
 from trimast.master.leader.settings import MS_PER_AGENT, LeaderSettings
 from trimast.master.leader.steps import Step
 from trimast.master.registry.command import Command
-from trimast.master.registry.records import AgentState, Participant
+from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
@@ -137,7 +137,7 @@ class LeaderState:
     def is_marked_unreachable(self, agent_id: AgentId) -> bool:
         """Return whether the agent is unreachable in the registry, or is proposed to be."""
         record = self.registry.agents.get(agent_id)
-        is_committed = record is not None and record.state is AgentState.UNREACHABLE
+        is_committed = record is not None and not record.is_reachable
         return is_committed or agent_id in self.agents.marking
 
     def agent_deadline_ms(self, since_ms: int, timeout_ms: int) -> int:

@@ -2,11 +2,13 @@
 
 from collections import deque
 
+from trimast.master.leader.agents.absences import resume_absences
 from trimast.master.leader.agents.loss import continue_removal
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
+from trimast.master.leader.jobs.preemption import resume_preemption
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.stops import restart_instances, stop_later
-from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import Participant
@@ -42,12 +44,11 @@ def take_over(
         wall_offset_ms=wall_offset_ms,
     )
     for periodic_task in PeriodicTask:
-        state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
+        if periodic_task not in ON_DEMAND:
+            state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
     _resume_shares(state)
     _resume_accounts(state)
-    # Deadlines are not replicated, so they start afresh. No agent has connected to this leader yet.
-    lost_at_ms = state.agent_deadline_ms(now_ms, settings.agent_reregister_timeout_ms)
-    state.agents.lost_at_ms = dict.fromkeys(registry.agents, lost_at_ms)
+    resume_absences(state, now_ms)
     for agent in registry.inactive_agents():
         del state.agents.lost_at_ms[agent.agent_id]
         state.agents.to_exclude[agent.agent_id] = None
@@ -97,15 +98,17 @@ def _resume_accounts(state: LeaderState) -> None:
 def _resume_jobs(state: LeaderState, now_ms: int) -> None:
     """Continue what an earlier leader has begun: starts, stops and replacements of instances."""
     jobs = state.registry.jobs
-    update_jobs(state, [name for name in jobs.records if name not in jobs.finished], now_ms)
+    unfinished = [name for name in jobs.records if name not in jobs.finished]
+    for name in unfinished:
+        if jobs.records[name].preempted_on:
+            resume_preemption(state.jobs.reservations, jobs.records[name], now_ms)
+    update_jobs(state, unfinished, now_ms)
     for name in jobs.instances:
         job = jobs.records[name]
         if job.restart_before:
             restart_instances(state, name, now_ms)
         if job.cancelled or job.has_surplus:
             stop_later(state, name, now_ms)
-    for agent in state.registry.inactive_agents():
-        state.jobs.lost.since_ms[agent.agent_id] = now_ms
     for agent in state.registry.agents.values():
         if agent.last_port:
             state.jobs.ports.resume(agent.info, agent.last_port)

@@ -5,12 +5,15 @@ from itertools import islice
 from operator import itemgetter
 from typing import Final
 
+from trimast.master.leader.agents.absences import record_absences
+from trimast.master.leader.agents.claims import decide_challenges
 from trimast.master.leader.agents.drain import drain_agents
 from trimast.master.leader.agents.loss import (
     drop_unresponsive_links,
     mark_lost_agents,
     remove_agents,
 )
+from trimast.master.leader.agents.result_audit import audit_results
 from trimast.master.leader.allocation import allocate
 from trimast.master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder, propose
 from trimast.master.leader.frameworks.accept_steps import resume_paused
@@ -133,6 +136,9 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.RESCIND_EXPIRED_OFFERS: rescind_expired,
     PeriodicTask.DROP_UNRESPONSIVE_AGENTS: drop_unresponsive_links,
     PeriodicTask.MARK_LOST_AGENTS: mark_lost_agents,
+    PeriodicTask.RECORD_ABSENCES: record_absences,
+    PeriodicTask.DECIDE_CHALLENGES: decide_challenges,
+    PeriodicTask.AUDIT_RESULTS: audit_results,
     PeriodicTask.PING_AGENTS: ping_agents,
     PeriodicTask.REMOVE_ABSENT_FRAMEWORKS: remove_absent_frameworks,
     PeriodicTask.SEND_HEARTBEATS: send_heartbeats,

@@ -2,7 +2,8 @@
 
 Giving up means replacing the instances of jobs, and telling frameworks that their tasks are
 unreachable. If most agents are unresponsive at once, the cause is more likely the network or the
-masters, and their tasks still run. Source: the node eviction limits of Kubernetes.
+masters, and their tasks still run. In a small cluster, however, losing most machines is
+an ordinary event. Source: the node eviction limits of Kubernetes.
 """
 
 from typing import Final, Protocol
@@ -10,11 +11,12 @@ from typing import Final, Protocol
 from trimast.master.leader.effects import LeaderEffect, LogBrake
 from trimast.master.leader.jobs.memory.stops import LostAgents
 from trimast.master.leader.presence import AgentPresence
+from trimast.master.registry.jobs.reports import is_awaited
 from trimast.master.registry.state import RegistryState
-from trimast.model.ids import AgentId
+from trimast.model.ids import JOBS, AgentId
 
 MASS_LOSS_MIN: Final = 10
-"""Fewer agents than this are always marked unreachable, so that small clusters report losses."""
+"""The fewest unresponsive agents that suggest a partition."""
 BURST_MIN: Final = 20
 BURST_PERCENT: Final = 2
 RATE_MIN: Final = 2
@@ -22,8 +24,8 @@ RATE_PERMILLE: Final = 5
 """The leader gives up on 2 % of the agents at once, and then on 0.5 % each second."""
 REPORTED_AFTER_MS: Final = 5_000
 """Every failover engages the brake for a moment. Operators learn of it only if it lasts longer."""
-STALL_RECOVERY_MS: Final = 10_000
-"""Agents that have stalled together do not recover in the same instant. The last ones get this much
+RECOVERY_MS: Final = 10_000
+"""Agents that have failed together do not recover in the same instant. The last ones get this much
 time after the first ones have released the brake."""
 
 
@@ -45,22 +47,47 @@ class BrakeContext(Protocol):
     def jobs(self) -> BrakeMemory: ...
 
 
+def is_suspect(registry: RegistryState, agent_id: AgentId) -> bool:
+    """Return whether an agent's silence is unexplained, and threatens work that could be given up.
+
+    Any other agent may never return, and would keep the brake engaged forever.
+    """
+    agent = registry.agents.get(agent_id)
+    if agent is None or not agent.rules.may_be_partitioned:
+        return False
+    for task in registry.tasks_of_agent(agent_id):
+        if not is_awaited(registry, task):
+            continue
+        if task.framework_id != JOBS:
+            if agent.is_reachable:
+                return True
+        elif registry.jobs.records[task.instance_id.job].info.policy.lost_after_ms is not None:
+            return True
+    return False
+
+
 def count_unresponsive(state: BrakeContext) -> int:
-    """Return the number of agents that are missing or stalled, and whose work is awaited."""
+    """Return the number of missing or stalled agents that are suspects."""
     lost = state.jobs.lost.since_ms
-    given_up = state.jobs.lost.given_up
-    agents = state.agents
+    unsuspected = state.jobs.lost.unsuspected
     confirmed = sum(
-        1 for agent_id in agents.confirmed_lost if agent_id in lost and agent_id not in given_up
+        1
+        for agent_id in state.agents.confirmed_lost
+        if agent_id in lost and agent_id not in unsuspected
     )
-    unresponsive = len(lost) - len(given_up) - confirmed
-    if len(agents.awaited) >= MASS_LOSS_MIN:
-        unresponsive += len(agents.awaited)
-    return unresponsive
+    return len(lost) - len(unsuspected) - confirmed
 
 
 def is_engaged(state: BrakeContext) -> bool:
-    """Return whether the unresponsive agents outnumber the working ones."""
+    """Return whether the leader must not replace the work of unresponsive agents."""
+    if not _are_most_unresponsive(state):
+        return False
+    # Giving up gains nothing while the work has nowhere else to go.
+    has_no_alternative = not state.agents.working_count and not state.registry.pools
+    return has_no_alternative or count_unresponsive(state) >= MASS_LOSS_MIN
+
+
+def _are_most_unresponsive(state: BrakeContext) -> bool:
     return count_unresponsive(state) > state.agents.working_count
 
 
@@ -89,8 +116,8 @@ def holds_stalled(state: BrakeContext, agent_id: AgentId, now_ms: int) -> bool:
 
 def extend_stall_hold(state: BrakeContext, now_ms: int) -> None:
     """Keep `holds_stalled` true while most agents do not work. Call this on every tick."""
-    if state.agents.stalled and (is_engaged(state) or not state.agents.working_count):
-        state.agents.stalls_held_until_ms = state.listening_ms(now_ms) + STALL_RECOVERY_MS
+    if state.agents.stalled and (_are_most_unresponsive(state) or not state.agents.working_count):
+        state.agents.stalls_held_until_ms = state.listening_ms(now_ms) + RECOVERY_MS
 
 
 def report_change(state: BrakeContext, now_ms: int) -> list[LeaderEffect]:
@@ -103,6 +130,8 @@ def report_change(state: BrakeContext, now_ms: int) -> list[LeaderEffect]:
         agents.braking_since_ms = listening_ms
     since_ms = agents.braking_since_ms
     is_reported = since_ms is not None and listening_ms - since_ms >= REPORTED_AFTER_MS
+    if is_reported:
+        agents.grace_until_ms = max(agents.grace_until_ms, listening_ms + RECOVERY_MS)
     if is_reported == agents.is_brake_reported:
         return []
     agents.is_brake_reported = is_reported
@@ -131,4 +160,6 @@ def release(state: BrakeContext, now_ms: int) -> list[LeaderEffect]:
     agents = state.agents
     agents.confirmed_lost |= agents.lost_at_ms.keys() | state.jobs.lost.since_ms.keys()
     agents.awaited.clear()
+    agents.grace_until_ms = state.listening_ms(now_ms)
+    agents.unrecorded = dict.fromkeys([*agents.unrecorded, *sorted(agents.confirmed_lost)], 0)
     return report_change(state, now_ms)

@@ -1,8 +1,9 @@
 """Moves work away from agents that an operator drains."""
 
+from collections.abc import Iterable
 from typing import Final
 
-from trimast.master.leader.effects import LeaderEffect, RespondToOperator, propose
+from trimast.master.leader.effects import LeaderEffect, RespondToOperator, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
 from trimast.master.leader.jobs.health import is_instance_up
@@ -10,10 +11,11 @@ from trimast.master.leader.jobs.prefetch import revoke_prefetched
 from trimast.master.leader.jobs.replacements import replace_instances
 from trimast.master.leader.jobs.stops import stop_attempts
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentLink
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.records import JobRecord, StopReason
-from trimast.master.registry.records import AgentRecord, MachineId
+from trimast.master.registry.records import AgentRecord, MachineId, TaskRecord
 from trimast.master.registry.tasks import RequestKill
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -34,15 +36,37 @@ def on_drain_decided(
 
 
 def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[LeaderEffect]:
-    """Stop or resume the use of an agent whose drain has changed."""
+    """Stop or resume the use of an agent whose phase has changed."""
     agent = state.registry.agents.get(agent_id)
-    if agent is not None and agent.drain is None:
+    link = state.agents.active_link(agent_id)
+    kills: list[LeaderEffect] = []
+    if agent is not None and link is not None and link.grace_max_ms != _grace_max_ms(agent):
+        kills = resend_kills(link, agent, state.registry.tasks_of_agent(agent_id))
+    if agent is not None and agent.rules.accepts_tasks:
         offer_resources_of(state, agent_id, now_ms)
         return []
     state.allocator.remove_agent(agent_id)
     state.schedule_by(PeriodicTask.DRAIN_AGENTS, now_ms, now_ms)
     revocations = revoke_prefetched(state.agents, state.registry.tasks_of_agent(agent_id))
-    return [*withdraw_offers_of_agent(state, agent_id), *revocations]
+    return [*withdraw_offers_of_agent(state, agent_id), *revocations, *kills]
+
+
+def resend_kills(
+    link: AgentLink, agent: AgentRecord, tasks: Iterable[TaskRecord]
+) -> list[LeaderEffect]:
+    """Adopt the limit that an agent's drain puts on grace periods, and repeat its pending kills."""
+    link.grace_max_ms = _grace_max_ms(agent)
+    return [
+        SendOrder(link.link_id, link.order_kill(task))
+        for task in tasks
+        if task.kill is not None and not task.state.is_terminal
+    ]
+
+
+def _grace_max_ms(agent: AgentRecord) -> int | None:
+    if agent.drain is None:
+        return None
+    return agent.drain.grace_max_ms
 
 
 def machine_ids_of(state: LeaderState, agent: AgentRecord) -> tuple[MachineId, ...]:

@@ -8,7 +8,8 @@ from itertools import islice
 from typing import Final
 
 from trimast.master.leader.agents import brake
-from trimast.master.leader.agents.capacity import record_broken_gpus
+from trimast.master.leader.agents.absences import RESTART_GRACE_MS, note_absence_changed
+from trimast.master.leader.agents.capacity import record_broken_gpus, record_link
 from trimast.master.leader.agents.missing_tasks import report_task_removed
 from trimast.master.leader.effects import (
     AnnounceAgentFailure,
@@ -27,7 +28,6 @@ from trimast.master.leader.presence import AgentLink
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import MarkAgentUnreachable, RemoveAgent
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.records import AgentState
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import AgentRejected, Goodbye, Pong
 from trimast.model.ids import AgentId
@@ -35,8 +35,6 @@ from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
-RESTART_GRACE_MS: Final = 30_000
-"""The time for an orderly restart of an agent, after which `lost_after` begins to count."""
 MARKED_TASKS_MAX: Final = 500
 MARKED_AGENTS_MAX: Final = 50
 LOST_AT_ONCE_MAX: Final = 5
@@ -53,7 +51,9 @@ def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[Leade
         return []
     link.last_message_ms = now_ms
     link.samples = {sample.task_id: sample for sample in event.samples}
-    return record_broken_gpus(state, link, now_ms)
+    if link.is_shrunk and not state.registry.has_inherited_tasks(link.agent_id):
+        return [CloseAgentLink(link.link_id, f"{link.agent_id} can now register its new size")]
+    return record_broken_gpus(state, link, now_ms) + record_link(state, link, now_ms)
 
 
 def on_agent_disconnected(
@@ -167,7 +167,7 @@ def on_agent_marked_unreachable(
     if agent_id not in state.agents.link_of:
         state.jobs.lost.since_ms.setdefault(agent_id, state.listening_ms(now_ms))
     exclude_from_shares(state, agent_id)
-    if agent is not None:
+    if agent is not None and not agent.has_announced_stop:
         reason = state.agents.stalled.get(agent_id, "it has not reconnected in time")
         effects += _log_loss(state, agent_id, agent.info, reason, is_unreachable=True)
     effects += [
@@ -194,7 +194,7 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
     """
     state.agents.to_exclude.pop(agent_id, None)
     agent = state.registry.agents.get(agent_id)
-    if agent is not None and agent.state is AgentState.UNREACHABLE:
+    if agent is not None and not agent.is_reachable:
         state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
 
 
@@ -211,7 +211,11 @@ def _disconnect(
         since_ms = state.listening_ms(now_ms)
     since_ms -= min(state.settings.agent_ping_ms, pinged_ms - link.last_message_ms)
     lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
+    if link.is_stopping:
+        lost_at_ms = since_ms  # It has said that it will not return.
+        reason = "it has stopped, as announced"
     state.agents.disconnect(link.link_id, lost_at_ms)
+    note_absence_changed(state, link.agent_id, now_ms)
     state.jobs.lost.since_ms.setdefault(link.agent_id, since_ms)
     state.allocator.remove_agent(link.agent_id)
     loss = _log_loss(state, link.agent_id, link.info, reason)

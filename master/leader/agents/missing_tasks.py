@@ -16,12 +16,16 @@ from trimast.model.task_lifecycle import TaskState
 
 
 def report_task_gone(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
+    reason = StatusReason.TASK_UNKNOWN
     message = "Task is unknown to the agent"
+    if state.registry.is_inherited(task):
+        reason = StatusReason.AGENT_RESTARTED
+        message = "The machine has restarted, and has no record of the task, which may have run"
     return _report(
         state,
         task,
         TaskState.GONE,
-        reason=StatusReason.TASK_UNKNOWN,
+        reason=reason,
         message=message,
         now_ms=now_ms,
     )

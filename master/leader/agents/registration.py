@@ -2,6 +2,9 @@
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
+from trimast.master.leader.agents.drain import resend_kills
 from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.agents.stalls import follow_stall
@@ -9,10 +12,11 @@ from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrde
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
 from trimast.master.leader.frameworks.status_updates import announce_tasks
-from trimast.master.leader.presence import AgentLink, LinkStage
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentLink, LinkStage, ResultAudit
 from trimast.master.leader.restore_hold import must_postpone_loss
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import AdmitAgent, TrustAgent
+from trimast.master.registry.agents import AdmitAgent, TrustAgent, validate_capacity
 from trimast.master.registry.auth import (
     AccessCommand,
     CreateToken,
@@ -23,7 +27,7 @@ from trimast.master.registry.auth import (
 from trimast.master.registry.logins import SESSION_COMMANDS
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pools import claimed_id
-from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
     AgentRejected,
@@ -68,23 +72,47 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     link.can_bridge = event.can_bridge
     link.volume_roots = event.volume_roots
     link.broken_gpus = event.broken_gpus
+    link.incarnation = replace(event.incarnation, ancestors=())
+    link.is_stopping = event.is_stopping
+    record = state.registry.agents.get(agent_id)
+    if agent_id in state.agents.awaited and record is not None and record.absence is None:
+        state.jobs.lost.forget(agent_id)  # The takeover has only assumed this absence.
     effects: list[LeaderEffect] = []
     former = state.agents.connect(link)
     state.agents.schedule_ping(link, now_ms + state.settings.agent_ping_ms)
     effects += follow_stall(state, link, event.stall, now_ms)
     if former is not None:
+        link.displaced_ms = now_ms
         state.allocator.remove_agent(agent_id)
         effects += withdraw_offers_of_agent(state, agent_id)
         effects.append(CloseAgentLink(former.link_id, f"{agent_id} has reconnected"))
-    record = state.registry.agents.get(agent_id)
+    return effects + _admit(state, link, record, now_ms)
+
+
+def _admit(
+    state: LeaderState, link: AgentLink, record: AgentRecord | None, now_ms: int
+) -> list[LeaderEffect]:
+    """Welcome an agent, or first commit what the registry does not know about it."""
+    registry = state.registry
+    agent_id = link.agent_id
+    info = link.info
     is_unreachable = state.is_marked_unreachable(agent_id)
-    if record is not None and is_unreachable and event.stall:
-        return effects + _welcome(state, link, now_ms)  # It stays unreachable until it recovers.
+    if record is not None:
+        is_current = record.is_continued_by(link.incarnation, info)
+        if is_current and is_unreachable and agent_id in state.agents.stalled:
+            return _welcome(state, link, now_ms)  # It stays unreachable until it recovers.
+        # The registry already describes this agent, as is usual after a failover.
+        is_unchanged = record.claimed_info == info and record.has_announced_stop == link.is_stopping
+        if is_current and is_unchanged and not is_unreachable:
+            return _welcome(state, link, now_ms)
+        # Tasks that have died with the machine hold its former size until it has reported them.
+        has_dead_tasks = not is_current or registry.has_inherited_tasks(agent_id)
+        if has_dead_tasks and validate_capacity(registry, agent_id, info.resources) is not None:
+            link.is_shrunk = True
+            info = replace(info, resources=record.claimed_info.resources)
     link.was_unreachable = is_unreachable
-    # The registry already describes this agent, as is usual after a failover: nothing to commit.
-    if record is not None and record.claimed_info == event.info and not link.was_unreachable:
-        return effects + _welcome(state, link, now_ms)
-    return [*effects, propose(state, AdmitAgent(agent_id, event.info), now_ms, event.link_id)]
+    admission = AdmitAgent(agent_id, info, link.incarnation, link.is_stopping)
+    return [propose(state, admission, now_ms, link.link_id)]
 
 
 def on_agent_admitted(
@@ -103,8 +131,12 @@ def on_agent_admitted(
     state.ledger.mark_reachable(command.agent_id)
     if link is None:  # It has disconnected in the meantime, and may reconnect.
         lost_at_ms = _reconnect_deadline_ms(state, now_ms)
-        if command.agent_id not in state.agents.link_of:
+        successor = state.agents.link_of.get(command.agent_id)
+        if successor is None:
             state.agents.lost_at_ms.setdefault(command.agent_id, lost_at_ms)
+        elif successor.stage is not LinkStage.ADMITTING:
+            # It was welcomed by the record that this command has replaced.
+            effects += _close_link(state, successor, "its registration has changed", now_ms)
         return effects
     return effects + _welcome(state, link, now_ms)
 
@@ -123,11 +155,16 @@ def on_agent_trusted(
     link = state.agents.link_of.get(agent_id)
     if link is None:
         return effects
-    state.agents.disconnect(link.link_id, _reconnect_deadline_ms(state, now_ms))
-    state.allocator.remove_agent(agent_id)
     reason = "an operator has changed what it is trusted with"
-    effects += withdraw_offers_of_agent(state, agent_id)
-    return [*effects, CloseAgentLink(link.link_id, reason)]
+    return effects + _close_link(state, link, reason, now_ms)
+
+
+def _close_link(
+    state: LeaderState, link: AgentLink, reason: str, now_ms: int
+) -> list[LeaderEffect]:
+    state.agents.disconnect(link.link_id, _reconnect_deadline_ms(state, now_ms))
+    state.allocator.remove_agent(link.agent_id)
+    return [*withdraw_offers_of_agent(state, link.agent_id), CloseAgentLink(link.link_id, reason)]
 
 
 def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> list[LeaderEffect]:
@@ -147,8 +184,9 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
         expected = _held_task(task)
         if expected in held:
             held.discard(expected)
-        elif task.state is TaskState.STAGING:
+        elif task.state is TaskState.STAGING and not state.registry.is_inherited(task):
             # The launch is committed, but its order may have been lost with a link or a leader.
+            # Only this incarnation can have received it, and its journal starts a launch once.
             effects.append(run_task(state, link.link_id, task))
         elif must_postpone_loss(state, task):
             link.missing_tasks[task.key] = task.fence
@@ -204,11 +242,11 @@ def _activate(
 ) -> list[LeaderEffect]:
     link.stage = LinkStage.ACTIVE
     offer_resources_of(state, link.agent_id, now_ms)
-    effects: list[LeaderEffect] = [
-        SendOrder(link.link_id, KillTask(task.framework_id, task.info.task_id, task.kill.grace_ms))
-        for task in tasks
-        if task.kill is not None
-    ]
+    record = state.registry.agents[link.agent_id]
+    effects = resend_kills(link, record, tasks)
+    if record.is_audit_due and link.incarnation.id:
+        state.agents.audits[link.agent_id] = ResultAudit(link.link_id)
+        state.schedule_by(PeriodicTask.AUDIT_RESULTS, now_ms, now_ms)
     if link.was_unreachable:
         link.was_unreachable = False
         message = "The agent was unreachable and has reconnected"

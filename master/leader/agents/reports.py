@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import ReportAcknowledged
-from trimast.master.leader.frameworks.status_updates import deliver
+from trimast.master.leader.frameworks.status_updates import deliver, state_known_to
 from trimast.master.leader.jobs.reports import on_instances_reported
 from trimast.master.leader.restore_hold import forget_finished
 from trimast.master.leader.state import LeaderState
@@ -34,12 +34,29 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
     if link.unknown_tasks:
         forget_finished(link, event.reports)
     reports = [_with_drain_reason(state, update) for update in event.reports]
+    reports = [_with_machine_loss(state, update) for update in reports]
     job_reports = [update for update in reports if update.framework_id == JOBS]
     others = [update for update in reports if update.framework_id != JOBS]
     effects: list[LeaderEffect] = []
     if job_reports:
         effects += on_instances_reported(state, link.link_id, job_reports, now_ms)
     return [*effects, *(propose(state, report, now_ms) for report in _by_launch(others))]
+
+
+def _with_machine_loss(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
+    """Complete the report about a task that has ended with its machine."""
+    if not update.state.is_terminal:
+        return update
+    task = state.registry.tasks.get(TaskKey(update.framework_id, update.task_id))
+    if task is None or task.fence != update.fence or task.state.is_terminal:
+        return update
+    if update.sequence <= task.sequence and state.registry.is_inherited(task):
+        # An old disk reuses sequence numbers, and the task would otherwise run forever.
+        update = replace(update, sequence=task.sequence + 1)
+    is_gone = update.state is TaskState.LOST and update.reason is StatusReason.AGENT_RESTARTED
+    if is_gone and update.framework_id != JOBS:
+        return replace(update, state=state_known_to(state, update.framework_id, TaskState.GONE))
+    return update
 
 
 def _with_drain_reason(state: LeaderState, update: StatusUpdate) -> StatusUpdate:

@@ -7,6 +7,7 @@ See docs/decisions/0072-stalled-agents.md.
 
 from typing import Final
 
+from trimast.master.leader.agents.absences import note_absence_changed
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, LogAgentStall, propose
 from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
 from trimast.master.leader.presence import AgentLink
@@ -38,6 +39,8 @@ def follow_stall(
     """Count a connected agent as lost if `reason` names a stall, and as present if it is ""."""
     agent_id = link.agent_id
     effects = _announce(state, link, reason, now_ms)
+    if reason or agent_id in state.jobs.lost.since_ms:
+        note_absence_changed(state, agent_id, now_ms)
     if not reason:
         state.agents.forget_absence(agent_id)
         state.jobs.lost.forget(agent_id)

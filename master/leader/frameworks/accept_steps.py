@@ -30,7 +30,6 @@ from trimast.master.leader.presence import FrameworkStream, LinkStage
 from trimast.master.leader.requests import respond_to_request
 from trimast.master.leader.state import Accept, LeaderState
 from trimast.master.leader.steps import InvalidOperation, Step
-from trimast.master.registry.records import AgentState
 from trimast.master.registry.reservations import (
     ConvertResources,
     RemoveDestroyedVolumes,
@@ -290,7 +289,7 @@ def can_launch_on(state: LeaderState, agent_id: AgentId) -> bool:
     The agent need not be connected: committed launches are sent when it reconnects.
     """
     agent = state.registry.agents.get(agent_id)
-    is_active = agent is not None and agent.state is AgentState.ACTIVE
+    is_active = agent is not None and agent.is_reachable
     return is_active and agent_id in state.ledger.accounts and agent_id not in state.agents.marking
 
 

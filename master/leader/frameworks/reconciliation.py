@@ -26,9 +26,8 @@ from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from trimast.master.leader.restore_hold import may_run_unknown
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.records import AgentState, OperationRecord, TaskRecord
+from trimast.master.registry.records import OperationRecord, TaskRecord
 from trimast.master.registry.tasks import RequestKill
-from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OperationId, TaskId, TaskKey
 from trimast.model.operation import OperationState, OperationUpdate
 from trimast.model.refusal import Refused
@@ -143,7 +142,7 @@ def _state_of_unknown(state: LeaderState, agent_id: AgentId | None) -> tuple[Tas
     agent = state.registry.agents.get(agent_id) if agent_id is not None else None
     if agent is None:
         return TaskState.UNKNOWN, "Reconciliation: Task is unknown"
-    if agent.state is AgentState.UNREACHABLE:
+    if not agent.is_reachable:
         return TaskState.UNREACHABLE, "Reconciliation: Task is unreachable"
     return TaskState.GONE, "Reconciliation: Task is unknown to the agent"
 
@@ -195,7 +194,7 @@ def _reconcile(
     agent = None if agent_id is None else state.registry.agents.get(agent_id)
     operation_state = OperationState.UNKNOWN
     message = "Reconciliation: Operation is unknown"
-    if agent is not None and agent.state is AgentState.UNREACHABLE:
+    if agent is not None and not agent.is_reachable:
         operation_state = OperationState.UNREACHABLE
         message = "Reconciliation: Agent is unreachable"
     return OperationUpdate(
@@ -244,6 +243,4 @@ def on_kill_decided(
     link = state.agents.active_link(task.agent_id)
     if link is None:
         return []  # The order is in the registry, and is sent when the agent reconnects.
-    return [
-        SendOrder(link.link_id, KillTask(command.framework_id, command.task_id, command.grace_ms))
-    ]
+    return [SendOrder(link.link_id, link.order_kill(task))]

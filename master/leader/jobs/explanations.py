@@ -278,6 +278,7 @@ _ARE = ("is", "are")
 _HAVE = ("has", "have")
 _TEXTS = {
     UnschedulableReason.UNREACHABLE: (_ARE, "unreachable"),
+    UnschedulableReason.STOPPED: (_ARE, "stopping or stopped"),
     UnschedulableReason.DRAINING: (_ARE, "draining"),
     UnschedulableReason.CONSTRAINT: (("does", "do"), "not match `constraints`"),
     UnschedulableReason.NO_VOLUME: (

@@ -18,7 +18,7 @@ from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgen
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.registry.jobs.starts import number_active
-from trimast.master.registry.records import AgentRecord, AgentState, Participant, TaskRecord
+from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
 from trimast.model.attributes import Attribute
 from trimast.model.container import Network
 from trimast.model.framework import Offer
@@ -51,6 +51,7 @@ class UnschedulableReason(StrEnum):
 
     UNREACHABLE = "unreachable"
     STALLED = "stalled"
+    STOPPED = "stopped"
     DRAINING = "draining"
     CONSTRAINT = "constraint"
     """The agent's attributes do not match `constraints`."""
@@ -364,9 +365,11 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return UnschedulableReason.CONSTRAINT
     if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
         return reason
+    if agent.has_announced_stop:
+        return UnschedulableReason.STOPPED
     if room.is_stalled:
         return UnschedulableReason.STALLED
-    if agent.state is not AgentState.ACTIVE or not room.is_connected:
+    if not agent.is_reachable or not room.is_connected:
         return UnschedulableReason.UNREACHABLE
     if agent.drain is not None:
         return UnschedulableReason.DRAINING

@@ -30,7 +30,9 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.starts import RecordPreemption
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import NOTHING, Resources
@@ -59,10 +61,52 @@ def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if job is not None and name in scheduler.queue:
             stops = _preempt_for(state, scheduler.preemption, job, now_ms)
             effects = [propose(state, stop, now_ms) for stop in stops]
+    if state.registry.has_rules_of_1_1 and (effects or not scheduler.preemption.claimants):
+        records = _list_changed_records(state.registry, scheduler.reservations)
+        effects += [propose(state, record, now_ms) for record in records]
     state.reschedule(
         PeriodicTask.PREEMPT_INSTANCES, now_ms, is_more=bool(scheduler.preemption.claimants)
     )
     return effects
+
+
+def resume_preemption(reservations: Reservations, job: JobRecord, now_ms: int) -> None:
+    """Reserve the room that an earlier leader has freed for a job."""
+    _reserve(reservations, job.info, Counter(dict(job.preempted_on)), now_ms)
+    reservations.by_job[job.info.name].awaits_agents = True
+
+
+def _reserve(
+    reservations: Reservations, job: JobInfo, agents: Counter[AgentId], now_ms: int
+) -> None:
+    reservation = Reservation(
+        purpose=Purpose.PREEMPTION,
+        role=job.policy.role,
+        per_instance=job.run.template.resources.amounts,
+        instances=agents.total(),
+        agents=agents,
+        made_ms=now_ms,
+    )
+    reservations.put(job.name, reservation)
+    reservations.stored[job.name] = None
+
+
+def _list_changed_records(
+    registry: RegistryState, reservations: Reservations
+) -> list[RecordPreemption]:
+    """Return the commands that make the stored preemptions equal to the reservations."""
+    commands: list[RecordPreemption] = []
+    for name in list(reservations.stored):
+        reservation = reservations.by_job.get(name)
+        agents: tuple[tuple[AgentId, int], ...] = ()
+        if reservation is not None and reservation.purpose is Purpose.PREEMPTION:
+            agents = tuple(reservation.agents.items())
+        else:
+            del reservations.stored[name]  # The decision on a command adds it again.
+        job = registry.jobs.records.get(name)
+        if job is not None and job.preempted_on != agents:
+            commands.append(RecordPreemption(name, agents))
+    return commands
 
 
 def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
@@ -118,17 +162,8 @@ def _preempt_for(
     if not plan.victims or not assess(plan.snapshot, wanted).instances:
         return []
     # Victims exit one by one. Without a reservation, others would take the room piecemeal.
-    count = plan.agents.total()
-    reservation = Reservation(
-        purpose=Purpose.PREEMPTION,
-        role=info.policy.role,
-        per_instance=info.run.template.resources.amounts,
-        instances=count,
-        agents=plan.agents,
-        made_ms=now_ms,
-    )
-    scheduler.reservations.put(info.name, reservation)
-    if count == PREEMPTED_FOR_MAX:
+    _reserve(scheduler.reservations, info, plan.agents, now_ms)
+    if plan.agents.total() == PREEMPTED_FOR_MAX:
         search.unfinished.add(info.name)
     numbers: dict[JobName, list[int]] = {}
     for task in plan.victims:

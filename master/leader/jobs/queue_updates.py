@@ -91,8 +91,10 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
         scheduler.waiting.end_wait(name)
         if role is not None and not scheduler.queue.has_role(role):
             withdraw(state, role, now_ms)
-    has_reservation = name in scheduler.reservations.by_job
-    if has_reservation and not _needs_reservation(state.registry.jobs, scheduler, job):
+    reservation = scheduler.reservations.by_job.get(name)
+    if reservation is None or reservation.awaits_agents:
+        return
+    if not _needs_reservation(state.registry.jobs, scheduler, job):
         scheduler.reservations.drop(name)
 
 

@@ -53,7 +53,8 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=False)
     # This walks over all running jobs, so it is computed only on demand, and only once.
     services = cache(lambda: _service_usage(state.registry))
-    _drop_useless(state, services, now_ms)
+    is_settling = state.listening_ms(now_ms) < state.agents.grace_until_ms
+    _drop_useless(state, services, now_ms, is_settling=is_settling)
     _reserve_for_starving(state, services, now_ms)
     _set_aside_hopeless(state, services, now_ms)
     if state.jobs.reservations.has_released:
@@ -61,9 +62,14 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     return []
 
 
-def _drop_useless(state: PlanContext, services: Callable[[], _ServiceUsage], now_ms: int) -> None:
+def _drop_useless(
+    state: PlanContext, services: Callable[[], _ServiceUsage], now_ms: int, *, is_settling: bool
+) -> None:
     reservations = state.jobs.reservations
     for name, reservation in list(reservations.by_job.items()):
+        if reservation.awaits_agents:
+            reservation.awaits_agents = is_settling
+            continue
         job = state.registry.jobs.records.get(name)
         if job is None or not _can_help(state, job.info, reservation, services(), now_ms):
             reservations.drop(name)

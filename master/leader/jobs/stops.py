@@ -24,7 +24,6 @@ from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
@@ -148,8 +147,7 @@ def kill_tasks(agents: AgentPresence, tasks: Iterable[TaskRecord]) -> list[Leade
     for task in tasks:
         link = agents.active_link(task.agent_id)
         if link is not None:
-            kill = SendOrder(link.link_id, KillTask(JOBS, task.info.task_id, grace_ms=None))
-            effects.append(kill)
+            effects.append(SendOrder(link.link_id, link.order_kill(task)))
     return effects
 
 
@@ -170,10 +168,10 @@ def _give_up_instances(state: brake.BrakeContext, now_ms: int) -> list[InstanceI
     """Return a batch of overdue instances, as far as the brake lets their agents be given up."""
     # This comes first, because agents that are given up no longer engage the brake.
     _record_given_up(state.registry, state.agents, state.jobs.lost)
-    if brake.is_engaged(state):
+    listening_ms = state.listening_ms(now_ms)
+    if brake.is_engaged(state) or listening_ms < state.agents.grace_until_ms:
         return []
     lost: list[InstanceId] = []
-    listening_ms = state.listening_ms(now_ms)
     for agent_id, since_ms in state.jobs.lost.since_ms.items():
         if not state.jobs.lost.is_check_due(agent_id, listening_ms):
             continue
@@ -214,10 +212,7 @@ def stop_attempts(
 
 
 def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostAgents) -> None:
-    """Record unresponsive agents that have no wanted tasks left.
-
-    They may never return, so they are no evidence of a partition.
-    """
+    """Record the unresponsive agents that have no wanted tasks left, or need no brake."""
     for agent_id in lost.take_unexamined(EXAMINED_MAX):
         if agent_id not in registry.agents and agent_id not in agents.link_of:
             lost.forget(agent_id)
@@ -226,6 +221,8 @@ def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostA
             tasks = registry.tasks_of_agent(agent_id)
             if not any(is_awaited(registry, task) for task in tasks):
                 lost.given_up.add(agent_id)
+            if not brake.is_suspect(registry, agent_id):
+                lost.unsuspected.add(agent_id)
 
 
 def _overdue(

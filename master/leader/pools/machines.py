@@ -16,11 +16,12 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.demand import measure_demand
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.agents import RemoveAgent
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
-from trimast.master.registry.pools import MoveMachine, RequestMachines, is_in_use
-from trimast.master.registry.records import AgentState
+from trimast.master.registry.pools import MoveMachine, RequestMachines, has_data, is_in_use
+from trimast.master.registry.records import AgentRecord
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, JobName
 from trimast.model.join_token import SECRET_BYTES
@@ -179,7 +180,7 @@ def _examine(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[Leade
             return _run_hook(state, machine, "delete")
         # In the remaining cases the machine has been released.
         case _ if (agent := state.registry.agents.get(machine_id)) is not None:
-            if agent.state is AgentState.ACTIVE:
+            if agent.is_reachable:
                 return dismiss_agent(state, machine_id, "its pool has released it", now_ms)
             if agent.is_removed:
                 return []
@@ -200,7 +201,9 @@ def _examine_agent(
     agent = state.registry.agents.get(machine.id)
     if agent is None:
         return _move(state, machine, Stage.RELEASING, "its agent was removed", now_ms)
-    if agent.state is AgentState.UNREACHABLE:
+    if reason := _explain_early_release(state, agent, now_ms):
+        return _move(state, machine, Stage.RELEASING, reason, now_ms)
+    if not agent.is_reachable:
         jobs = _find_results(state, machine.id, now_ms)
         # It may only be partitioned, so it gets as much time to return as it had to arrive.
         is_overdue = state.wall_ms(now_ms) - agent.changed_at_ms >= info.boot_timeout_ms
@@ -235,6 +238,26 @@ def _examine_agent(
     reason = f"drained and idle{_describe_loss(_find_results(state, machine.id, now_ms))}"
     # A launch may be committed before this command, so the registry checks for tasks again.
     return _move(state, machine, Stage.RELEASING, reason, now_ms, if_idle=True)
+
+
+def _explain_early_release(state: LeaderState, agent: AgentRecord, now_ms: int) -> str:
+    """Return why an absent machine is not worth its place in the pool any longer, or ""."""
+    registry = state.registry
+    agent_id = agent.agent_id
+    if agent_id in state.agents.link_of or has_data(registry, agent_id):
+        return ""
+    if agent.phase is AgentPhase.STOPPED:
+        jobs = _find_results(state, agent_id, now_ms)
+        # It may only be rebooting, so its results keep it unless work waits.
+        waiting = state.jobs.waiting
+        if jobs and not (waiting.since_ms or waiting.unschedulable):
+            return ""
+        return f"its agent has stopped{_describe_loss(jobs)}"
+    # Its instances were given up, so they have waited for it as long as their jobs allow.
+    is_given_up = agent_id in state.jobs.lost.given_up and registry.number_holding_on(agent_id) > 0
+    if is_given_up and agent.absence is not None and not _find_results(state, agent_id, now_ms):
+        return "its agent is unreachable"
+    return ""
 
 
 def _measure_idle_ms(state: LeaderState, machine: PoolMachine, now_ms: int) -> int:

@@ -17,6 +17,7 @@ from tests.harness.leader.led_cluster import (
 )
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
+from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.epochs import ConfirmQuorum
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
@@ -72,10 +73,11 @@ def test_essential_commands_are_proposed_again_after_an_overload(ask: Ask) -> No
     cluster.holds_log = True
     ask(cluster)
     wanted = [proposal.entry.command for proposal in cluster.held_back]
+    wanted = [command for command in wanted if not isinstance(command, RecordAbsences)]
     assert len(wanted) == 1
     refuse_all(cluster)
     cluster.wait(1_100)
-    assert [proposal.entry.command for proposal in cluster.held_back] == wanted
+    assert [proposal.entry.command for proposal in cluster.held_back].count(wanted[0]) == 1
 
 
 def test_a_report_is_repeated_if_the_log_refused_its_acknowledgement() -> None:

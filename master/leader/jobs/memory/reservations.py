@@ -29,6 +29,8 @@ class Reservation:
         agents: The number of instances on each agent. It is empty if only the quota is reserved.
         replaces: The attempts that are being stopped, by instance number.
         priority: The priority of the job.
+        awaits_agents: Whether it is from the former leader, and agents are still reconnecting.
+            Until they have, its job may seem to fit nowhere.
     """
 
     purpose: Purpose
@@ -39,6 +41,7 @@ class Reservation:
     made_ms: int
     replaces: dict[int, int] = field(default_factory=dict)
     priority: int = 0
+    awaits_agents: bool = False
 
     def yields_to(self, job: JobInfo) -> bool:
         """Return whether a job may ignore this reservation.
@@ -63,12 +66,14 @@ class Reservations:
     Attributes:
         released: The agents on which reserved resources have become available to others.
         has_released: Whether any reservation has ended or shrunk.
+        stored: The jobs for which the registry may have a preemption.
     """
 
     by_job: dict[JobName, Reservation] = field(default_factory=dict)
     by_agent: dict[AgentId, dict[JobName, None]] = field(default_factory=dict)
     released: dict[AgentId, None] = field(default_factory=dict)
     has_released: bool = False
+    stored: dict[JobName, None] = field(default_factory=dict)
 
     def put(self, name: JobName, reservation: Reservation) -> None:
         self.drop(name)

@@ -34,18 +34,20 @@ class LostAgents:
     """The unresponsive agents. All times are listening times: see `LeaderState.listening_ms`.
 
     Invariants:
-        - Every agent in `given_up` or `check_at_ms` is in `since_ms`. The brake relies on this
-          when it subtracts their sizes.
+        - Every agent in `given_up`, `unsuspected` or `check_at_ms` is in `since_ms`. The brake
+          relies on this when it subtracts their sizes.
 
     Attributes:
         since_ms: The time from which each agent counts as unresponsive.
         check_at_ms: When to check each agent again for instances to replace.
         given_up: The agents that have no wanted tasks left.
+        unsuspected: The agents whose silence is no evidence of a partition.
     """
 
     since_ms: dict[AgentId, int] = field(default_factory=dict)
     check_at_ms: dict[AgentId, int] = field(default_factory=dict)
     given_up: set[AgentId] = field(default_factory=set)
+    unsuspected: set[AgentId] = field(default_factory=set)
     _unexamined: dict[AgentId, None] = field(default_factory=dict)
 
     def is_check_due(self, agent_id: AgentId, listening_ms: int) -> bool:
@@ -66,3 +68,4 @@ class LostAgents:
         """Forget what was concluded from an agent's tasks. A start may commit after its loss."""
         self.check_at_ms.pop(agent_id, None)
         self.given_up.discard(agent_id)
+        self.unsuspected.discard(agent_id)

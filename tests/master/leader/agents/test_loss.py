@@ -27,7 +27,7 @@ from trimast.master.leader.events import AgentDisconnected, CommandRequested
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import MORE_AFTER_MS
 from trimast.master.leader.timers import ping_agents
-from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.agents import MarkAgentUnreachable, RemoveAgent
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import AgentState
 from trimast.master.registry.tasks import MarkTaskGone
@@ -98,6 +98,7 @@ def test_many_lost_agents_are_marked_a_few_at_a_time() -> None:
         cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number))
     for number in range(count):
         cluster.feed(AgentDisconnected(LinkId(number)))
+    cluster.wait(5_000)  # Their absences are recorded.
     cluster.holds_log = True
     given_up = []
     while len(cluster.held_back) < count:
@@ -133,12 +134,14 @@ def test_an_agent_that_returns_in_time_is_not_marked() -> None:
         cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number))
     for number in range(count):
         cluster.feed(AgentDisconnected(LinkId(number)))
+    cluster.wait(5_000)  # Their absences are recorded.
     cluster.holds_log = True
     while not cluster.held_back:
         cluster.wait(1)
     cluster.agent_connects(AgentId(f"a{count - 1}"), link_id=LinkId(count))
     cluster.wait(5_000)
-    assert len(cluster.held_back) == MARKED_AGENTS_MAX
+    kinds = [type(proposal.entry.command) for proposal in cluster.held_back]
+    assert kinds.count(MarkAgentUnreachable) == MARKED_AGENTS_MAX
 
 
 def test_an_agent_that_reconnects_in_time_is_never_unreachable() -> None:

@@ -57,7 +57,7 @@ def test_no_deadline_passes_while_the_leader_cannot_listen() -> None:
     cluster.elect("m2")
     wait_deaf(cluster, LONG_MS)
     assert (unreachable(cluster), FRAMEWORK in cluster.registry.frameworks) == (0, True)
-    cluster.wait(LONG_MS)
+    cluster.wait(2 * LONG_MS)
     assert (unreachable(cluster), FRAMEWORK in cluster.registry.frameworks) == (1, False)
 
 
@@ -80,6 +80,8 @@ def test_nothing_is_given_up_while_most_agents_are_missing() -> None:
     for agent_id in agents[:2]:
         cluster.connect(agent_id, an_agent(cpus=9))
     cluster.wait(2_000)
+    assert replaced(cluster) == 0  # The others may be about to return, too.
+    cluster.wait(brake.RECOVERY_MS)
     assert (unreachable(cluster), replaced(cluster)) == (11, 11)
 
 

@@ -153,16 +153,16 @@ def test_07_an_old_task_that_has_succeeded_stops_its_replacement() -> None:
     assert cluster.registry.tasks == {}
 
 
-def test_08_nothing_is_replaced_while_half_of_the_agents_are_unresponsive() -> None:
+def test_08_nothing_is_replaced_while_all_agents_are_unresponsive() -> None:
     cluster = JobCluster()
     agents = [cluster.connect(f"a{number}") for number in range(4)]
     cluster.submit(count=8, lost_after="1m")
-    for agent in agents[:3]:
+    for agent in agents:
         cluster.disconnect(agent)
-    cluster.wait(LOST_MS + 600_000)
-    for number in range(3):
-        cluster.connect(f"a{number}")
-    cluster.wait(1_000)
+    cluster.wait(LOST_MS + 120_000)
+    for agent in agents:
+        cluster.connect(agent)
+        cluster.wait(2_000)
     assert len(cluster.all_running) == 8
     assert cluster.killed == set()
 
@@ -224,17 +224,20 @@ def test_agents_that_were_retired_do_not_stop_the_repair_of_services() -> None:
     assert len(live) == 3
 
 
-def test_09_an_instance_that_takes_its_agents_down_stops_after_five() -> None:
+def test_09_an_instance_that_takes_its_agents_down_backs_off_after_five() -> None:
     cluster = JobCluster()
     for number in range(16):
         cluster.connect(f"a{number}")
     cluster.submit(lost_after="1s")
-    for attempt in range(5):
+    lost_ms = 0
+    for attempt in range(10):
         [agent] = [a for a, t in cluster.running.items() if f"job.0.{attempt}" in t]
         cluster.disconnect(agent)
-        cluster.wait(LOST_MS + 5_000)
-    assert cluster.state() is JobState.FAILED
-    assert cluster.job().number_failed == 1
+        lost_ms = cluster.now_ms
+        while f"job.0.{attempt + 1}" not in cluster.all_running:
+            assert not cluster.job().failed
+            cluster.wait(1_000)
+    assert cluster.now_ms - lost_ms >= 16_000
 
 
 def test_13_a_drain_moves_services_and_lets_other_tasks_finish() -> None:

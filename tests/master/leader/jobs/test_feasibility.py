@@ -130,3 +130,11 @@ def test_a_reservation_is_blamed_only_if_the_job_would_fit_without_it(
     room.free = NOTHING
     room.withheld = ONE_CORE
     assert unschedulable_reason(snapshot.job, room) is reason
+
+
+def test_a_stopping_agent_is_not_explained_by_its_disk(cluster: JobCluster) -> None:
+    snapshot = snapshot_for(cluster)
+    room = snapshot.rooms[AGENT]
+    room.agent = replace(room.agent, has_announced_stop=True)
+    room.is_short_of_space = True  # A stopping agent reports this for the masters of release 1.0.
+    assert unschedulable_reason(snapshot.job, room) is UnschedulableReason.STOPPED

@@ -4,14 +4,17 @@ from typing import Any
 
 import pytest
 
+from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import a_task
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.jobs import preemption
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS, preempt_instances
 from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.starts import RecordPreemption
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.model.ids import JobName, TaskId
+from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.task_lifecycle import TaskState
 
 JOB = JobName("job")
 
@@ -20,8 +23,8 @@ def find_victims(cluster: SteppedCluster, waited_ms: int = PREEMPT_AFTER_MS) -> 
     cluster.skip_wait(JOB, waited_ms)
     victims: list[str] = []
     for command in cluster.step(preempt_instances):
-        assert isinstance(command, StopInstances)
-        victims += [command.job] * len(command.numbers)
+        if isinstance(command, StopInstances):
+            victims += [command.job] * len(command.numbers)
     return sorted(victims)
 
 
@@ -165,3 +168,32 @@ def test_the_task_of_a_framework_is_no_victim_whatever_its_name() -> None:
     cluster.set_role("owed", guarantee="cpus:2")
     cluster.submit(role="owed", count=2)
     assert find_victims(cluster) == ["low"]
+
+
+def test_a_failover_during_a_preemption_does_not_restart_the_victims() -> None:
+    cluster = with_agents(2, preempt=True)
+    cluster.submit(name="low", count=2)
+    cluster.submit(priority=50, cpus=2)
+    cluster.wait(PREEMPT_AFTER_MS + 4_000)
+    assert cluster.killed == {"low.0.0", "low.1.0"}
+    cluster.end("low.0.0", state=TaskState.KILLED)
+    cluster.elect()
+    cluster.wait(1_500)
+    cluster.connect("a1", an_agent())
+    cluster.wait(3_000)
+    assert cluster.scheduler.reservations.by_job[JOB].purpose is Purpose.PREEMPTION
+    assert cluster.all_running == ["low.1.0"]
+    cluster.end("low.1.0", state=TaskState.KILLED, wait_ms=3_000)
+    assert cluster.all_running == ["job.0.0"]
+    assert not cluster.job().preempted_on
+
+
+@pytest.mark.parametrize(("rules_version", "is_stored"), [(1, False), (2, True)])
+def test_a_preemption_is_stored_only_under_the_new_rules(
+    rules_version: int, is_stored: bool
+) -> None:
+    cluster = behind_lower_priority(1)
+    cluster.registry.rules_version = rules_version
+    cluster.skip_wait(JOB, PREEMPT_AFTER_MS)
+    commands = cluster.step(preempt_instances)
+    assert (RecordPreemption(JOB, ((AgentId("a1"), 1),)) in commands) is is_stored

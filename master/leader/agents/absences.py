@@ -1,0 +1,102 @@
+"""Stores the deadlines of absent agents in the registry, and resumes them after a failover.
+
+The leader's memory decides, and the registry follows it with a delay. So an agent that merely
+reconnects, as all do after a failover, causes no write.
+"""
+
+from itertools import islice
+from typing import Final
+
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import RecordAbsences
+from trimast.master.registry.records import Absence
+from trimast.model.ids import AgentId
+
+RECORD_AFTER_MS: Final = 1_000
+RECORDED_MAX: Final = 200
+TAKEOVER_GRACE_MS: Final = 2_000
+"""No deadline expires this soon after a takeover. Live agents wait at every master, and register
+within that time, however long there was no leader and however wrong its clock is."""
+RESTART_GRACE_MS: Final = 30_000
+"""The time for an orderly restart of an agent, after which `lost_after` begins to count."""
+
+
+def note_absence_changed(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
+    """Have the registry learn that an agent has stopped working, or works again."""
+    due_ms = state.agent_deadline_ms(state.listening_ms(now_ms), RECORD_AFTER_MS)
+    state.agents.unrecorded.setdefault(agent_id, due_ms)
+    state.schedule_by(PeriodicTask.RECORD_ABSENCES, due_ms + state.uncounted_ms, now_ms)
+
+
+def record_absences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Propose a batch of the absences that differ from those in the registry."""
+    unrecorded = state.agents.unrecorded
+    due: list[AgentId] = []
+    if state.registry.has_rules_of_1_1:
+        oldest = islice(unrecorded.items(), RECORDED_MAX)
+        due = [agent_id for agent_id, due_ms in oldest if due_ms <= state.listening_ms(now_ms)]
+    changes: list[tuple[AgentId, Absence | None]] = []
+    for agent_id in due:
+        del unrecorded[agent_id]
+        agent = state.registry.agents.get(agent_id)
+        absence = _describe_absence(state, agent_id)
+        if agent is not None and not _is_alike(agent.absence, absence):
+            changes.append((agent_id, absence))
+    if unrecorded:
+        state.reschedule(PeriodicTask.RECORD_ABSENCES, now_ms, is_more=len(due) == RECORDED_MAX)
+    if not changes:
+        return []
+    return [propose(state, RecordAbsences(tuple(changes)), now_ms)]
+
+
+def on_absences_decided(state: LeaderState, command: RecordAbsences, now_ms: int) -> None:
+    """Compare again, since the command may have been refused, or an agent may have returned."""
+    for agent_id, _ in command.absences:
+        note_absence_changed(state, agent_id, now_ms)
+
+
+def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
+    since_ms = state.jobs.lost.since_ms.get(agent_id)
+    if since_ms is None:
+        return None
+    unreachable_at_ms = state.agents.lost_at_ms.get(agent_id, since_ms)
+    offset_ms = state.wall_offset_ms + state.uncounted_ms
+    is_confirmed = agent_id in state.agents.confirmed_lost
+    return Absence(since_ms + offset_ms, unreachable_at_ms + offset_ms, is_confirmed)
+
+
+def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
+    if stored is None or current is None:
+        return stored is current
+    # Listening time drifts against the wall clock, and that alone is not worth a write.
+    is_same_absence = abs(stored.since_ms - current.since_ms) <= RECORD_AFTER_MS
+    return is_same_absence and stored.is_confirmed == current.is_confirmed
+
+
+def resume_absences(state: LeaderState, now_ms: int) -> None:
+    """Give every agent its deadlines. None has connected to this new leader yet."""
+    agents = state.agents
+    lost = state.jobs.lost
+    records = state.registry.agents
+    agents.grace_until_ms = state.agent_deadline_ms(now_ms, TAKEOVER_GRACE_MS)
+    # An agent that has died with the former leader was last heard about one ping ago.
+    since_ms = state.agent_deadline_ms(now_ms, -state.settings.agent_ping_ms)
+    lost_at_ms = state.agent_deadline_ms(now_ms, state.settings.agent_reregister_timeout_ms)
+    lost.since_ms = dict.fromkeys(records, since_ms)
+    agents.lost_at_ms = dict.fromkeys(records, lost_at_ms)
+    if records:
+        record_at_ms = state.agent_deadline_ms(now_ms, RECORD_AFTER_MS)
+        agents.unrecorded = dict.fromkeys(records, record_at_ms)
+        state.schedule_by(PeriodicTask.RECORD_ABSENCES, record_at_ms, now_ms)
+    for agent_id, agent in records.items():
+        if agent.absence is None:
+            continue
+        # The upper bounds matter if the clock of the former leader was ahead.
+        stored_since_ms = agent.absence.since_ms - state.wall_offset_ms
+        lost.since_ms[agent_id] = min(stored_since_ms, now_ms + RESTART_GRACE_MS)
+        stored_due_ms = agent.absence.unreachable_at_ms - state.wall_offset_ms
+        agents.lost_at_ms[agent_id] = min(max(stored_due_ms, agents.grace_until_ms), lost_at_ms)
+        if agent.absence.is_confirmed:
+            agents.confirmed_lost.add(agent_id)

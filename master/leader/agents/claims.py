@@ -1,0 +1,176 @@
+"""Decides which machine gets an agent's id if several have the same disk.
+
+A wrong choice here cannot start a task twice: `registration.py` never sends a launch that an
+earlier incarnation may have received. See docs/decisions/0087-incarnations.md.
+"""
+
+from enum import Enum, auto
+from typing import Final
+
+from trimast.master.leader.agents.registration import on_agent_connected
+from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentLink, Challenge
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import RecordAgentCopy
+from trimast.master.registry.records import AgentRecord
+from trimast.model.addresses import join_host_port
+from trimast.model.agent import AgentInfo
+from trimast.model.agent_link import AgentRejected, Hello, LinkId, Ping, Pong
+from trimast.model.ids import AgentId
+
+PROBE_TIMEOUT_MS: Final = 4_000
+DISPLACED_AGAIN_MS: Final = 10_000
+"""Two copies of a running machine look like one agent, except that they keep reconnecting."""
+COPY_RECORDED_MS: Final = 60_000
+"""The shortest time between two records of a refused copy, which may try again forever."""
+
+
+class Claim(Enum):
+    """The decision on a hello with the id of an agent that is not connected."""
+
+    GRANTED = auto()
+    POSTPONED = auto()
+    """The disk was moved or cloned. Which of the two shows when the original returns or not."""
+    COPY = auto()
+
+
+def judge_claim(record: AgentRecord, hello: Hello, *, is_vacant: bool) -> Claim:
+    """Decide whether the sender of a hello may act as the recorded agent.
+
+    Args:
+        is_vacant: Whether the recorded incarnation has stopped or is overdue.
+    """
+    recorded = record.incarnation
+    claimed = hello.incarnation
+    if not recorded.id or not claimed.id or recorded.id == claimed.id:
+        return Claim.GRANTED
+    # A reboot or a restored disk: one machine cannot run two incarnations.
+    if recorded.machine == claimed.machine and record.claimed_info.hostname == hello.info.hostname:
+        return Claim.GRANTED
+    # The recorded incarnation began after this disk was copied, so the two have diverged.
+    if claimed.ancestors and recorded.id not in claimed.ancestors:
+        return Claim.COPY
+    if is_vacant:
+        return Claim.GRANTED
+    return Claim.POSTPONED
+
+
+def on_hello(state: LeaderState, hello: Hello, now_ms: int) -> list[LeaderEffect]:
+    if hello.agent_id is None or hello.epoch_seen > state.epoch:
+        return on_agent_connected(state, hello, now_ms)
+    incumbent = state.agents.link_of.get(hello.agent_id)
+    if incumbent is None or _is_reconnection(incumbent, hello, now_ms):
+        dismissal = _dismiss_challenger(state, hello.agent_id)
+        return dismissal + _decide(state, hello.agent_id, hello, now_ms)
+    if hello.agent_id in state.agents.challenges:
+        return [CloseAgentLink(hello.link_id, f"another machine claims to be {hello.agent_id}")]
+    due_ms = state.listening_ms(now_ms) + PROBE_TIMEOUT_MS
+    state.agents.challenges[hello.agent_id] = Challenge(hello, due_ms)
+    state.reschedule(PeriodicTask.DECIDE_CHALLENGES, now_ms, is_more=False)
+    probe = Ping(max(0, incumbent.ping_at_ms - now_ms), probe=hello.link_id)
+    return [SendOrder(incumbent.link_id, probe)]
+
+
+def refuse_challenger(state: LeaderState, pong: Pong, now_ms: int) -> list[LeaderEffect]:
+    """Refuse a waiting hello. An agent has only one link, so this pong is from another."""
+    link = state.agents.links.get(pong.link_id)
+    if link is None or link.agent_id not in state.agents.challenges:
+        return []
+    hello = state.agents.challenges[link.agent_id].hello
+    is_proof = pong.probe == hello.link_id
+    # An agent of release 1.0 repeats no probe. Its pong may be old, so the other may try again.
+    if link.incarnation.id and not is_proof:
+        return []
+    del state.agents.challenges[link.agent_id]
+    return _refuse_copy(state, link.agent_id, link.info, hello, now_ms, is_final=is_proof)
+
+
+def withdraw_challenge(state: LeaderState, link_id: LinkId) -> None:
+    """Forget the waiting hello of a link that has closed."""
+    for agent_id, challenge in state.agents.challenges.items():
+        if challenge.hello.link_id == link_id:
+            del state.agents.challenges[agent_id]
+            return
+
+
+def decide_challenges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Decide one waiting hello whose incumbent has disconnected or has not responded."""
+    agents = state.agents
+    for agent_id, challenge in agents.challenges.items():
+        if agent_id not in agents.link_of or challenge.due_ms <= state.listening_ms(now_ms):
+            del agents.challenges[agent_id]
+            state.reschedule(PeriodicTask.DECIDE_CHALLENGES, now_ms, is_more=True)
+            return _decide(state, agent_id, challenge.hello, now_ms)
+    if agents.challenges:
+        state.reschedule(PeriodicTask.DECIDE_CHALLENGES, now_ms, is_more=False)
+    return []
+
+
+def _dismiss_challenger(state: LeaderState, agent_id: AgentId) -> list[LeaderEffect]:
+    """Let a waiting hello try again. Its probe went to a former link, and will get no response."""
+    challenge = state.agents.challenges.pop(agent_id, None)
+    if challenge is None:
+        return []
+    return [CloseAgentLink(challenge.hello.link_id, f"{agent_id} has reconnected")]
+
+
+def _is_reconnection(incumbent: AgentLink, hello: Hello, now_ms: int) -> bool:
+    """Return whether the incumbent itself has given up its link, before the leader noticed."""
+    if incumbent.incarnation.id != hello.incarnation.id or incumbent.ip_address != hello.ip_address:
+        return False
+    if not hello.incarnation.id:
+        return incumbent.info.hostname == hello.info.hostname
+    return incumbent.displaced_ms is None or now_ms - incumbent.displaced_ms >= DISPLACED_AGAIN_MS
+
+
+def _decide(state: LeaderState, agent_id: AgentId, hello: Hello, now_ms: int) -> list[LeaderEffect]:
+    record = state.registry.agents.get(agent_id)
+    if record is None:
+        return on_agent_connected(state, hello, now_ms)
+    match judge_claim(record, hello, is_vacant=_is_vacant(state, record, now_ms)):
+        case Claim.GRANTED:
+            return on_agent_connected(state, hello, now_ms)
+        case Claim.COPY:
+            return _refuse_copy(state, agent_id, record.info, hello, now_ms, is_final=True)
+        case Claim.POSTPONED:
+            reason = (
+                f"{agent_id} last ran on another machine, at {record.info.http_address}; this one"
+                " takes over unless that returns within the agent timeout"
+            )
+            return [SendOrder(hello.link_id, AgentRejected(reason))]
+
+
+def _is_vacant(state: LeaderState, record: AgentRecord, now_ms: int) -> bool:
+    if not record.is_reachable or record.has_announced_stop:
+        return True
+    # The brake may keep an overdue agent from being marked unreachable.
+    lost_at_ms = state.agents.lost_at_ms.get(record.agent_id)
+    return lost_at_ms is not None and lost_at_ms <= state.listening_ms(now_ms)
+
+
+def _refuse_copy(
+    state: LeaderState,
+    agent_id: AgentId,
+    original: AgentInfo,
+    hello: Hello,
+    now_ms: int,
+    *,
+    is_final: bool,
+) -> list[LeaderEffect]:
+    address = hello.info.http_address
+    if address == original.http_address and hello.ip_address:  # It has copied the settings too.
+        address = join_host_port(hello.ip_address, hello.info.http_port)
+    reason = (
+        f"this machine ({address}) is a copy of agent {agent_id} at {original.http_address}. To"
+        " give it an id of its own, run trimast join here, or use an empty work directory"
+    )
+    effects: list[LeaderEffect] = [
+        SendOrder(hello.link_id, AgentRejected(reason, is_copy=is_final))
+    ]
+    record = state.registry.agents.get(agent_id)
+    if record is None or not state.registry.has_rules_of_1_1:
+        return effects
+    if record.copy is None or state.wall_ms(now_ms) - record.copy.seen_at_ms >= COPY_RECORDED_MS:
+        effects.append(propose(state, RecordAgentCopy(agent_id, address), now_ms))
+    return effects

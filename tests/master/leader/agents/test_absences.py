@@ -1,0 +1,116 @@
+"""The deadlines of absent agents survive a failover."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.led_cluster import AGENT, SETTINGS
+from tests.harness.leader.machine_cluster import MachineCluster, with_job
+from trimast.master.leader.agents.absences import RECORDED_MAX, RESTART_GRACE_MS, TAKEOVER_GRACE_MS
+from trimast.master.registry.agents import RecordAbsences
+from trimast.master.registry.records import Absence
+from trimast.model.agent_link import Goodbye
+from trimast.model.ids import AgentId
+
+RECORDED_MS = 2_100
+
+
+def fail_over(cluster: MachineCluster) -> None:
+    """Elect a leader to which only a spare agent connects."""
+    cluster.elect()
+    cluster.connect("spare")
+
+
+def is_replaced(cluster: MachineCluster) -> bool:
+    return "job.0.1" in cluster.all_running
+
+
+@pytest.mark.parametrize(("is_service", "lost_after_ms"), [(True, 13_000), (False, 28_000)])
+def test_work_on_the_machine_of_a_dead_leader_is_replaced_in_the_usual_time(
+    is_service: bool, lost_after_ms: int
+) -> None:
+    cluster = with_job(service=is_service)
+    fail_over(cluster)
+    cluster.wait(lost_after_ms - SETTINGS.agent_ping_ms)
+    assert not is_replaced(cluster)
+    cluster.wait(SETTINGS.agent_ping_ms)
+    assert is_replaced(cluster)
+
+
+def test_repeated_failovers_restart_no_deadline() -> None:
+    cluster = with_job(service=True)
+    cluster.disconnect(AGENT)
+    cluster.wait(4_000)
+    for elapsed_s in range(8, 33, 4):
+        fail_over(cluster)
+        cluster.wait(4_000)
+        assert is_replaced(cluster) is (elapsed_s > 13)
+        assert cluster.record().is_reachable is (elapsed_s < 30)
+
+
+def test_an_overdue_agent_gets_a_moment_to_reach_a_new_leader() -> None:
+    cluster = with_job(service=True)
+    cluster.disconnect(AGENT)
+    cluster.wait(RECORDED_MS)
+    cluster.now_ms += 3_600_000
+    fail_over(cluster)
+    cluster.wait(TAKEOVER_GRACE_MS)
+    assert cluster.record().is_reachable
+    cluster.hello()
+    cluster.wait(RECORDED_MS)
+    assert not is_replaced(cluster)
+    assert cluster.record().absence is None
+
+
+def test_a_clock_that_was_ahead_postpones_no_deadline_for_long() -> None:
+    cluster = with_job(service=True)
+    cluster.decide(RecordAbsences(((AGENT, Absence(1 << 50, 1 << 50)),)))
+    fail_over(cluster)
+    cluster.wait(RESTART_GRACE_MS + 15_000)
+    assert is_replaced(cluster)
+    assert not cluster.record().is_reachable
+
+
+def test_the_time_for_a_restart_survives_a_failover() -> None:
+    cluster = with_job(service=True)
+    cluster.feed(Goodbye(cluster.current_link))
+    cluster.wait(RECORDED_MS)
+    fail_over(cluster)
+    cluster.wait(RESTART_GRACE_MS)
+    assert not is_replaced(cluster)
+
+
+def test_prompt_reconnections_write_nothing() -> None:
+    cluster = with_job()
+    cluster.reconnect()
+    cluster.wait(RECORDED_MS)
+    cluster.elect()
+    cluster.hello()
+    cluster.wait(RECORDED_MS)
+    assert not cluster.committed(RecordAbsences)
+
+
+def test_an_absence_that_commits_after_the_return_is_erased() -> None:
+    cluster = with_job()
+    cluster.elect()
+    cluster.holds_log = True
+    cluster.wait(RECORDED_MS)
+    cluster.hello()
+    cluster.release_log()
+    assert cluster.committed(RecordAbsences)
+    cluster.wait(RECORDED_MS)
+    assert cluster.record().absence is None
+
+
+def test_absences_wait_for_the_new_rules_and_are_stored_once_in_batches() -> None:
+    cluster = with_job()
+    for number in range(RECORDED_MAX):
+        agent_id = AgentId(f"idle{number}")
+        cluster.registry.agents[agent_id] = replace(cluster.record(), agent_id=agent_id)
+    cluster.elect()
+    cluster.keep_old_rules()
+    cluster.wait(5_000)
+    assert not cluster.committed(RecordAbsences)
+    cluster.registry.rules_version = 2
+    cluster.wait(5_000)
+    sizes = [len(command.absences) for command in cluster.committed(RecordAbsences)]
+    assert sizes == [RECORDED_MAX, 1]
