@@ -138,8 +138,11 @@ def drain_document(view: RegistryView, agent: AgentRecord) -> dict[str, Any]:
     if agent.drain is None or agent.drain.deadline_ms is None:
         return {}
     state = "DRAINED" if view.used_on(agent).is_empty else "DRAINING"
+    config: dict[str, Any] = {"mark_gone": False}
+    if agent.drain.grace_max_ms is not None:
+        config["max_grace_period"] = {"nanoseconds": agent.drain.grace_max_ms * 1_000_000}
     return {
-        "drain_info": {"state": state, "config": {"mark_gone": False}},
+        "drain_info": {"state": state, "config": config},
         "estimated_drain_start_time_seconds": agent.drain.deadline_ms / 1000,
     }
 

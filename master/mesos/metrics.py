@@ -150,11 +150,12 @@ def mesos_metrics(samples: Samples, *, uptime_s: float) -> dict[str, float]:
     return {name: float(number) for name, number in sorted(numbers.items())}
 
 
-_ABSENT: Final = ("unreachable", "retired")
+_PRESENT: Final = ("active", "stopping")
+_ABSENT: Final = ("unreachable", "retired", "stopped", "gone")
 
 
 def _agents(samples: Samples) -> Iterator[tuple[str, float]]:
-    known = samples.get("trimast_master_agents", state="active")
+    known = sum(samples.get("trimast_master_agents", state=state) for state in _PRESENT)
     connected = min(known, samples.get("trimast_master_agents_connected"))
     yield "master/slaves_connected", connected
     yield "master/slaves_disconnected", known - connected

@@ -68,6 +68,9 @@ def agent_to_proto(
         else:
             message.drain_info.state = mesos_pb2.DRAINED
         message.drain_info.config.SetInParent()
+        if agent.drain.grace_max_ms is not None:
+            period = message.drain_info.config.max_grace_period
+            period.nanoseconds = agent.drain.grace_max_ms * 1_000_000
         message.estimated_drain_start_time.CopyFrom(_time(agent.drain.deadline_ms))
     return message
 

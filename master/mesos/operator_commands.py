@@ -43,6 +43,8 @@ from trimast.protos.mesos.v1.master import master_pb2
 
 log = structlog.get_logger()
 
+_GRACE_MS_MAX: Final = 2**32 - 1
+"""The longest grace period that an order to an agent can carry."""
 _Call = master_pb2.Call
 AGENT_COMMANDS: Final = frozenset(
     {_Call.DRAIN_AGENT, _Call.DEACTIVATE_AGENT, _Call.REACTIVATE_AGENT, _Call.MARK_AGENT_GONE}
@@ -75,12 +77,16 @@ def agent_command(state: LeaderState, call: _Call, now_ms: int) -> DrainAgent | 
         raise Refusal(400, "Unknown agent")
     if call.drain_agent.mark_gone:
         raise Refusal(501, "DRAIN_AGENT with mark_gone is not supported yet")
+    grace_max_ms = None if agent.drain is None else agent.drain.grace_max_ms
     if call.drain_agent.HasField("max_grace_period"):
-        raise Refusal(501, "max_grace_period is not supported: omit it to use that of each task")
+        period = call.drain_agent.max_grace_period
+        if period.seconds < 0 or period.nanos < 0:
+            raise Refusal(400, "max_grace_period must not be negative")
+        grace_max_ms = min(period.seconds * 1000 + period.nanos // 1_000_000, _GRACE_MS_MAX)
     deadline_ms = None if agent.drain is None else agent.drain.deadline_ms
     if call.type != _Call.DEACTIVATE_AGENT:
         deadline_ms = _overdue(deadline_ms, now_ms)
-    drain = Drain(deadline_ms)
+    drain = Drain(deadline_ms, grace_max_ms=grace_max_ms)
     if drain == agent.drain:
         return None
     return DrainAgent(agent_id, drain)

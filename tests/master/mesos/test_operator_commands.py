@@ -151,10 +151,21 @@ def test_agents_cannot_be_drained_for_good_in_one_step() -> None:
         agent_command(leader_state(), call, NOW_MS)
 
 
-def test_a_limit_of_the_grace_period_is_refused() -> None:
+@pytest.mark.parametrize(
+    ("seconds", "nanos", "limit_ms"), [(0, 0, 0), (1, 500_000_000, 1_500), (10**10, 0, 2**32 - 1)]
+)
+def test_a_drain_can_limit_grace_periods(seconds: int, nanos: int, limit_ms: int) -> None:
     call = a_call("DRAIN_AGENT")
-    call.drain_agent.max_grace_period.seconds = 1
-    with pytest.raises(Refusal, match="max_grace_period is not supported"):
+    call.drain_agent.max_grace_period.seconds = seconds
+    call.drain_agent.max_grace_period.nanos = nanos
+    command = agent_command(leader_state(), call, NOW_MS)
+    assert command == DrainAgent(AGENT, Drain(NOW_MS, grace_max_ms=limit_ms))
+
+
+def test_a_negative_limit_of_the_grace_period_is_refused() -> None:
+    call = a_call("DRAIN_AGENT")
+    call.drain_agent.max_grace_period.nanos = -1
+    with pytest.raises(Refusal, match="max_grace_period must not be negative"):
         agent_command(leader_state(), call, NOW_MS)
 
 
