@@ -5,8 +5,11 @@ import errno
 import os
 import stat
 import threading
+from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
+from trimast.agent.sandbox.checksums import DAMAGED
 from trimast.agent.sandbox.files import FileInfo, PathLookup, SandboxPath, list_directory, open_file
 from trimast.mesos.calls import Refusal
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -25,9 +28,16 @@ class FileCalls:
 
     Args:
         rotation: The lock that is held while a log file is rotated.
+        is_intact: See `FilesApi`.
     """
 
-    def __init__(self, paths: PathLookup, rotation: threading.Lock) -> None:
+    def __init__(
+        self,
+        paths: PathLookup,
+        rotation: threading.Lock,
+        is_intact: Callable[[Path], bool] = lambda _sandbox: True,
+    ) -> None:
+        self._is_intact = is_intact
         self._paths = paths
         self._rotation = rotation
 
@@ -49,6 +59,8 @@ class FileCalls:
     ) -> None:
         """Handle READ_FILE. Raises Refusal."""
         resolved = self._resolve(call.path)
+        if not await asyncio.to_thread(self._is_intact, resolved.sandbox):
+            raise Refusal(410, DAMAGED)
         length = READ_BYTES_MAX
         if call.HasField("length"):
             length = min(call.length, READ_BYTES_MAX)

@@ -36,7 +36,10 @@ _Stamp = tuple[int, int, float, float]
 class Note(StrEnum):
     """The suffixes of the files next to a sandbox."""
 
+    USER = ".user"
+    """A symbolic link whose target names the owner. A power cut would leave a file empty."""
     OWNER = ".owner"
+    """The file in which release 1.0 has named the owner."""
     PASSWD = ".passwd"
     """The task's /etc/passwd."""
     OUTPUTS = ".outputs"
@@ -50,7 +53,9 @@ class Note(StrEnum):
     STORED = ".stored"
     """It exists if the results are in a result store."""
     UNSYNCED = ".unsynced"
-    """It exists if a crash of the machine may have truncated files."""
+    """It exists if release 1.0 has concluded that a crash may have truncated files."""
+    CHECKSUM = ".checksum"
+    """A symbolic link whose target is the checksum of the results."""
 
 
 class FileKind(Enum):
@@ -190,6 +195,20 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
         if not is_directory and contents.kind_of(path, info) is not FileKind.RESULT:
             other = other.plus(size)
     return total, other
+
+
+def sync_results(sandbox: Path) -> None:
+    """Write the contents of all results to the disk. Raises OSError."""
+    contents = Contents.load(sandbox)
+    for parent, path, info in _walk(sandbox):
+        if not stat.S_ISREG(info.st_mode) or contents.kind_of(path, info) is not FileKind.RESULT:
+            continue
+        file = open_beneath(parent, path.rpartition("/")[2], os.O_RDONLY | os.O_NONBLOCK)
+        if file is not None:
+            try:
+                os.fsync(file)
+            finally:
+                os.close(file)
 
 
 def write_note(sandbox: Path, note: Note, data: bytes) -> None:

@@ -9,11 +9,13 @@ import errno
 import os
 import threading
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
 from aiohttp import web
 
+from trimast.agent.sandbox.checksums import DAMAGED
 from trimast.agent.sandbox.files import (
     ENTRIES_MAX,
     PathLookup,
@@ -55,9 +57,16 @@ class FilesApi:
 
     Args:
         rotation: The lock of the log rotation, which changes offsets in files.
+        is_intact: Returns whether a sandbox has survived all restarts of the machine. It blocks.
     """
 
-    def __init__(self, paths: PathLookup, rotation: threading.Lock) -> None:
+    def __init__(
+        self,
+        paths: PathLookup,
+        rotation: threading.Lock,
+        is_intact: Callable[[Path], bool] = lambda _sandbox: True,
+    ) -> None:
+        self._is_intact = is_intact
         self._paths = paths
         self._rotation = rotation
 
@@ -84,6 +93,10 @@ class FilesApi:
                 )
                 if resolved is None:
                     return json_error(404, "no task of this agent has a sandbox with this path")
+                # A listing promises no contents, and leads to what is left of an interrupted task.
+                has_contents = handler != self._browse
+                if has_contents and not await asyncio.to_thread(self._is_intact, resolved.sandbox):
+                    return json_error(410, DAMAGED)
                 return await handler(request, resolved)
             except BadQuery as error:
                 return json_error(400, str(error))

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from trimast.agent.sandbox.contents import TMP, Contents, FileKind
 from trimast.agent.sandbox.log_rotation import NAMES, dropped_bytes
@@ -31,7 +31,7 @@ BATCH_BYTES: Final = 1024 * 1024
 SHORT_BYTES: Final = 32 * 1024
 ROTATION_RETRIES: Final = 2
 
-_File = tuple[Mapping[str, object], Iterable[bytes]]
+_File = tuple[Mapping[str, Any], Iterable[bytes]]
 """The fields of a file's header, and its contents, which must be consumed before the next file."""
 
 

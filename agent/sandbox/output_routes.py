@@ -11,10 +11,10 @@ from typing import Final
 
 from aiohttp import typedefs, web
 
+from trimast.agent.sandbox.checksums import DAMAGED, Integrity
 from trimast.agent.sandbox.contents import validate_not_deleted
 from trimast.agent.sandbox.file_routes import OFFSET_MAX, STATUS_OF_ERRNO, BadQuery, parse_number
 from trimast.agent.sandbox.files import SandboxPath, open_file
-from trimast.agent.sandbox.machine_crash import EXPLANATION, is_unsynced
 from trimast.agent.sandbox.output_files import BATCH_BYTES, read_results
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
 from trimast.auth.access_log import record_read, record_refused
@@ -54,6 +54,7 @@ class OutputRoutes:
         rotation: The lock of the log rotation, which changes offsets in files.
         hold: Postpones the rotation of a sandbox.
         explain_deletion: Returns why sandboxes of the job with a log index were deleted, or "".
+        verify: Compares the sandbox of a job with its checksum. It blocks.
     """
 
     def __init__(
@@ -63,11 +64,13 @@ class OutputRoutes:
         *,
         hold: Callable[[Path], None] = lambda _sandbox: None,
         explain_deletion: Callable[[JobName, int], str] = lambda _job, _since: "",
+        verify: Callable[[Path], Integrity] = lambda _sandbox: Integrity.INTACT,
     ) -> None:
         self._sandboxes = sandboxes
         self._rotation = rotation
         self._hold = hold
         self._explain_deletion = explain_deletion
+        self._verify = verify
 
     def mount(self, app: web.Application) -> None:
         task = "/sandbox/{framework_id}/{task_id}"
@@ -100,9 +103,9 @@ class OutputRoutes:
             for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
                 record_read(what, owner)
         explanation = self._explain_deletion(job, since)
-        if unsynced := await asyncio.to_thread(_find_unsynced, found):
-            found = {number: run for number, run in found.items() if number not in unsynced}
-            explanation = ", or ".join(filter(None, (EXPLANATION, explanation)))
+        if damaged := await asyncio.to_thread(self._find_damaged, found, query):
+            found = {number: run for number, run in found.items() if number not in damaged}
+            explanation = ", or ".join(filter(None, (DAMAGED, explanation)))
         if query.holds:
             for run in found.values():
                 self._hold(run.sandbox)
@@ -120,6 +123,8 @@ class OutputRoutes:
             return json_error(400, "pattern must name one file")
         if run is None:
             return web.Response(body=b"")
+        if await asyncio.to_thread(self._find_damaged, {0: run}, query):
+            return json_error(410, DAMAGED)
         try:
             await asyncio.to_thread(_check_readable, SandboxPath(run.sandbox, path))
         except OSError as error:
@@ -157,6 +162,17 @@ class OutputRoutes:
             if sandbox is not None and validate_read_access(sandbox) is None:
                 readable.append(fence)
         return web.json_response({"fences": readable})
+
+    def _find_damaged(self, found: _Found, query: FileQuery) -> set[int]:
+        """Return the runs that must not be served. This blocks."""
+        acceptable = {Integrity.INTACT}
+        if query.may_be_partial:
+            acceptable.add(Integrity.UNRECORDED)
+        return {
+            number
+            for number, run in found.items()
+            if run.key.framework_id == JOBS and self._verify(run.sandbox) not in acceptable
+        }
 
     def _encode(
         self, found: _Found, query: FileQuery, *, checks_hard_links: bool = False
@@ -235,16 +251,14 @@ def find_launch(sandboxes: Sandboxes, request: web.Request) -> Run | None:
 def find_runs(
     sandboxes: Sandboxes, job: JobName, since: int, numbers: Collection[int], attempt: int
 ) -> tuple[dict[int, Run], str]:
-    """Return one attempt of each instance, like `newest_runs`. Later jobs have later fences."""
+    """Return one attempt of each instance, like `newest_runs`."""
     found: dict[int, Run] = {}
     for number in sorted(numbers):
         key = TaskKey(JOBS, task_id_of(job, number, attempt))
-        fences = (fence for fence in sandboxes.fences_of(key) if fence >= since)
-        fence = min(fences, default=None)
-        if fence is not None and (path := sandboxes.find(key, fence)) is not None:
+        if (path := sandboxes.find_first(key, since)) is not None:
             if denial := validate_read_access(path):
                 return {}, denial
-            found[number] = Run(key, attempt, fence, path)
+            found[number] = Run(key, attempt, int(path.name), path)
     return found, ""
 
 
@@ -275,10 +289,6 @@ def newest_runs(
             else:
                 last_denial = denial
     return dict(sorted(newest.items())), last_denial
-
-
-def _find_unsynced(found: _Found) -> set[int]:
-    return {number for number, run in found.items() if is_unsynced(run.sandbox)}
 
 
 def _check_readable(path: SandboxPath) -> None:
@@ -341,5 +351,9 @@ def _parse_file_query(request: web.Request) -> FileQuery:
     if length is not None:
         part = FileRange(offset, length)
     return FileQuery(
-        pattern, part, is_listing="list" in request.query, holds="hold" in request.query
+        pattern,
+        part,
+        is_listing="list" in request.query,
+        holds="hold" in request.query,
+        may_be_partial="partial" in request.query,
     )

@@ -10,9 +10,9 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote, unquote
 
-from trimast.agent.sandbox.contents import Note, Size, write_note
-from trimast.agent.sandbox.machine_crash import mark_unsynced
+from trimast.agent.sandbox.contents import Note, Size
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.ids import JOBS, AgentId, FrameworkId, LaunchId, TaskId, TaskKey
@@ -62,6 +62,7 @@ class Sandboxes:
         owner_of: Returns the user who started a launch, by its key and fence; "" if unknown.
         host_of: Returns the executor in whose sandbox a task runs, and the fence of its launch;
             None for a task with its own sandbox.
+        on_found: Receives the sandboxes of jobs from before the start, in a worker thread.
 
     Attributes:
         is_complete: Set when all sandboxes are known. Until then, none may be reported as missing.
@@ -78,10 +79,12 @@ class Sandboxes:
         needs_recovery: bool = False,
         owner_of: Callable[[TaskKey, int], str] = lambda _key, _fence: "",
         host_of: Callable[[TaskKey, int | None], tuple[TaskKey, int] | None] = lambda *_: None,
+        on_found: Callable[[list[Path]], None] = lambda _paths: None,
     ) -> None:
         self.root: Final = root
         self._owner_of = owner_of
         self._host_of = host_of
+        self._on_found = on_found
         self._launches: dict[TaskKey, dict[int, Path]] = {}
         self._lock = threading.Lock()
         self._creating: list[LaunchId] = []
@@ -123,7 +126,7 @@ class Sandboxes:
         path.mkdir(PRIVATE)
         try:
             if owner:
-                write_note(path, Note.OWNER, owner.encode())
+                os.symlink(quote(owner, safe=""), f"{path}{Note.USER}")
         finally:
             self._register(SandboxRecord(key, fence, path, owner))
             self._live[key, fence] = path
@@ -159,6 +162,10 @@ class Sandboxes:
         """Return the user of a launch that is about to get a sandbox, or "" if unknown."""
         return self._owner_of(key, fence)
 
+    def is_of_job(self, sandbox: Path) -> bool:
+        record = self._records.get(sandbox)
+        return record is not None and record.key.framework_id == JOBS
+
     def owner_at(self, sandbox: Path) -> str:
         """Return the user of a sandbox without reading the disk, or "" if unknown."""
         record = self._records.get(sandbox)
@@ -186,6 +193,13 @@ class Sandboxes:
         if host is None:
             return None
         return self._launches.get(host[0], {}).get(host[1])
+
+    def find_first(self, key: TaskKey, since: int) -> Path | None:
+        """Return the first sandbox of a task from this fence on. Later jobs have later fences."""
+        fence = min((fence for fence in self.fences_of(key) if fence >= since), default=None)
+        if fence is None:
+            return None
+        return self.find(key, fence)
 
     def fences_of(self, key: TaskKey) -> list[int]:
         """Return the fences of the task's launches that have a sandbox here, newest first."""
@@ -301,18 +315,18 @@ class Sandboxes:
             for record in jobs
             if (record.key, record.fence) not in self._creating and record.path not in self._records
         )
-        with suppress(OSError):  # The disk is full. The next start tries again.
-            mark_unsynced(self.root, (record.path for record in old))
+        self._on_found([record.path for record in old])
         return sorted(found, key=lambda record: (record.since_ms, record.fence))
 
 
 def _read_record(key: TaskKey, run: "os.DirEntry[str]", names: Collection[str]) -> SandboxRecord:
     path = Path(run.path)
+    has_owner = run.name + Note.USER in names or run.name + Note.OWNER in names
     return SandboxRecord(
         key=key,
         fence=int(run.name),
         path=path,
-        owner=owner_of(path) if run.name + Note.OWNER in names else "",
+        owner=owner_of(path) if has_owner else "",
         since_ms=round(run.stat(follow_symlinks=False).st_mtime * 1000),
         has_input=run.name + Note.INPUT in names,
         is_stored=run.name + Note.STORED in names,
@@ -371,6 +385,8 @@ _OWNER_BYTES_MAX: Final = 4096
 
 def owner_of(sandbox: Path) -> str:
     """Return the user who started the framework or job; "" if unknown (operators only)."""
+    with suppress(OSError):
+        return unquote(os.readlink(f"{sandbox}{Note.USER}"))
     try:
         with open(f"{sandbox}{Note.OWNER}", "rb") as file:
             return file.read(_OWNER_BYTES_MAX).decode()

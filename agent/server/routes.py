@@ -25,6 +25,7 @@ from trimast.agent.mesos.nested_calls import NestedCalls
 from trimast.agent.mesos.nested_containers import NestedContainers, Parents
 from trimast.agent.mesos.operator_api import OperatorApi
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.sandbox.checksums import Integrity
 from trimast.agent.sandbox.file_routes import FilesApi
 from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.log_rotation import LogRotation
@@ -64,6 +65,7 @@ def add_routes(
     containerizer: LauncherContainerizer,
     sandboxes: Sandboxes,
     logs: LogRotation,
+    verify: Callable[[Path], Integrity],
     explain_deletion: Callable[[JobName, int], str],
     metrics: AgentMetrics,
     registry: CollectorRegistry,
@@ -89,13 +91,19 @@ def add_routes(
     add_health_routes(app, state)
     paths = PathLookup(sandboxes, work_dir)
     access.guard(app, registry, RequestOwners(sandboxes, paths))
-    OutputRoutes(sandboxes, logs.lock, hold=logs.hold, explain_deletion=explain_deletion).mount(app)
-    add_legacy_output_route(app, sandboxes, logs.lock, logs.hold)
+    OutputRoutes(
+        sandboxes, logs.lock, hold=logs.hold, explain_deletion=explain_deletion, verify=verify
+    ).mount(app)
+
+    def is_intact(sandbox: Path) -> bool:
+        return not sandboxes.is_of_job(sandbox) or verify(sandbox) is Integrity.INTACT
+
+    add_legacy_output_route(app, sandboxes, logs.lock, logs.hold, is_intact)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage)
     add_isolation_route(app, containerizer.isolation)
-    FilesApi(paths, logs.lock).mount(app)
+    FilesApi(paths, logs.lock, is_intact).mount(app)
     flags = flags_of(config, SECRET_SETTINGS)
     flags |= {"work_dir": str(work_dir), "port": str(config.http_port)}
     snapshot = MetricsSnapshot(
@@ -123,7 +131,7 @@ def add_routes(
         metrics=snapshot.take,
         renderer=renderer,
         usage=containerizer.usage,
-        files=FileCalls(paths, logs.lock),
+        files=FileCalls(paths, logs.lock, is_intact),
         nested=nested,
         nested_calls=NestedCalls(
             nested,

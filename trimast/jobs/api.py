@@ -11,6 +11,7 @@ from trimast.jobs.errors import JobFailed
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.names import LAST
 from trimast.net.api_client import (
+    ABSENT_AGENT_STATES,
     ELECTION_MAX_S,
     PAGE_ITEMS,
     WAIT_MS,
@@ -253,7 +254,7 @@ class JobApi:
         return [
             self.api.peer(row["http"], IdentityKind.AGENT, row.get("key"))
             for row in self._list_agents()
-            if row["http"] and row["state"] != "unreachable"
+            if row["http"] and row["state"] not in ABSENT_AGENT_STATES
         ]
 
     def cpus(self) -> float:

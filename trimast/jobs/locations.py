@@ -42,6 +42,7 @@ class Location:
     is_stored: bool = False
     has_output: bool = False
     refusal: str = ""
+    is_interrupted: bool = False
 
     @property
     def is_decided(self) -> bool:
@@ -107,6 +108,7 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
             is_stored=row["is_stored"],
             has_output=row["has_output"],
             refusal=page["refusal"],
+            is_interrupted=row.get("is_interrupted", False),
         )
         for row in rows
     ]

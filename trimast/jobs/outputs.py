@@ -50,6 +50,7 @@ def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = No
         has_output=location.has_output,
         is_retryable=location.is_decided and not job["is_service"],
         refusal=location.refusal,
+        may_be_partial=location.is_interrupted or not location.is_decided,
     )
 
 

@@ -208,6 +208,8 @@ def _parameters_of(query: FileQuery) -> dict[str, object]:
         parameters |= query.part._asdict()
     if query.is_listing:
         parameters["list"] = 1
+    if query.may_be_partial:
+        parameters["partial"] = 1
     if query.holds:
         parameters["hold"] = 1
     return parameters

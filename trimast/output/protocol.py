@@ -93,12 +93,14 @@ class FileQuery(NamedTuple):
         part: The range of each file.
         is_listing: Whether to leave out the contents.
         holds: Whether the agent postpones log rotation, so that the reader misses no output.
+        may_be_partial: Whether to accept what is left of a task that its machine has interrupted.
     """
 
     pattern: str
     part: FileRange = WHOLE
     is_listing: bool = False
     holds: bool = False
+    may_be_partial: bool = False
 
 
 class Entry(NamedTuple):

@@ -67,6 +67,8 @@ class Reader:
         has_output: Whether the tasks are known to have had a sandbox.
         is_retryable: Whether `trimast job retry --lost` would compute lost files again.
         refusal: Why the masters do not let this user read the files, or "".
+        may_be_partial: Whether the attempts have not run to their end, so that their files are no
+            result.
     """
 
     agent: AgentClient | None
@@ -78,6 +80,7 @@ class Reader:
     has_output: bool = False
     is_retryable: bool = False
     refusal: str = ""
+    may_be_partial: bool = False
 
     def read_files(
         self, query: FileQuery, consume: Callable[[Entry, Iterator[bytes]], None]
@@ -229,6 +232,7 @@ class Reader:
     def _read_agent(self, query: FileQuery) -> Generator[File, None, None]:
         """Yield verified files and end marks. Finally, raise NoSandbox if a sandbox is missing."""
         agent = self._require_agent()
+        query = query._replace(may_be_partial=self.may_be_partial)
         causes = ["see --sandboxes-max and the free disk"]
         if self.launch is None:
             files = agent.read_files(self.attempts, query, on_deleted=causes.append)

@@ -28,7 +28,6 @@ from trimast.agent.sandbox.collector.policy import (
 )
 from trimast.agent.sandbox.collector.trash import empty_trash, move_to_trash
 from trimast.agent.sandbox.contents import Note, Size
-from trimast.agent.sandbox.machine_crash import record_running, record_stopped
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -138,7 +137,6 @@ class Collector:
                 self._throttle(await self.take_released())
             else:
                 self._due_s = loop.time() + INTERVAL_S
-                await self._run(partial(record_running, self._sandboxes.root))
                 if await self.collect():
                     self._due_s = 0.0
 
@@ -148,8 +146,6 @@ class Collector:
         self._sandboxes.has_work.set()
 
     def close(self) -> None:
-        if self._sandboxes.is_complete.is_set():
-            record_stopped(self._sandboxes.root)
         self._sandboxes.may_start.set()
         self._backlog.close()
         self._pool.shutdown(wait=False, cancel_futures=True)

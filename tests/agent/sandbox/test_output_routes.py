@@ -1,6 +1,5 @@
 """The files of a job's instances, as `trimast job logs` and `Job.files` read them."""
 
-import asyncio
 import json
 import os
 from collections.abc import Iterator
@@ -10,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.sandbox_files import get_file
-from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.sandbox.checksums import Integrity
 from trimast.agent.sandbox.log_rotation import LogRotation
 from trimast.agent.sandbox.output_files import WholeOutput
 from trimast.agent.sandbox.output_routes import newest_runs
@@ -173,17 +172,22 @@ def test_lost_parts_are_counted(tmp_path: Path, box: int, logs: LogRotation) -> 
 
 
 @pytest.mark.parametrize(
-    ("boot", "crashed_after_s", "is_served"),
-    [("another", 5, False), ("another", 100, True), (boot_id(), 5, True)],
+    ("integrity", "option", "is_served"),
+    [
+        (Integrity.INTACT, "", True),
+        (Integrity.UNRECORDED, "", False),
+        (Integrity.UNRECORDED, "&partial=1", True),
+        (Integrity.DAMAGED, "&partial=1", False),
+    ],
 )
-def test_output_from_just_before_a_machine_crash_is_not_a_result(
-    tmp_path: Path, boot: str, crashed_after_s: int, is_served: bool
+def test_doubtful_output_is_not_served_as_a_result(
+    tmp_path: Path, integrity: Integrity, option: str, is_served: bool
 ) -> None:
-    stdout = sandbox(Sandboxes(tmp_path), 0, 0) / "stdout"
-    stdout.write_text("perhaps only a part")
-    (tmp_path / ".running").write_text(boot)
-    os.utime(tmp_path / ".running", (0, stdout.stat().st_ctime + crashed_after_s))
-    for _restart in range(2):
-        boxes = Sandboxes(tmp_path, needs_recovery=True)
-        asyncio.run(boxes.recover(()))
-        assert (b"perhaps" in get_file(boxes, "/jobs/job/files?pattern=stdout")[1]) is is_served
+    boxes = Sandboxes(tmp_path)
+    (sandbox(boxes, 0, 0, fence=7) / "stdout").write_text("perhaps only a part")
+    query = f"files?pattern=stdout{option}"
+    _, body = get_file(boxes, f"/jobs/job/{query}", lambda _: integrity)
+    assert bool(body) is is_served
+    status, body = get_file(boxes, f"/sandbox/{JOBS}/job.0.0/{query}", lambda _: integrity)
+    assert (b"perhaps" in body) is is_served
+    assert (status == 410) is not is_served

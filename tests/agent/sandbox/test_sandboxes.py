@@ -207,4 +207,4 @@ def test_the_other_runs_of_a_task_stay(tmp_path: Path) -> None:
     second = [boxes.create(AGENT, KEY, fence) for fence in (7, 8)][1]
     boxes.release(AGENT, KEY, 7)
     collect(boxes, lambda: len(os.listdir(second.parent)) == 3, kept_max=0)
-    assert sorted(os.listdir(second.parent)) == ["8", "8.owner", "latest"]
+    assert sorted(os.listdir(second.parent)) == ["8", "8.user", "latest"]

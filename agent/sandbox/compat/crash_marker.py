@@ -1,7 +1,6 @@
-"""Finds the sandboxes whose files may not have reached the disk before the machine crashed.
+"""Reads the crash marker of release 1.0, whose sandboxes have no checksums.
 
-Syncing each sandbox would cost more than a short task. Instead, a file says in which boot, and
-until when, an agent ran without stopping in order. All functions block.
+That file says in which boot, and until when, an agent ran without stopping in order.
 """
 
 import os
@@ -16,12 +15,11 @@ from trimast.process.user_paths import walk_tree
 
 WRITEBACK_S: Final = 60
 """By default, Linux writes changed data to the disk after 30 to 35 s."""
-EXPLANATION: Final = "its machine crashed, and the files may not have reached the disk"
 _FILE: Final = ".running"
 
 
 def mark_unsynced(root: Path, sandboxes: Iterable[Path]) -> None:
-    """Mark what was written shortly before a crash, if there was one; then begin a new run."""
+    """Mark what was written shortly before a crash, if there was one. Raises OSError."""
     path = root / _FILE
     this_boot = boot_id().encode()
     with suppress(FileNotFoundError):
@@ -31,7 +29,7 @@ def mark_unsynced(root: Path, sandboxes: Iterable[Path]) -> None:
                 if _has_changed(sandbox, since_s):
                     write_note(sandbox, Note.UNSYNCED, b"")
             os.sync()
-    path.write_bytes(this_boot)
+        path.unlink()
 
 
 def _has_changed(sandbox: Path, since_s: float) -> bool:
@@ -47,14 +45,3 @@ def _has_changed(sandbox: Path, since_s: float) -> bool:
 
 def is_unsynced(sandbox: Path) -> bool:
     return os.access(f"{sandbox}{Note.UNSYNCED}", os.F_OK)
-
-
-def record_running(root: Path) -> None:
-    """Record that the machine has not crashed until now."""
-    with suppress(OSError):
-        os.utime(root / _FILE)
-
-
-def record_stopped(root: Path) -> None:
-    with suppress(OSError):
-        os.unlink(root / _FILE)

@@ -4,7 +4,7 @@ import os
 import time
 from pathlib import Path
 
-from trimast.agent.sandbox.machine_crash import WRITEBACK_S, is_unsynced, mark_unsynced
+from trimast.agent.sandbox.compat.crash_marker import WRITEBACK_S, is_unsynced, mark_unsynced
 from trimast.process.user_paths import DEPTH_MAX
 
 

@@ -1,0 +1,181 @@
+"""Records a checksum of each task's results, and verifies it after the machine has restarted.
+
+A power cut can leave a file short, or at its full length with zeros. So the checksum covers the
+contents of small results, for which a sync would cost more than the task. Large results are synced
+first, and only their names and sizes are covered. A checksum that was itself lost counts as a
+mismatch. See docs/decisions/0089-checksums-of-results.md. All functions block.
+"""
+
+import os
+import threading
+from collections.abc import Collection
+from contextlib import closing, suppress
+from enum import Enum, auto
+from pathlib import Path
+from typing import Final
+from zlib import crc32
+
+from msgspec import DecodeError, json
+
+from trimast.agent.sandbox.compat.crash_marker import is_unsynced, mark_unsynced
+from trimast.agent.sandbox.contents import TMP, Note, sync_results
+from trimast.agent.sandbox.output_files import read_results
+from trimast.model.value import Value
+from trimast.output.protocol import STREAMS
+from trimast.process.durable_files import replace_file
+
+DAMAGED: Final = "its machine has restarted, and the files had not reached the disk"
+CONTENT_BYTES_MAX: Final = 1024 * 1024
+_BOUNDS_FILE: Final = ".incarnation"
+_CHECKED: Final = "contents"
+_SYNCED: Final = "sizes"
+_EXEMPT: Final = "exempt"
+_SILENT: Final = "silent"
+"""The checksum of a task that has written nothing, so that nothing can be lost."""
+
+
+class Integrity(Enum):
+    INTACT = auto()
+    DAMAGED = auto()
+    UNRECORDED = auto()
+    """The task was still running when the machine stopped, or had only just exited."""
+
+
+class _Bounds(Value):
+    """Divides the sandboxes by their fences, which only increase.
+
+    Attributes:
+        legacy_fence: The last sandbox from before checksums were recorded.
+        inherited_fence: The last sandbox from before this incarnation.
+        adopted: The launches of release 1.0 that still ran when this incarnation upgraded it.
+        once_adopted: Those of an earlier incarnation. They need a checksum despite their fences.
+    """
+
+    incarnation: str = ""
+    legacy_fence: int = 0
+    inherited_fence: int = 0
+    adopted: frozenset[str] = frozenset()
+    once_adopted: frozenset[str] = frozenset()
+
+
+class Checksums:
+    """The checksums of the sandboxes of jobs. Any thread may call the methods.
+
+    Args:
+        root: The directory of all sandboxes.
+        rotation: The lock of the log rotation.
+        log_bytes_max: The size above which the rotation may still change a stream, or 0 for none.
+    """
+
+    def __init__(
+        self, root: Path, incarnation: str, rotation: threading.Lock, *, log_bytes_max: int = 0
+    ) -> None:
+        self._root = root
+        self._bounds = _Bounds(incarnation)
+        self._rotation = rotation
+        self._content_bytes_max = min(CONTENT_BYTES_MAX, log_bytes_max or CONTENT_BYTES_MAX)
+        self._verified: set[Path] = set()
+
+    def recover(self, sandboxes: Collection[Path], running: Collection[Path]) -> None:
+        """Learn which of the sandboxes from before this start have been through a restart."""
+        incarnation = self._bounds.incarnation
+        highest = max((int(sandbox.name) for sandbox in sandboxes), default=0)
+        path = self._root / _BOUNDS_FILE
+        adopted = frozenset[str]()
+        try:
+            self._bounds = json.decode(path.read_bytes(), type=_Bounds)
+        except FileNotFoundError:
+            self._bounds = _Bounds(legacy_fence=highest)
+            adopted = frozenset(map(self._name_of, running))
+        except (OSError, DecodeError):
+            self._bounds = _Bounds()
+        if self._bounds.incarnation != incarnation:
+            self._bounds = _Bounds(
+                incarnation=incarnation,
+                legacy_fence=self._bounds.legacy_fence,
+                inherited_fence=highest,
+                adopted=adopted,
+                once_adopted=self._bounds.once_adopted | self._bounds.adopted,
+            )
+            with suppress(OSError):  # The disk is full. The next start tries again.
+                mark_unsynced(self._root, sandboxes)
+                replace_file(path, json.encode(self._bounds), draft=f"{path}.new", sync=True)
+        # The agent may have been killed between an exit and its checksum.
+        for sandbox in sandboxes:
+            is_new = int(sandbox.name) > self._bounds.inherited_fence
+            if is_new and sandbox not in running and _read_checksum(sandbox) is None:
+                self.record(sandbox)
+
+    def record(self, sandbox: Path, *, is_service: bool = False) -> None:
+        """Record the results of a task that has exited. If that fails, a restart loses them."""
+        with suppress(OSError):
+            if is_service:
+                checksum = _EXEMPT  # Its files are not results, and may be huge.
+            elif _is_silent(sandbox):
+                checksum = _SILENT
+            elif not (checksum := self._compute(sandbox, _CHECKED, self._content_bytes_max)):
+                sync_results(sandbox)
+                checksum = self._compute(sandbox, _SYNCED)
+            # A short link needs one system call and no data block, and cannot be half written.
+            os.symlink(checksum, f"{sandbox}{Note.CHECKSUM}")
+
+    def verify(self, sandbox: Path) -> Integrity:
+        """Compare a sandbox with its checksum, if the machine has restarted since it was made."""
+        fence = int(sandbox.name)
+        if fence > self._bounds.inherited_fence or sandbox in self._verified:
+            return Integrity.INTACT
+        recorded = _read_checksum(sandbox)
+        if recorded is None:
+            if self._is_legacy(sandbox) and not is_unsynced(sandbox):
+                return Integrity.INTACT
+            return Integrity.UNRECORDED
+        kind, _, _ = recorded.partition(":")
+        try:
+            if kind in (_CHECKED, _SYNCED) and self._compute(sandbox, kind) != recorded:
+                return Integrity.DAMAGED
+        except OSError:
+            return Integrity.DAMAGED
+        self._verified.add(sandbox)
+        return Integrity.INTACT
+
+    def _is_legacy(self, sandbox: Path) -> bool:
+        """Return whether a sandbox may lack a checksum, because it is from release 1.0."""
+        is_old = int(sandbox.name) <= self._bounds.legacy_fence
+        return is_old and self._name_of(sandbox) not in self._bounds.once_adopted
+
+    def _name_of(self, sandbox: Path) -> str:
+        return str(sandbox.relative_to(self._root))
+
+    def _compute(self, sandbox: Path, kind: str, bytes_max: int = CONTENT_BYTES_MAX) -> str:
+        """Return a checksum, or "" if it would cover too many bytes. Raises OSError."""
+        checksum = 0
+        total_bytes = 0
+        with closing(read_results(sandbox, "*", self._rotation)) as files:
+            for fields, contents in files:
+                # The rotation keeps this sum when it deletes old output.
+                size = fields.get("size", 0) + fields.get("dropped", 0)
+                head = f"{fields['path']}\0{size}\0{fields.get('link', '')}\0"
+                checksum = crc32(os.fsencode(head), checksum)
+                if kind == _SYNCED:
+                    continue
+                total_bytes += size
+                if total_bytes > bytes_max:
+                    return ""
+                for chunk in contents:
+                    checksum = crc32(chunk, checksum)
+        return f"{kind}:{checksum:08x}"
+
+
+def _is_silent(sandbox: Path) -> bool:
+    """Return whether a sandbox has only empty streams, which is the cheapest case to find."""
+    for name in os.listdir(sandbox):
+        if name != TMP and (name not in STREAMS or os.lstat(f"{sandbox}/{name}").st_size):
+            return False
+    return True
+
+
+def _read_checksum(sandbox: Path) -> str | None:
+    try:
+        return os.readlink(f"{sandbox}{Note.CHECKSUM}")
+    except OSError:
+        return None

@@ -1,0 +1,1 @@
+"""Translates the formats of earlier releases at the boundary."""
