@@ -3,6 +3,7 @@
 import asyncio
 import signal
 from collections.abc import Callable
+from pathlib import Path
 from random import Random
 from typing import Final
 
@@ -11,12 +12,14 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from trimast.agent.auth.guard import AgentAccess
-from trimast.agent.config import CLEANUP, AgentConfig
+from trimast.agent.config import CLEANUP, STOP_TASKS, AgentConfig
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.failures import split_suspect_order, tasks_of
+from trimast.agent.core.shutdown import COPY_EXIT_CODE
 from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
+from trimast.agent.core.tasks.task import Task
 from trimast.agent.core.write_ahead import records_of
 from trimast.agent.mesos.executor_streams import ExecutorStreams
 from trimast.agent.results.uploader import Uploader
@@ -28,6 +31,7 @@ from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
 from trimast.agent.runtime.launcher_link import LauncherUnusable
 from trimast.agent.runtime.podman.settings import podman_rules
 from trimast.agent.runtime.prober import Prober
+from trimast.agent.sandbox.checksums import Checksums
 from trimast.agent.sandbox.collector.collector import Collector
 from trimast.agent.sandbox.collector.policy import Limits
 from trimast.agent.sandbox.contents import Size
@@ -37,6 +41,7 @@ from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.agent.sandbox.fetcher.settings import fetch_rules
 from trimast.agent.sandbox.log_rotation import LogRotation
 from trimast.agent.sandbox.output_routes import wait_for_recovery
+from trimast.agent.sandbox.result_checker import ResultChecker
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server import machine
@@ -55,6 +60,7 @@ from trimast.agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_di
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.auth.principal import current_user
 from trimast.model.addresses import join_host_port, local_host
+from trimast.model.ids import JOBS
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
 from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
@@ -77,6 +83,8 @@ log = structlog.get_logger()
 LOOP_WATCH_S: Final = 0.5
 CANNOT_START: Final = 1
 KILLED_TWICE: Final = 130
+SIGTERM_WAIT_S: Final = 1.0
+"""Slurm may signal the tasks a moment before their agent. Their exits then belong to its stop."""
 
 
 async def run_agent(config: AgentConfig) -> int:
@@ -92,7 +100,7 @@ async def run_agent(config: AgentConfig) -> int:
             await join_if_new(config, work_dir.journal)
         agent = RunningAgent(config, work_dir, after_failure=restart_process)
         # Install the handlers first: a stop signal may arrive as soon as the agent is ready.
-        _stop_on_signals(agent)
+        _stop_on_signals(agent, config)
         await agent.start()
     except (
         WorkDirUnusable,
@@ -174,11 +182,16 @@ class RunningAgent:
             on_change=self._on_disk_space_changed,
             registry=registry,
         )
+        running: set[Path] = set()
         self._sandboxes = Sandboxes(
             work_dir.sandboxes,
             needs_recovery=True,
             owner_of=self._access.owner_of_launch,
             host_of=lambda key, fence: host_of_task(self._state, key, fence),
+            on_found=lambda paths: self._checksums.recover(paths, running),
+        )
+        running.update(
+            self._sandbox_of(task) for task in self._state.tasks.values() if task.is_live
         )
         self._sampler: TaskSampler = TaskSampler(self._state, self._sandboxes)
         self._logs = LogRotation(
@@ -215,6 +228,15 @@ class RunningAgent:
             is_full=self._disk_space.is_short,
             shrink_cache=self._fetcher.shrink_cache,
         )
+        self._checksums: Checksums = Checksums(
+            work_dir.sandboxes,
+            self._state.incarnation.id,
+            self._logs.lock,
+            log_bytes_max=config.log_bytes_max,
+        )
+        self._result_checker = ResultChecker(
+            self._sandboxes, self._checksums, self._collector.deletions.explain
+        )
 
     def _assemble_runtime(self, registry: CollectorRegistry) -> None:
         """Create the components that run tasks, probe them and upload their results."""
@@ -225,7 +247,7 @@ class RunningAgent:
         self._containerizer = LauncherContainerizer(
             work_dir.launcher,
             self._sandboxes,
-            self.submit,
+            self._on_container_event,
             isolation=isolation_settings(config, work_dir.path / "meta", accounts),
             fetcher=self._fetcher,
             volumes=self._volumes,
@@ -269,6 +291,7 @@ class RunningAgent:
             executors=self._executors,
             prober=self._prober,
             uploader=self._uploader,
+            result_checker=self._result_checker,
             disk_limits=disk_limits,
             volumes=self._volumes,
             access=self._access,
@@ -305,6 +328,7 @@ class RunningAgent:
             sandboxes=self._sandboxes,
             logs=self._logs,
             explain_deletion=self._collector.deletions.explain,
+            verify=self._checksums.verify,
             metrics=self._metrics,
             registry=registry,
             executors=self._executors,
@@ -393,6 +417,8 @@ class RunningAgent:
 
     def end(self, exit_code: int) -> None:
         """Exit immediately, without waiting for tasks or reports."""
+        if exit_code == COPY_EXIT_CODE:
+            self._write_ready_file(is_registered=False, is_copy=True)
         if not self.ended.done():
             self.ended.set_result(exit_code)
 
@@ -410,6 +436,7 @@ class RunningAgent:
         await self._link.stop()
         await self._containerizer.close(end=stopping is not None and stopping.end_tasks)
         self._uploader.close()
+        await self._result_checker.close()
         await self._fetcher.close()
         self._volumes.close()
         await self._journal.close()
@@ -431,6 +458,25 @@ class RunningAgent:
             self._after_failure(event, error)
         else:
             abort_after_failure(event, error)
+
+    def _sandbox_of(self, task: Task) -> Path:
+        assert self._state.agent_id is not None
+        return self._sandboxes.path(self._state.agent_id, task.key, task.fence)
+
+    def _on_container_event(self, event: ev.AgentEvent) -> None:
+        task = None
+        if isinstance(event, ev.ProcessExited | ev.ProcessVanished):
+            task = self._state.tasks.get(event.key)
+        if task is None or self._state.is_inherited(task.metadata):
+            self.submit(event)
+            return
+        if task.key.framework_id == JOBS:
+            sandbox = self._sandbox_of(task)
+            self._result_checker.record_soon(sandbox, is_service=task.metadata.is_service)
+        if self._config.on_sigterm == STOP_TASKS and task.kill is None and _is_by_sigterm(event):
+            asyncio.get_running_loop().call_later(SIGTERM_WAIT_S, self.submit, event)
+        else:
+            self.submit(event)
 
     def _on_link_event(self, event: LinkEvent) -> None:
         if not isinstance(event, ev.OrderReceived):
@@ -454,7 +500,9 @@ class RunningAgent:
         self._metrics.fsync.observe(took_s)
         self.submit(ev.RecordsWritten(batch_id))
 
-    def _write_ready_file(self, distrusted: str = "", *, is_registered: bool) -> None:
+    def _write_ready_file(
+        self, distrusted: str = "", *, is_registered: bool, is_copy: bool = False
+    ) -> None:
         path = self._config.ready_file
         if path is None:
             return
@@ -465,26 +513,36 @@ class RunningAgent:
                 http=self.http_address,
                 registered=is_registered,
                 distrusted=distrusted,
+                copy=is_copy,
             )
         except OSError as error:
             log.error("ready_file_not_written", path=str(path), error=str(error))
 
 
-def _stop_on_signals(agent: RunningAgent) -> None:
+def _is_by_sigterm(event: ev.AgentEvent) -> bool:
+    if not isinstance(event, ev.ProcessExited):
+        return False
+    return event.signal == signal.SIGTERM or event.exit_code == 128 + signal.SIGTERM
+
+
+def _stop_on_signals(agent: RunningAgent, config: AgentConfig) -> None:
     """Install signal handlers: the first signal stops gracefully, the second immediately.
 
-    Tasks keep running unless the signal is SIGUSR1, which terminates them first, as in Mesos.
+    SIGUSR1 terminates the tasks first, as in Mesos. Only SIGINT cuts that short, because systemd
+    and Slurm both send more than one signal.
     """
     asked = False
+    ends_tasks = False
 
     def on_signal(number: signal.Signals) -> None:
-        nonlocal asked
+        nonlocal asked, ends_tasks
         log.warning("signal_received", signal=number.name, again=asked)
-        if asked:
+        ends_tasks = ends_tasks or number is signal.SIGUSR1 or config.on_sigterm == STOP_TASKS
+        if asked and (number is signal.SIGINT or not ends_tasks):
             agent.end(KILLED_TWICE)
         else:
             asked = True
-            agent.submit(ev.StopRequested(end_tasks=number is signal.SIGUSR1))
+            agent.submit(ev.StopRequested(end_tasks=ends_tasks))
 
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):

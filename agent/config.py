@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 from trimast.agent.core.limits import ImagePull, Isolation
 from trimast.agent.core.reconfiguration import Reconfiguration
@@ -21,6 +21,8 @@ from trimast.model.specs import field_errors
 from trimast.process.settings import AtLeast, Between, OneOf, check_bounds
 
 RECONNECT = "reconnect"
+KEEP_TASKS: Final = "keep"
+STOP_TASKS: Final = "stop"
 CLEANUP = "cleanup"
 ALWAYS = "always"
 NEVER = "never"
@@ -121,6 +123,12 @@ class AgentConfig:
 
     Tasks and kill requests can override it. Jobs have their own `kill_grace`.
     """
+    on_sigterm: Annotated[str, OneOf(KEEP_TASKS, STOP_TASKS)] = KEEP_TASKS
+    """What SIGTERM does to tasks. keep: they keep running while the agent restarts. stop: the agent
+    announces its exit and terminates them, as on SIGUSR1; for containers and Slurm allocations.
+    """
+    stop_grace_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.stop_grace_ms
+    """The longest grace period of a task that stops with its agent, in milliseconds."""
     link_timeout_ms: Annotated[int, AtLeast(100)] = _DEFAULTS.link_timeout_ms
     """How long the agent waits for a new master to register it before it tries again, in
     milliseconds. At least 100."""

@@ -1,22 +1,16 @@
-"""Registers the agent with the leader, and shuts the agent down."""
+"""Registers the agent with the leader."""
 
 from trimast.agent.core import effects as fx
-from trimast.agent.core.effects import AgentEffect, ExitAgent
-from trimast.agent.core.events import LinkClosed, LinkOpened, StopRequested
-from trimast.agent.core.executors.shutdown import shut_down
+from trimast.agent.core.events import LinkClosed, LinkOpened
 from trimast.agent.core.log_effects import LogRegistered
 from trimast.agent.core.records import AgentRegistered
-from trimast.agent.core.state import AgentState, IdWritten, Link, PendingStop, Stamps
-from trimast.agent.core.tasks.kill import grace_of, kill_task, revoke
-from trimast.agent.core.tasks.reports import resend_all, write_everything
-from trimast.agent.core.tasks.task import Phase, Task
+from trimast.agent.core.state import AgentState, IdWritten, Link
+from trimast.agent.core.tasks.reports import resend_all
 from trimast.agent.core.timers import Timer, TimerKind
 from trimast.agent.core.write_ahead import write
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import Welcome
-from trimast.model.jobs.choices import KILL_GRACE_S
-from trimast.model.jobs.info import JOBS
 
 
 def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx.AgentEffect]:
@@ -37,6 +31,8 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
             volume_roots=state.rules.volume_roots,
             broken_gpus=state.broken_gpus,
             stall=state.stall,
+            incarnation=state.incarnation,
+            is_stopping=state.is_ending_tasks,
         )
     ]
 
@@ -113,91 +109,3 @@ def _reconnect(state: AgentState) -> list[fx.AgentEffect]:
     state.held_orders.clear()
     state.timers.cancel(Timer(TimerKind.MASTER_TIMEOUT))
     return [fx.OpenLink(epoch_min=state.epoch_seen)]
-
-
-GIVE_UP_AFTER_MS = 5_000
-"""The time beyond the grace period after which the agent exits even if a process or disk hangs."""
-
-
-def on_stop_requested(
-    state: AgentState, event: StopRequested, stamps: Stamps, now_ms: int
-) -> list[AgentEffect]:
-    if event.end_tasks:
-        reason = "asked to stop and to terminate its tasks"
-    else:
-        reason = "asked to stop"
-    return begin_stopping(
-        state, stamps, now_ms, exit_code=0, reason=reason, end_tasks=event.end_tasks
-    )
-
-
-def begin_stopping(
-    state: AgentState, stamps: Stamps, now_ms: int, *, exit_code: int, reason: str, end_tasks: bool
-) -> list[AgentEffect]:
-    """Begin a graceful shutdown.
-
-    Args:
-        end_tasks: False to leave the tasks running.
-    """
-    if state.stopping is not None:
-        return []
-    ending = (task for task in state.tasks.values() if end_tasks and task.is_live)
-    grace_ms = max([state.rules.kill_grace_ms, *(_stop_grace_ms(state, task) for task in ending)])
-    give_up_ms = now_ms + grace_ms + state.rules.stop_flush_ms + GIVE_UP_AFTER_MS
-    state.stopping = PendingStop(exit_code, reason, end_tasks, give_up_ms)
-    state.timers.set(Timer(TimerKind.STOP), give_up_ms)
-    effects: list[AgentEffect] = []
-    for executor in list(state.executors.values()):
-        if end_tasks or executor.metadata.ends_with_agent:
-            effects += shut_down(state, executor, now_ms, reports_killed=False)
-    for task in list(state.tasks.values()):
-        if task.metadata.executor_id is not None and task.phase is not Phase.ACCEPTED:
-            continue  # The task terminates with its executor.
-        if task.is_live and (end_tasks or task.metadata.ends_with_agent):
-            grace_ms = _stop_grace_ms(state, task)
-            effects += kill_task(state, task, grace_ms, stamps, now_ms, reports_killed=False)
-        elif task.is_live and task.predecessor is not None:
-            effects += revoke(state, task, stamps)
-    return effects
-
-
-def _stop_grace_ms(state: AgentState, task: Task) -> int:
-    """Return a task's grace period when the agent stops. No task may delay that for long."""
-    if task.key.framework_id != JOBS:
-        return state.rules.kill_grace_ms
-    return min(grace_of(state, task), max(state.rules.kill_grace_ms, KILL_GRACE_S * 1000))
-
-
-def continue_stopping(state: AgentState, now_ms: int) -> list[AgentEffect]:
-    """Exit once nothing is pending. This is called after every event."""
-    stopping = state.stopping
-    if stopping is None or stopping.is_done:
-        return []
-    is_late = now_ms >= stopping.give_up_ms
-    if not is_late:
-        if any(_is_awaited(stopping, task) for task in state.tasks.values()):
-            return []
-        if stopping.flush_until_ms is None:
-            stopping.flush_until_ms = now_ms + state.rules.stop_flush_ms
-            state.timers.set(Timer(TimerKind.STOP), stopping.flush_until_ms)
-        effects = write_everything(state)
-        if state.unwritten:
-            # Reports that are not sent by then are sent after a restart.
-            state.timers.set(Timer(TimerKind.STOP), stopping.give_up_ms)
-            return effects
-        if stopping.end_tasks and state.tasks and now_ms < stopping.flush_until_ms:
-            state.timers.set(Timer(TimerKind.STOP), stopping.flush_until_ms)
-            return []
-    stopping.is_done = True
-    state.timers.cancel(Timer(TimerKind.STOP))
-    return [ExitAgent(stopping.exit_code, stopping.reason)]
-
-
-def _is_awaited(stopping: PendingStop, task: Task) -> bool:
-    """Return whether the shutdown must wait for this task.
-
-    It waits for tasks that are about to start, because a restarted agent would drop them.
-    """
-    if stopping.end_tasks or task.metadata.ends_with_agent:
-        return task.is_live
-    return task.phase in {Phase.ACCEPTED, Phase.STARTING, Phase.RECOVERING}

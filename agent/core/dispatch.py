@@ -12,14 +12,11 @@ from msgspec.structs import replace
 from trimast.agent.core import effects as fx
 from trimast.agent.core import events as ev
 from trimast.agent.core.connection import (
-    begin_stopping,
     close_link,
-    continue_stopping,
     on_id_written,
     on_link_closed,
     on_link_opened,
     on_master_timeout,
-    on_stop_requested,
     on_welcome,
 )
 from trimast.agent.core.effects import AgentEffect, ReconcileVolumes, ReleaseSandbox
@@ -56,6 +53,12 @@ from trimast.agent.core.executors.shutdown import (
 from trimast.agent.core.gpus import on_gpus_checked
 from trimast.agent.core.log_effects import OrderRefusal, RefuseOrder
 from trimast.agent.core.records import EpochSeen
+from trimast.agent.core.shutdown import (
+    COPY_EXIT_CODE,
+    begin_stopping,
+    continue_stopping,
+    on_stop_requested,
+)
 from trimast.agent.core.state import (
     AgentState,
     EpochWritten,
@@ -362,7 +365,9 @@ def _execute(
     match event.order:
         case Ping() as order:
             link.next_ping_ms = order.next_ms
-            return [agent_link.Pong(link.link_id)]
+            return [agent_link.Pong(link.link_id, probe=order.probe)]
+        case agent_link.VerifyResults() as order:
+            return [fx.CheckResults(link.link_id, order)]
         case Welcome() as order:
             return on_welcome(state, order, event.epoch, now_ms)
         case AgentRejected() as order:
@@ -420,7 +425,14 @@ def _on_rejected(
 ) -> list[fx.AgentEffect]:
     reason = f"rejected by the master: {order.reason}"
     effects = close_link(state, reason)
-    if order.is_permanent:
+    if order.is_copy:
+        # Nobody could stop its own tasks later. Inherited ones may be processes of the original.
+        live = (task for task in state.tasks.values() if task.is_live)
+        end_tasks = not any(state.is_inherited(task.metadata) for task in live)
+        effects += begin_stopping(
+            state, stamps, now_ms, exit_code=COPY_EXIT_CODE, reason=reason, end_tasks=end_tasks
+        )
+    elif order.is_permanent:
         effects += begin_stopping(
             state, stamps, now_ms, exit_code=1, reason=reason, end_tasks=False
         )

@@ -15,7 +15,7 @@ from trimast.agent.core.records import Record
 from trimast.agent.core.tasks.task import ProbePurpose
 from trimast.model.access import AccessRules
 from trimast.model.agent import VolumeRecord
-from trimast.model.agent_link import AgentMessage, LinkId, TaskSecret
+from trimast.model.agent_link import AgentMessage, LinkId, TaskSecret, VerifyResults
 from trimast.model.checks import Probe
 from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
@@ -145,6 +145,13 @@ class UploadResults(Value):
     plan: ResultPlan
 
 
+class CheckResults(Value):
+    """Verify results against their checksums, and respond on this link."""
+
+    link_id: LinkId
+    question: VerifyResults
+
+
 class LimitUpload(Value):
     """Let an upload fail unless it succeeds within `left_ms`."""
 
@@ -250,6 +257,7 @@ AgentEffect = (
     | LogReportsAcknowledged
     | UploadResults
     | LimitUpload
+    | CheckResults
     | ReleaseSandbox
     | ExitAgent
     | LinkVolumes

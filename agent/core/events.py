@@ -60,6 +60,7 @@ Order = (
     | agent_link.ExecutorMessage
     | agent_link.ShutDownExecutor
     | agent_link.FrameworkChanged
+    | agent_link.VerifyResults
     | agent_link.KeepVolumes
     | AccessRules
     | UnreadableOrder

@@ -21,7 +21,9 @@ def forbidden_changes(state: AgentState, allowed: Reconfiguration) -> str:
     """Return a description of the changes that are not allowed, or "" if there are none."""
     before = state.described
     now = _description(state)
-    has_tasks = any(task.is_live for task in state.tasks.values())
+    has_tasks = any(
+        task.is_live and not state.is_inherited(task.metadata) for task in state.tasks.values()
+    )
     if before is None or before == now or not has_tasks or allowed is Reconfiguration.ANY:
         return ""
     errors: list[str] = []

@@ -15,7 +15,7 @@ from trimast.agent.core.executors.executor import Executor
 from trimast.agent.core.state import AgentRules, AgentState
 from trimast.agent.core.tasks.reports import forget
 from trimast.agent.core.tasks.task import Kill, Phase, Task, UpdateStream
-from trimast.model.agent import AgentInfo
+from trimast.model.agent import NO_INCARNATION, AgentInfo, Incarnation
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
@@ -24,14 +24,17 @@ _Spawned = dict[tuple[TaskKey, int], rec.ProcessSpawned]
 
 
 def recover(
-    records: Iterable[rec.Record], rules: AgentRules, info: AgentInfo
+    records: Iterable[rec.Record],
+    rules: AgentRules,
+    info: AgentInfo,
+    incarnation: Incarnation = NO_INCARNATION,
 ) -> tuple[AgentState, list[AgentEffect]]:
     """Replay the journal.
 
     Returns:
         The restored state, and the initial effects, which find running tasks and the leader.
     """
-    state = AgentState(rules, info)
+    state = AgentState(rules, info, incarnation=incarnation)
     spawned: _Spawned = {}
     for record in records:
         _replay(state, record, spawned)

@@ -5,16 +5,17 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from trimast.agent.core.events import OrderReceived
-from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.executors.executor import Executor, ExecutorMetadata
 from trimast.agent.core.records import AgentConfigured, Record
 from trimast.agent.core.tasks.completed import Completed
-from trimast.agent.core.tasks.task import GroupName, Task
+from trimast.agent.core.tasks.task import GroupName, Task, TaskMetadata
 from trimast.agent.core.timers import Timers
 from trimast.agent.core.users import EVERY_USER, TaskUsers
-from trimast.model.agent import AgentInfo, BrokenGpu
-from trimast.model.agent_link import LinkId
+from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation
+from trimast.model.agent_link import DEFAULT_GRACE_MS, LinkId
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorKey, FrameworkId, MasterId, TaskKey
+from trimast.model.jobs.choices import STOP_GRACE_S
 from trimast.model.value import Value
 
 KNOWN_FRAMEWORKS_MAX: Final = 1_000
@@ -35,10 +36,11 @@ class Stamps(Protocol):
 class AgentRules(Value):
     """The settings that the core needs, filled from the same names in `agent/config.py`."""
 
-    kill_grace_ms: int = 3_000
+    kill_grace_ms: int = DEFAULT_GRACE_MS
     link_timeout_ms: int = 10_000
     resend_first_ms: int = 10_000
     resend_max_ms: int = 600_000
+    stop_grace_ms: int = STOP_GRACE_S * 1000
     stop_flush_ms: int = 2_000
     ended_max: int = 10_000
     held_orders_max: int = 1_000
@@ -192,6 +194,21 @@ class AgentState:
     deferred: list[Record] = field(default_factory=list)
     timers: Timers = field(default_factory=Timers)
     stopping: PendingStop | None = None
+    incarnation: Incarnation = NO_INCARNATION
+
+    def is_inherited(self, metadata: TaskMetadata | ExecutorMetadata) -> bool:
+        """Return whether an earlier incarnation has accepted a task or an executor.
+
+        It may then have run, whatever the journals say: their ends may be lost, or on another disk.
+        """
+        if metadata.incarnation:
+            return metadata.incarnation != self.incarnation.id
+        return metadata.boot_id != self.info.boot_id  # Release 1.0 has recorded nothing else.
+
+    @property
+    def is_ending_tasks(self) -> bool:
+        """The agent is stopping, and its tasks stop with it."""
+        return self.stopping is not None and self.stopping.end_tasks
 
     @property
     def is_registered(self) -> bool:
@@ -201,6 +218,8 @@ class AgentState:
     @property
     def launch_obstacle(self) -> str:
         """Why the agent accepts no new tasks, or "" if it does."""
+        if self.is_ending_tasks:
+            return "it is stopping"
         return self.stall or self.disk_shortage
 
     def record_framework(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:

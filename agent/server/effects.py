@@ -24,6 +24,7 @@ from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.containerizer import Containerizer
 from trimast.agent.runtime.prober import Prober
 from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.sandbox.result_checker import ResultChecker
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server.journal import JournalWriter
@@ -76,6 +77,7 @@ class EffectPerformer:
         executors: ExecutorStreams,
         prober: Prober,
         uploader: Uploader,
+        result_checker: ResultChecker,
         disk_limits: DiskLimits,
         volumes: Volumes,
         access: AgentAccess,
@@ -91,6 +93,7 @@ class EffectPerformer:
         self._executors = executors
         self._prober = prober
         self._uploader = uploader
+        self._result_checker = result_checker
         self._disk_limits = disk_limits
         self._volumes = volumes
         self._access = access
@@ -120,6 +123,8 @@ class EffectPerformer:
                 | agent_link.BrokenGpus()
                 | agent_link.Pong()
                 | agent_link.Goodbye()
+                | agent_link.StopAnnounced()
+                | agent_link.ResultsVerified()
                 | agent_link.MessageFromExecutor()
                 | agent_link.ExecutorExited()
                 | agent_link.VolumesDestroyed()
@@ -141,6 +146,11 @@ class EffectPerformer:
                 self._control_process(effect)
             case fx.UploadResults():
                 self._upload(effect)
+            case fx.CheckResults(link_id=link_id):
+                self._result_checker.verify_soon(
+                    effect.question,
+                    lambda lost: self._link.send(agent_link.ResultsVerified(link_id, lost)),
+                )
             case fx.LimitUpload():
                 self._uploader.limit(LaunchId(effect.key, effect.fence), effect.left_ms)
             case RunProbe():

@@ -17,6 +17,7 @@ from trimast.agent.core.users import EVERY_USER, TaskUsers
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.runtime.bridge import validate_bridge_support
 from trimast.agent.server import machine
+from trimast.agent.server.incarnation import begin_incarnation
 from trimast.agent.server.journal import read_journal
 from trimast.agent.server.work_dir import WorkDir
 from trimast.model.addresses import host_in, is_loopback
@@ -55,7 +56,8 @@ def restore(
     Raises JournalUnusable, ReconfigurationRefused, OSError.
     """
     records = read_journal(work_dir.journal)
-    state, found = recover(records, rules_of(config), build_agent_info(config, work_dir))
+    info = build_agent_info(config, work_dir)
+    state, found = recover(records, rules_of(config), info, begin_incarnation(work_dir))
     if config.recover == CLEANUP:
         allowed = Reconfiguration.ANY  # All tasks are about to be terminated.
     else:

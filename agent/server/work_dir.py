@@ -29,6 +29,10 @@ class WorkDir:
         return self.path / _JOURNAL
 
     @property
+    def incarnation(self) -> Path:
+        return self.path / "meta" / "incarnation"
+
+    @property
     def failures(self) -> Path:
         return self.path / "meta" / "failures"
 

@@ -179,7 +179,7 @@ def test_a_second_signal_terminates_the_agent_at_once(tmp_path: Path) -> None:
             await master.until_reported("t", TaskState.RUNNING)
             agent.process.send_signal(signal.SIGUSR1)
             await until(lambda: "signal_received" in agent.log.read_text())
-            agent.process.send_signal(signal.SIGTERM)
+            agent.process.send_signal(signal.SIGINT)
             assert await agent.exit_code() == 130
             pid = pid_in(child)
             assert pid is not None

@@ -30,8 +30,9 @@ REVIEWED: Final = {
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
         runtime/terminals runtime/uids
         sandbox/collector/deletions sandbox/collector/trash:empty_trash sandbox/fetcher/cache
-        sandbox/machine_crash:mark_unsynced sandbox/volumes:_read_fence sandbox/volumes:_make
-        server/core_failure server/journal server/self_tests server/work_dir
+        sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
+        sandbox/volumes:_read_fence sandbox/volumes:_make
+        server/core_failure server/incarnation server/journal server/self_tests server/work_dir
     """,
     "It uses a sandbox or a volume itself, or a file beside it, in a directory of the agent.": """
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share

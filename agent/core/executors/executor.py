@@ -18,6 +18,7 @@ class ExecutorMetadata(Value):
         boot_id: The kernel's boot id when the executor was accepted.
         ends_with_agent: True if its framework does not checkpoint.
         gpus: The indexes of the executor's own GPUs, excluding those of its tasks.
+        incarnation: The id of the agent's incarnation that has accepted it.
     """
 
     info: ExecutorInfo
@@ -27,6 +28,7 @@ class ExecutorMetadata(Value):
     boot_id: str = ""
     ends_with_agent: bool = False
     gpus: tuple[str, ...] = ()
+    incarnation: str = ""
 
 
 @dataclass(slots=True)

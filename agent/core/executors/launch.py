@@ -67,6 +67,7 @@ def assign_executor(
             user=run.user,
             token=stamps.token(),
             boot_id=state.info.boot_id,
+            incarnation=state.incarnation.id,
             ends_with_agent=run.ends_with_agent,
             gpus=gpus,
         )

@@ -120,7 +120,9 @@ def on_executor_ended(
     effects: list[AgentEffect] = []
     for key in list(executor.tasks):
         task = state.tasks[key]
-        task_state, reason = _terminal_state(executor, task, event, state.info.boot_id)
+        task_state, reason = _terminal_state(
+            executor, task, event, is_inherited=state.is_inherited(executor.metadata)
+        )
         effects += finish_task(
             state,
             stamps,
@@ -157,7 +159,7 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
 
 
 def _terminal_state(
-    executor: Executor, task: Task, event: ProcessOutcome, boot_id: str
+    executor: Executor, task: Task, event: ProcessOutcome, *, is_inherited: bool
 ) -> tuple[TaskState, StatusReason | None]:
     if task.kill is not None and task.kill.reports_killed:
         return TaskState.KILLED, StatusReason.EXECUTOR_TERMINATED
@@ -165,11 +167,11 @@ def _terminal_state(
         return TaskState.FAILED, executor.failure_reason
     if isinstance(event, ev.StartFailed):
         return TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
-    if isinstance(event, ev.ProcessMissing) and executor.metadata.boot_id == boot_id:
+    if isinstance(event, ev.ProcessMissing) and not is_inherited:
         return TaskState.DROPPED, StatusReason.AGENT_RESTARTED
     is_stop = executor.ending is not None and not executor.ending.reports_killed
-    is_restart = (
-        isinstance(event, ev.ProcessVanished) and event.reason is ev.VanishReason.MACHINE_RESTARTED
+    is_restart = isinstance(event, ev.ProcessVanished) and (
+        is_inherited or event.reason is ev.VanishReason.MACHINE_RESTARTED
     )
     if is_stop or is_restart or isinstance(event, ev.ProcessMissing):
         return TaskState.LOST, StatusReason.AGENT_RESTARTED

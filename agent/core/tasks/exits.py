@@ -74,6 +74,9 @@ def on_process_vanished(
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING, Phase.RUNNING}
+    if state.is_inherited(task.metadata):
+        # To the launcher, a new container looks like its own crash.
+        event = replace(event, reason=VanishReason.MACHINE_RESTARTED)
     if task.kill is not None and task.kill.reports_killed:
         task_state = TaskState.KILLED
         reason = None
@@ -98,7 +101,7 @@ def on_process_missing(
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase is Phase.RECOVERING
-    if task.metadata.boot_id != state.info.boot_id:
+    if state.is_inherited(task.metadata):
         # It may have run: the launcher's records of starts do not survive a restart of the machine.
         vanished = ProcessVanished(event.key, event.fence, VanishReason.MACHINE_RESTARTED)
         return on_process_vanished(state, vanished, stamps)

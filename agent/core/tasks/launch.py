@@ -237,6 +237,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
     has_terminal = is_job and info.container is not None and info.container.terminal is not None
     metadata = TaskMetadata(
         boot_id=state.info.boot_id,
+        incarnation=state.incarnation.id,
         kill_grace_ms=info.kill_grace_ms,
         name=info.name,
         resources=_format_resources(info.resources),
@@ -289,7 +290,8 @@ def _monitoring(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskM
 
 def _reason_to_ignore(state: AgentState, run: RunTask) -> OrderRefusal | None:
     """Return the reason to ignore this order, or None if it is acceptable."""
-    if state.stopping is not None:
+    # The order is repeated after a restart. An agent that may never return declines it instead.
+    if state.stopping is not None and not state.is_ending_tasks:
         return OrderRefusal.STOPPING
     if run.task.agent_id != state.agent_id and not run.decode_error:
         return OrderRefusal.WRONG_AGENT

@@ -188,6 +188,7 @@ class TaskMetadata(Value):
         counts_calls: True if the task belongs to a job with `calls`.
         is_service: True if the task belongs to a service.
         merges_stderr: True if a terminal or an output file makes its stderr a part of its stdout.
+        incarnation: The id of the agent's incarnation that has accepted the task.
     """
 
     boot_id: str = ""
@@ -207,6 +208,7 @@ class TaskMetadata(Value):
     counts_calls: bool = False
     is_service: bool = False
     merges_stderr: bool = False
+    incarnation: str = ""
 
 
 NO_METADATA: Final = TaskMetadata()

@@ -13,6 +13,7 @@ from trimast.agent.core.events import UploadEnded
 from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.reports import cancel_timers, make_report, report_terminal
 from trimast.agent.core.tasks.task import Exit, Phase, Task
+from trimast.model.ids import JOBS
 from trimast.model.status_update import StatusReason, Upload
 from trimast.model.task_lifecycle import TaskState
 
@@ -24,6 +25,19 @@ HELD_ROUNDS: Final = 25
 
 def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
     """Report the exit of a task's process, or first have its results uploaded."""
+    if task.key.framework_id == JOBS and state.is_inherited(task.metadata):
+        # Its files may be short or zeroed, so they must be neither uploaded nor called a result.
+        # And a failure may be the work of the shutdown, which signals all processes.
+        if end.state in (TaskState.FINISHED, TaskState.FAILED):
+            end = replace(
+                end,
+                state=TaskState.LOST,
+                reason=StatusReason.AGENT_RESTARTED,
+                message=f"{end.message}, but the machine restarted before that was recorded",
+                exit_code=None,
+                signal=None,
+            )
+        return _report(state, stamps, task, end)
     plan = task.metadata.results
     # Without a store, the outputs are only checked, which matters only after a success.
     if plan is None or not (plan.store or end.state is TaskState.FINISHED):

@@ -36,11 +36,13 @@ from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
     AgentRejected,
+    DiskSpace,
     LinkId,
     MessageFromExecutor,
     Ping,
     ReportsTaken,
     StatusReports,
+    StopAnnounced,
     VolumesDestroyed,
 )
 from trimast.model.ids import AgentId
@@ -157,13 +159,15 @@ END = ExitAgent(0, "asked to stop and to terminate its tasks")
 
 
 def test_an_agent_without_tasks_stops_at_once() -> None:
-    assert welcomed_agent().handle(ev.StopRequested(end_tasks=True), 0) == [END]
+    assert welcomed_agent().handle(ev.StopRequested(end_tasks=True), 0)[-1] == END
 
 
 def test_tasks_get_sigterm_then_sigkill() -> None:
-    agent = agent_with_running_task(kill_grace_ms=600_000)
+    agent = agent_with_running_task()
     assert agent.handle(ev.StopRequested(end_tasks=True), 0) == [
-        TerminateProcess(KEY, 7, reports_killed=False)
+        StopAnnounced(LINK),
+        DiskSpace(LINK, is_short=True),
+        TerminateProcess(KEY, 7, reports_killed=False),
     ]
     assert agent.handle(ev.DeadlinePassed(), 3_000) == [KillProcess(KEY, 7)]
 

@@ -90,3 +90,9 @@ def test_a_journal_without_settings_forbids_nothing() -> None:
 def test_the_recorded_settings_survive_a_compaction() -> None:
     state = state_with(MORE, ATTRIBUTES, records_of(restarted(RESOURCES, ATTRIBUTES)))
     assert "resources were" in forbidden_changes(state, Reconfiguration.EQUAL)
+
+
+def test_tasks_from_before_a_reboot_forbid_no_change() -> None:
+    state = restarted("cpus:4;mem:1022", ATTRIBUTES)
+    state.info = replace(state.info, boot_id="boot-2")
+    assert forbidden_changes(state, EQUAL) == ""

@@ -15,8 +15,10 @@ from trimast.agent.core.records import (
     TaskAccepted,
     records_to_bytes,
 )
+from trimast.agent.core.tasks.task import TaskMetadata
 from trimast.agent.core.users import EVERY_USER, TaskUsers
 from trimast.agent.launcher.journal_format import frame
+from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.server.startup import (
     RealStamps,
     ReconfigurationRefused,
@@ -37,7 +39,7 @@ def work_dir(tmp_path: Path) -> WorkDir:
         AgentRegistered(AGENT),
         AgentConfigured("cpus:1000", ()),
         TaskAccepted(KEY, 7),
-        TaskAccepted(OTHER, 8),
+        TaskAccepted(OTHER, 8, metadata=TaskMetadata(boot_id())),
     ]
     work_dir.journal.write_bytes(frame(records_to_bytes(records)))
     return work_dir

@@ -52,9 +52,9 @@ def test_the_time_limit_sends_the_kill_signal_and_fails_a_task_that_exits_with_0
     assert update.message.endswith("of 2s; raise its time limit, as in --time-limit 4s")
 
 
-def test_a_stopping_agent_allows_at_most_30_seconds() -> None:
+def test_a_stopping_agent_allows_at_most_60_seconds() -> None:
     agent = agent_running(kill_grace="1h")
     agent.handle(StopRequested(end_tasks=True), 0)
-    assert KillProcess(KEY, 7) not in agent.handle(DeadlinePassed(), 29_999)
-    assert KillProcess(KEY, 7) in agent.handle(DeadlinePassed(), 30_000)
+    assert KillProcess(KEY, 7) not in agent.handle(DeadlinePassed(), 59_999)
+    assert KillProcess(KEY, 7) in agent.handle(DeadlinePassed(), 60_000)
     assert report_after(agent, EXIT, 30_000).state is TaskState.LOST
