@@ -51,6 +51,7 @@ agent: Final = ServerGroup(
                 "Confirm that the missing agents are lost.",
             ),
             "trust": ("cluster.agents:trust", "Allow the resources that an agent claims."),
+            "reset": ("machines.control:reset", "Let this machine forget which agent it is."),
             "run": ("servers:run_agent", "Run an agent in the foreground; see its --help."),
         }
     },

@@ -5,9 +5,10 @@ from typing import Final
 
 import click
 
-from trimast.cli.errors import InvalidUsage
+from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines import startup
 from trimast.cli.machines.directories import Machine, directory_option, machine
+from trimast.local.processes import launchers_under
 
 KINDS: Final = ("master", "agent")
 
@@ -46,6 +47,23 @@ def stop(kind: str | None, directory: Path | None) -> None:
             click.echo(f"stopped the {server.kind}")
         else:
             click.echo(f"the {server.kind} is not running")
+
+
+@click.command()
+@directory_option
+def reset(directory: Path | None) -> None:
+    """Let this machine forget which agent it is, for example before you make an image of it.
+
+    Its key is deleted, and its sandboxes and volumes are set aside. `trimast join` then makes it a
+    new agent. The agent must be stopped, and must have no tasks.
+    """
+    [agent] = _find_machines("agent", directory)
+    if startup.is_running(agent) or any(launchers_under(agent.data)):
+        raise Failed("the agent or its tasks still run; drain it, and then run: trimast stop agent")
+    startup.reset_agent(agent)
+    click.echo(
+        "this machine is no longer an agent; remove its former id with `trimast agent remove`"
+    )
 
 
 def _find_machines(kind: str | None, directory: Path | None) -> list[Machine]:

@@ -1,5 +1,7 @@
 """`trimast join`: makes this machine a master or an agent of a cluster."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -41,7 +43,15 @@ from trimast.cli.machines.directories import (
     start_option,
 )
 from trimast.cli.machines.promotion import admit_master
-from trimast.cli.machines.startup import is_running, last_id, start, start_command, stop
+from trimast.cli.machines.startup import (
+    CopyRefused,
+    is_running,
+    last_id,
+    reset_agent,
+    start,
+    start_command,
+    stop,
+)
 from trimast.cli.machines.token_input import read_token, token_argument
 from trimast.model.addresses import host_in
 from trimast.model.identity import Identity, IdentityKind
@@ -99,16 +109,21 @@ def join(
         token = replace(token, addresses=tuple(dict.fromkeys([*token.addresses, *stored])))
         if token.kind is IdentityKind.MASTER and starts:
             token = _start_for_quorum(here, token, endpoint)
-    try:
+    with _enrollment_errors():
         name, has_changed = _enroll(here, token, endpoint, chosen_id or "")
-    except CannotEnroll as error:
-        raise Failed(f"cannot join: {error}") from error
     if not starts:
         verb = "restart" if is_running(here) else "start"
         click.echo(f"{name} has its certificate; {verb} it: {start_command(here)}")
     elif token.kind is IdentityKind.AGENT:
         stop(here)  # Only a new start proves that the leader accepts the agent now.
-        ready = start(here, until="registered")
+        try:
+            ready = start(here, until="registered")
+        except CopyRefused:
+            click.echo(f"this machine is a copy of agent {name}, and gets a new id", err=True)
+            reset_agent(here)
+            with _enrollment_errors():
+                name, _ = _enroll(here, token, endpoint, "")
+            ready = start(here, until="registered")
         if "hostname" in ready["distrusted"]:
             raise Failed(
                 f"agent {name} is registered, but the leader keeps its former address. An operator"
@@ -121,6 +136,14 @@ def join(
             start(here)
         with cli_errors():
             admit_master(here, name, endpoint, replaced)
+
+
+@contextmanager
+def _enrollment_errors() -> Iterator[None]:
+    try:
+        yield
+    except CannotEnroll as error:
+        raise Failed(f"cannot join: {error}") from error
 
 
 def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | None) -> Endpoint:

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.auth.identity_directory import write_private
+from trimast.auth.identity_directory import CERTIFICATE_FILE, KEY_FILE, write_private
 from trimast.auth.known_clusters import default_machine_directory
 from trimast.cli.errors import Failed
 from trimast.cli.machines.directories import Machine
@@ -20,9 +20,15 @@ from trimast.process.service_account import acting_as, hand_over
 SYSTEMD: Final = Path("/run/systemd/system")
 SETTINGS_OF_UNITS: Final = Path("/etc/trimast")
 START_TIMEOUT_S: Final = 30.0
+TAKEOVER_TIMEOUT_S: Final = 15.0
+"""A disk that has moved to another machine is admitted only after the agent timeout of 30 s."""
 STOP_TIMEOUT_S: Final = 10.0
 LOG_LINES_SHOWN: Final = 8
 _POLL_S: Final = 0.02
+
+
+class CopyRefused(Failed):
+    """The masters have refused this machine, because it has the disk of another agent."""
 
 
 def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
@@ -54,12 +60,18 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
                     f"user, who cannot read {IMPORT_ROOT}; install Trimast for all users"
                 )
             process = start_detached(f"trimast.{machine.kind}", arguments, machine.log)
-    deadline_s = time.monotonic() + START_TIMEOUT_S
+    timeout_s = START_TIMEOUT_S
+    if until == "registered":
+        timeout_s += TAKEOVER_TIMEOUT_S
+    deadline_s = time.monotonic() + timeout_s
     while True:
+        has_exited = process is not None and not is_alive(process)
         ready = _ready(machine)
+        if ready.get("copy"):
+            raise CopyRefused(f"this machine is a copy of agent {ready['id']}; run: trimast join")
         if ready.get(until):
             return ready
-        if process is not None and not is_alive(process):
+        if has_exited:
             raise Failed(
                 f"the {machine.kind} exited; the end of its log:\n{_log_tail(machine.log)}"
             )
@@ -67,7 +79,7 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
             hint = f"see journalctl -u {unit}"
             if process is not None:
                 hint = f"the end of {machine.log}:\n{_log_tail(machine.log)}"
-            raise Failed(f"the {machine.kind} was not ready after {START_TIMEOUT_S:g} s; {hint}")
+            raise Failed(f"the {machine.kind} was not ready after {timeout_s:g} s; {hint}")
         time.sleep(_POLL_S)
 
 
@@ -82,6 +94,17 @@ def stop(machine: Machine) -> None:
         subprocess.run(["systemctl", "stop", unit], check=True)
     if (process := _find_process(machine)) is not None:
         processes.stop([process], STOP_TIMEOUT_S)
+
+
+def reset_agent(machine: Machine) -> None:
+    """Stop the agent, and let this machine forget which agent it was. Its files are set aside."""
+    stop(machine)
+    machine.set_aside(machine.data)
+    with acting_as(machine.account):
+        # An image of this machine must not contain the key.
+        for name in (CERTIFICATE_FILE, KEY_FILE):
+            (machine.identity / name).unlink(missing_ok=True)
+        machine.ready_file.unlink(missing_ok=True)
 
 
 def last_id(machine: Machine) -> str:
