@@ -28,7 +28,7 @@ TRIMAST_RESOURCES=$(echo "$TRIMAST_RESOURCES" | sed "s/31000-32000/$first-$((fir
 address=${POOL_ADDRESS:-$(hostname)}
 # Without cgroups of their own, the tasks stay within the limits of the allocation.
 "$POOL_PYTHON" -P -m trimast.cli agent run --work-dir "$dir/work" --isolation process \
-    --http-port 0 --hostname "$address" --http-host "${POOL_ADDRESS:-0.0.0.0}" &
+    --on-sigterm stop --stop-grace-ms 20000 --http-port 0 --hostname "$address" --http-host "${POOL_ADDRESS:-0.0.0.0}" &
 trap 'kill -USR1 $!' TERM
 wait $! || wait $!
 rm -rf "$dir"

@@ -35,13 +35,13 @@ from trimast.local.processes import (
     wait_gone,
 )
 from trimast.local.startup import StartFailed, start_member, wait_until_serving
-from trimast.model.jobs.choices import KILL_GRACE_S
+from trimast.model.jobs.choices import STOP_GRACE_S
 from trimast.model.listen_policy import REFUSED_BY_BROWSERS
 
 MASTERS_DEFAULT: Final = 3
 AGENTS_DEFAULT: Final = 1
 START_TIMEOUT_S: Final = 60.0
-GRACE_S: Final = KILL_GRACE_S + 10.0
+GRACE_S: Final = STOP_GRACE_S + 10.0
 """The time that a member has to stop. An agent first waits for its tasks."""
 OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|pools|[ma]\d+(\.ready)?")
 """Matches the entries of a cluster's directory that Trimast created, as opposed to the user."""

@@ -17,6 +17,8 @@ spec:
     spec:
       {{- include "trimast.pod" (list . $agents) | nindent 6 }}
       automountServiceAccountToken: false
+      # The agent gives its tasks up to 60 s, and then reports their exits.
+      terminationGracePeriodSeconds: 90
       # Process 1 of the Pod reaps the processes that tasks leave behind.
       shareProcessNamespace: true
       topologySpreadConstraints:
