@@ -45,6 +45,8 @@ x-agent: &agent
   entrypoint: [sh, -ec]
   command: ["chown 0:0 /var/lib/trimast; chmod 0711 /var/lib/trimast; exec trimast agent run"]
   restart: always
+  # The agent gives its tasks up to 60 s, and then reports their exits.
+  stop_grace_period: 90s
   # Reaps processes that tasks leave behind.
   init: true
   depends_on: [m1, m2, m3]

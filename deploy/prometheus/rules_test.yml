@@ -201,6 +201,35 @@ tests:
             exp_annotations:
               summary: "2 agents of c are unreachable, and so are their tasks."
               runbook_url: "docs/runbook.md#trimastagentunreachable"
+  - interval: 1m
+    input_series:
+      # A reboot of five minutes, and then a shutdown.
+      - {series: 'trimast_master_agents{cluster="c", state="stopped", instance="m2"}', values: "1x4 0x4 2x20"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="m2"}', values: "1x30"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TrimastAgentStopped}
+      - {eval_time: 20m, alertname: TrimastAgentStopped}
+      - {eval_time: 27m, alertname: TrimastAgentUnreachable}
+      - eval_time: 27m
+        alertname: TrimastAgentStopped
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "2 agents of c were shut down, and have not returned."
+              runbook_url: "docs/runbook.md#trimastagentstopped"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_jobs_with_lost_results{cluster="c", instance="m2"}', values: "0x1 3x4 0x4"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: TrimastResultsLost}
+      - eval_time: 5m
+        alertname: TrimastResultsLost
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "3 finished jobs of c have lost results."
+              runbook_url: "docs/runbook.md#trimastresultslost"
+      - {eval_time: 9m, alertname: TrimastResultsLost}
   - interval: 15s
     input_series:
       - {series: 'trimast_master_agents{cluster="c", state="unreachable", instance="m2"}', values: "1x4 5x20"}

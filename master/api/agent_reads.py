@@ -81,6 +81,7 @@ class AgentReads:
             store=store,
             has_output=location.has_output and location.state != "running",
             is_retryable=location.state == "done" and not job.info.policy.is_service,
+            may_be_partial=location.is_interrupted or location.state not in ("done", "failed"),
         )
 
     def launch_reader(
@@ -91,7 +92,7 @@ class AgentReads:
         if found is not None:
             return replace(self.attempt_reader(call, found, timeout_s), launch=launch)
         agent = self._require_agent(call, agent_id, timeout_s)
-        return Reader(agent=agent, agent_id=agent_id, launch=launch)
+        return Reader(agent=agent, agent_id=agent_id, launch=launch, may_be_partial=True)
 
     async def run(self, reader: Reader, step: Callable[[], ResultT]) -> ResultT:
         """Return the result of a blocking call of `reader`, or of the contents that it returned."""

@@ -22,7 +22,16 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status import BRAKE_REMEDY
 from trimast.process.clock import wall_ms
 
-_State = Literal["active", "draining", "short_of_space", "stalled", "disconnected", "unreachable"]
+_State = Literal[
+    "active",
+    "draining",
+    "short_of_space",
+    "stalled",
+    "disconnected",
+    "unreachable",
+    "stopping",
+    "stopped",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +165,7 @@ class AgentRoutes:
 
     @route("DELETE", "/v1/agents/{agent_id}", Verb.OPERATE)
     async def remove_agent(self, call: Call, agent_id: str) -> None:
-        """Remove an unreachable agent permanently. Its tasks are reported as gone.
+        """Remove an unreachable or stopped agent permanently. Its tasks are reported as gone.
 
         Args:
             agent_id: The id of the agent.

@@ -16,10 +16,12 @@ from trimast.master.config import MasterConfig
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.leader.agents import brake
 from trimast.master.recovery.online_backups import backup_error
+from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.records import AgentRecord
 from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth
 from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.views.agent_addresses import AgentAddresses
 from trimast.master.views.cluster_counts import agent_state_of
 from trimast.master.views.job_health import summarize_jobs
 from trimast.model.access import Verb
@@ -159,6 +161,7 @@ class StatusRoutes:
             paused_pools=paused,
             master_tokens=self._list_master_tokens(),
             master_identities=registry.access.master_ids,
+            lost_results=registry.jobs.list_lost(),
         )
 
     def _list_master_tokens(self) -> list[MasterToken]:
@@ -174,20 +177,23 @@ class StatusRoutes:
         versions = Counter[str]()
         missing: list[MissingAgent] = []
         distrusted: dict[str, str] = {}
+        addresses = AgentAddresses()
         leader = self._leader_check.leadership.leader
         leader_state = None if leader is None else leader.state
         stalls = {} if leader_state is None else leader_state.agents.stalled
         state_of = agent_state_of(leader_state)
         async for agent in self._agents():
             state = state_of(agent)
-            if agent.drain is not None:  # Nobody relies on it, whatever else is wrong with it.
-                state = "retired" if agent.is_retired else "draining"
+            is_missed = agent.rules.is_missed
+            if not is_missed:  # Nobody relies on it, whatever else is wrong with it.
+                state = agent.phase.value
+            addresses.add(agent, is_connected=state in {"active", "draining"})
             states[state] += 1
             if state in {"active", "draining"}:
                 versions[agent.info.version] += 1
                 if len(distrusted) < MISSING_AGENTS_MAX and (claims := agent.distrusted):
                     distrusted[agent.agent_id] = claims
-            elif state != "retired" and len(missing) < MISSING_AGENTS_MAX:
+            elif is_missed and len(missing) < MISSING_AGENTS_MAX:
                 stall = stalls.get(agent.agent_id, "")
                 missing.append(MissingAgent(agent.agent_id, agent.info.hostname, state, stall))
         return AgentSummary(
@@ -198,6 +204,8 @@ class StatusRoutes:
             unresponsive=0 if leader is None else brake.count_unresponsive(leader.state),
             is_brake_engaged=leader is not None and leader.state.agents.is_brake_reported,
             distrusted=distrusted,
+            copies=addresses.list_copies(wall_ms()),
+            successors=addresses.find_successors(agent.id for agent in missing),
         )
 
     @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)
@@ -216,7 +224,7 @@ class StatusRoutes:
             targets = [
                 agent.info.http_address
                 async for agent in self._agents()
-                if agent.info.http_port and not agent.is_retired
+                if agent.info.http_port and agent.phase is not AgentPhase.RETIRED
             ]
         # Prometheus keeps the last response of a master that has died, and merges equal targets of
         # all masters. So the labels contain nothing that can change for an address, such as an id:

@@ -9,8 +9,9 @@ from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
 from trimast.master.leader.agents import brake
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.pool_records import Stage
-from trimast.master.registry.records import AgentRecord, AgentState, FrameworkState
+from trimast.master.registry.records import AgentRecord, FrameworkState
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster_counts import offered_resources, total_resources, used_resources
 from trimast.master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
@@ -91,13 +92,13 @@ class StateCollector:
         unresponsive = brake.count_unresponsive(leader) if leader else 0
         yield _gauge(
             "trimast_master_agents_unresponsive",
-            "Agents that are stalled or not connected, and whose tasks may still be running.",
+            "Agents that are stalled or not connected, and count for the brake.",
             unresponsive,
         )
         yield _gauge(
             "trimast_master_brake_engaged",
-            "1 while unresponsive agents outnumber the connected ones, so that this leader does "
-            "not give up on their tasks.",
+            "1 while so many agents are unresponsive that this leader suspects a partition, "
+            "and does not give up on their tasks.",
             leader is not None and leader.agents.is_brake_reported,
         )
         streams = len(leader.frameworks.stream_of) if leader else 0
@@ -155,6 +156,11 @@ class StateCollector:
     def _registry_metrics(self) -> Iterator[Metric]:
         registry = self._registry
         yield _agents(registry.agents.values())
+        yield _gauge(
+            "trimast_master_jobs_with_lost_results",
+            "Finished jobs with results that a restart of a machine has destroyed.",
+            len(registry.jobs.list_lost()),
+        )
         yield _gauge(
             "trimast_master_agents_distrusted",
             "Agents that claim more resources or other attributes than they are trusted with: see "
@@ -338,19 +344,22 @@ def _gauge(name: str, description: str, value: float) -> Metric:
 
 
 def _state_label(agent: AgentRecord) -> str:
-    if agent.is_retired:
-        return "retired"
-    return agent.state
+    phase = agent.phase
+    if phase is AgentPhase.DRAINING:
+        return AgentPhase.ACTIVE  # It still runs tasks, and release 1.0 has counted it there.
+    return phase
 
 
 def _agents(agents: Iterable[AgentRecord]) -> Metric:
     description = (
-        "Agents in the registry. Drained ones that are not connected are retired, not unreachable."
+        "Agents in the registry. Drained ones that are not connected are retired, not unreachable. "
+        "Those that have announced a shutdown are stopping, and then stopped."
     )
     tally = Tally(map(_state_label, agents))
     family = GaugeMetricFamily("trimast_master_agents", description, labels=["state"])
-    for state in (*AgentState, "retired"):
-        family.add_metric([state], tally[state])
+    for state in AgentPhase:
+        if state is not AgentPhase.DRAINING:
+            family.add_metric([state], tally[state])
     return family
 
 

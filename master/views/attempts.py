@@ -6,7 +6,6 @@ from typing import Final
 
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.records import AgentState
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.failure_groups import hostname_of
 from trimast.model.ids import AgentId, TaskId
@@ -17,7 +16,7 @@ LOCATED_MAX: Final = 5_000
 """The most instances in one response with locations."""
 _STATES: Final = {name[0]: name for name in ("done", "failed", "cancelled", "waiting", "running")}
 _Group = tuple[str, Whereabouts]
-_NOWHERE: Final = (None, AgentId(""), False, False)
+_NOWHERE: Final = Whereabouts(None, AgentId(""))
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +78,7 @@ class OutputLocation:
         has_output: Whether the attempt is known to have had a process, and so a sandbox.
         numbers: The numbers of the instances, in ascending order.
         agent_key: The `key` of the agent, as in the list of agents.
+        is_interrupted: Whether the platform has ended the attempt, so its output may be partial.
     """
 
     state: str
@@ -90,6 +90,7 @@ class OutputLocation:
     has_output: bool
     numbers: list[int]
     agent_key: str | None = None
+    is_interrupted: bool = False
 
 
 class InstanceStates:
@@ -222,7 +223,7 @@ def locate_outputs(
         state = states.of(number)
         if state == "running":
             agent_id = registry.task_of_instance(name, number).agent_id
-            key: _Group = (state, (instances[number].attempt, agent_id, False, False))
+            key: _Group = (state, Whereabouts(instances[number].attempt, agent_id))
         elif number < job.info.count or states.is_decided(number):
             key = (state, latest.get(number, _NOWHERE))
         else:
@@ -232,9 +233,9 @@ def locate_outputs(
 
 
 def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> OutputLocation:
-    state, (attempt, agent_id, is_stored, has_output) = group
+    state, (attempt, agent_id, is_stored, has_output, is_interrupted) = group
     agent = registry.agents.get(agent_id)
-    if agent is not None and agent.state is AgentState.ACTIVE:
+    if agent is not None and agent.is_reachable:
         agent_state = "active"
     elif agent is not None:
         agent_state = "unreachable"
@@ -256,6 +257,7 @@ def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> Out
         has_output=has_output,
         numbers=numbers,
         agent_key=key,
+        is_interrupted=is_interrupted,
     )
 
 
@@ -272,6 +274,6 @@ def locate_attempt(
     for row in attempt_rows(registry, job, range(number, number + 1)):
         if row.attempt == attempt:
             has_output = row.reason is not EndReason.NEVER_STARTED
-            where = (attempt, row.agent_id, row.is_stored, has_output)
+            where = Whereabouts(attempt, row.agent_id, row.is_stored, has_output)
             return _location(registry, ("cancelled", where), [number])
     return None

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.records import AgentRecord, AgentState
 from trimast.master.registry.state import RegistryState
 from trimast.model.resources import Resources, total_scalars
@@ -69,10 +70,11 @@ def offered_resources(leader: LeaderState) -> dict[str, int]:
 
 
 def agent_state(agent: AgentRecord) -> str:
-    """Return the agent's state, or "draining" for an active agent that is being drained."""
-    if agent.drain is not None and agent.state is AgentState.ACTIVE:
-        return "draining"
-    return agent.state.value
+    """Return the agent's phase, as listings name it."""
+    phase = agent.phase
+    if phase in (AgentPhase.RETIRED, AgentPhase.GONE):
+        return AgentPhase.UNREACHABLE.value  # Scripts for release 1.0 wait for this.
+    return phase.value
 
 
 def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
@@ -82,7 +84,7 @@ def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
     def state_of(agent: AgentRecord) -> str:
         if leader is not None and agent.agent_id in leader.agents.stalled:
             return STALLED
-        if agent.state is AgentState.ACTIVE and leader is not None:
+        if agent.is_reachable and leader is not None:
             if agent.agent_id not in leader.agents.link_of:
                 return DISCONNECTED
             if agent.agent_id in short_of_space:

@@ -14,10 +14,12 @@ from trimast.master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
+    RecordAgentCopy,
     RecordAgentStall,
     RecordBrokenGpus,
     RemoveAgent,
     TrustAgent,
+    UpdateAgent,
 )
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch, RecordInternalError
@@ -27,6 +29,7 @@ from trimast.master.registry.frameworks import (
     RemoveFramework,
 )
 from trimast.master.registry.jobs.cron import RunCronJob, format_utc_time
+from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
@@ -140,7 +143,15 @@ def log_events(
             trusted = str(command.trusted.resources)
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "trusted", trusted[:DETAIL_MAX])]
         case MarkAgentUnreachable() | DrainAgent() | ConvertResources() | RecordBrokenGpus():
-            return [_agent_event(at, command)]
+            return [_agent_event(at, registry, command)]
+        case UpdateAgent(is_stopping=True):
+            return [LogEvent(*at, Subject.AGENT, command.agent_id, "stopping")]
+        case RecordAgentCopy():
+            address = command.address[:DETAIL_MAX]
+            return [LogEvent(*at, Subject.AGENT, command.agent_id, "copy refused", address)]
+        case MarkResultsLost():
+            detail = f"{len(command.lost)} on agent {command.agent_id}"
+            return [LogEvent(*at, Subject.JOB, command.job, "results lost", detail)]
         case RecordAgentStall():
             state = "stalled" if command.reason else "recovered"
             return [LogEvent(*at, Subject.AGENT, command.agent_id, state, command.reason)]
@@ -221,15 +232,21 @@ def _admitted(at: _At, agent: AgentRecord) -> LogEvent:
     detail = agent.info.hostname
     if agent.distrusted:
         detail += f", not trusted with {agent.distrusted}"
-    return LogEvent(*at, Subject.AGENT, agent.agent_id, "active", detail[:DETAIL_MAX])
+    state = "stopping" if agent.has_announced_stop else "active"
+    return LogEvent(*at, Subject.AGENT, agent.agent_id, state, detail[:DETAIL_MAX])
 
 
 def _agent_event(
-    at: _At, command: MarkAgentUnreachable | DrainAgent | ConvertResources | RecordBrokenGpus
+    at: _At,
+    registry: RegistryState,
+    command: MarkAgentUnreachable | DrainAgent | ConvertResources | RecordBrokenGpus,
 ) -> LogEvent:
     match command:
         case MarkAgentUnreachable():
             state = "unreachable"
+            agent = registry.agents.get(command.agent_id)
+            if agent is not None and agent.has_announced_stop:
+                state = "stopped"
             detail = ""
         case DrainAgent():
             state = "activated" if command.drain is None else "draining"

@@ -18,7 +18,7 @@ from trimast.master.views.events import LogEvent, Subject, log_events
 EVENTS_MAX: Final = 10_000
 FAILOVERS_MAX: Final = 50
 AGENT_CHANGES_MAX: Final = 1_000
-_AVAILABILITY: Final = ("draining", "activated", "unreachable", "removed")
+_AVAILABILITY: Final = ("draining", "activated", "stopped", "unreachable", "removed")
 
 
 class EventRing:

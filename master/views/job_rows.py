@@ -54,6 +54,7 @@ from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, ports_of, task_id_of
 from trimast.model.resources import milli_text
 from trimast.model.status import FailureKind
+from trimast.model.strings import pluralize
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +103,7 @@ class JobRow:
         is_cron: Whether the job starts runs on a schedule, each of which is a job.
         healthy: For a service, the number of instances that run and pass their check; else null.
         calls: The counts of its calls, or null if the job has no `calls`.
+        lost_results: The number of instances whose results a restart of a machine has destroyed.
     """
 
     name: JobName
@@ -128,6 +130,7 @@ class JobRow:
     is_cron: bool
     healthy: int | None
     calls: Calls | None
+    lost_results: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,6 +225,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         is_cron=job.schedule is not None,
         healthy=_number_healthy(registry, job) if info.policy.is_service else None,
         calls=count_calls(state, job),
+        lost_results=registry.jobs.count_lost(info.name),
     )
 
 
@@ -233,6 +237,10 @@ def _describe_state(registry: RegistryState, job: JobRecord) -> str:
         reasons.append(f"runs at {cron.schedule} ({cron.time_zone})")
     if failure is not None:
         reasons.append(failure.reason)
+    if lost := registry.jobs.count_lost(job.info.name):
+        reasons.append(f"a restart of a machine has destroyed {pluralize(lost, 'result')}")
+        if job.ended_at_ms is not None and not job.info.policy.is_at_most_once:
+            reasons.append(f"see: trimast job retry --lost {job.info.name}")
     return job.cancelled or job.held or "; ".join(filter(None, reasons))
 
 

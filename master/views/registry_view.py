@@ -9,7 +9,6 @@ from trimast.master.leader.presence import LinkStage
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import (
     AgentRecord,
-    AgentState,
     FrameworkRecord,
     FrameworkState,
     OperationRecord,
@@ -63,7 +62,7 @@ class RegistryView:
     @property
     def known_agents(self) -> list[AgentRecord]:
         """Agents that are not marked as unreachable."""
-        return [a for a in self.agents.values() if a.state is AgentState.ACTIVE]
+        return [a for a in self.agents.values() if a.is_reachable]
 
     def total_on(self, agent: AgentRecord) -> Resources:
         """Return all resources of the agent, including its reservations."""

@@ -6,7 +6,7 @@ The leader itself checks limits against current usage.
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 
-from trimast.master.registry.records import AgentState, RoleRecord
+from trimast.master.registry.records import RoleRecord
 from trimast.master.registry.roles import SetRoles
 from trimast.master.registry.state import RegistryState
 from trimast.model.framework import ancestor_roles
@@ -36,7 +36,7 @@ def validate_guarantees(registry: RegistryState, command: SetRoles) -> str | Non
 
 def _total_of_agents(registry: RegistryState) -> Resources:
     agents = registry.agents.values()
-    return total_scalars(a.info.resources for a in agents if a.state is AgentState.ACTIVE)
+    return total_scalars(a.info.resources for a in agents if a.is_reachable)
 
 
 def _guaranteed(roles: Mapping[str, RoleRecord]) -> Resources:

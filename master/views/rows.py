@@ -39,7 +39,8 @@ class AgentRow:
 
     Attributes:
         id: The id of the agent.
-        state: active, draining, short_of_space, stalled, disconnected or unreachable.
+        state: active, draining, short_of_space, stalled, disconnected, unreachable, stopping or
+            stopped.
         hostname: The name at which other machines reach it.
         http: The agent's `host:port`, or "" if it has no HTTP server.
         resources: Its resources, such as `cpus:8;mem:16000`.

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.surges import outgoing_task
-from trimast.master.registry.records import AgentState, TaskRecord
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.addresses import join_host_port
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
@@ -77,7 +77,7 @@ def _can_serve(registry: RegistryState, task: TaskRecord) -> bool:
     if task.info.health_check is not None and not (task.latest and task.latest.healthy):
         return False
     agent = registry.agents.get(task.agent_id)
-    return agent is not None and agent.state is AgentState.ACTIVE
+    return agent is not None and agent.rules.is_discoverable
 
 
 def services_of(registry: RegistryState) -> list[JobRecord]:

@@ -13,7 +13,7 @@ from trimast.master.registry.failovers import Reconnection, Reconnections, Recor
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.records import AgentState, FrameworkState
+from trimast.master.registry.records import FrameworkState
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import MarkTaskGone
 from trimast.model.agent_link import KillTask, Welcome
@@ -65,11 +65,7 @@ class Takeover:
         self._registry = registry
         self._record = begun
         self._agents = ExpectedClients(
-            {
-                a.agent_id: a.info.hostname
-                for a in registry.agents.values()
-                if a.state is AgentState.ACTIVE
-            }
+            {a.agent_id: a.info.hostname for a in registry.agents.values() if a.is_reachable}
         )
         self._frameworks = ExpectedClients(
             {

@@ -73,7 +73,7 @@ class Marker:
 
     Attributes:
         at_ms: Its time, in milliseconds since the Unix epoch.
-        kind: failover or handover; or draining, activated, unreachable or removed.
+        kind: failover or handover; or draining, activated, stopped, unreachable or removed.
         id: The id of the new leader, or of the agent.
     """
 

@@ -222,6 +222,23 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the agents of {{ $labels.cluster }} are unreachable."
           runbook_url: "docs/runbook.md#trimastmanyagentsgone"
+      - alert: TrimastAgentStopped
+        # A reboot takes less time.
+        expr: >
+          max by (cluster) (trimast_master_agents{state="stopped"}
+          and on (cluster, instance) trimast_log_has_leader == 1) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} agents of {{ $labels.cluster }} were shut down, and have not returned."
+          runbook_url: "docs/runbook.md#trimastagentstopped"
+      - alert: TrimastResultsLost
+        expr: max by (cluster) (trimast_master_jobs_with_lost_results) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} finished jobs of {{ $labels.cluster }} have lost results."
+          runbook_url: "docs/runbook.md#trimastresultslost"
       - alert: TrimastBrakeEngaged
         # The only agent of a cluster is left to TrimastAgentUnreachable.
         expr: >

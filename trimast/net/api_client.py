@@ -45,6 +45,8 @@ IDLE_MAX_S: Final = 30.0
 LEADERS_MAX: Final = 2
 """A write may be what crashed a leader, so it is sent to at most this many leaders."""
 PAGE_ITEMS: Final = 10_000
+ABSENT_AGENT_STATES: Final = ("unreachable", "stopped")
+"""The states of listed agents from which no response is to be expected."""
 
 Document = Any
 """Decoded JSON. The OpenAPI document of the masters describes it."""

@@ -66,6 +66,8 @@ class AgentSummary(TypedDict):
     unresponsive: int
     is_brake_engaged: bool
     distrusted: dict[str, str]
+    copies: NotRequired[list[CopiedAgent]]
+    successors: NotRequired[dict[str, str]]
 
 # trimast.master.api.sandbox_routes.AttemptFilePart
 class AttemptFilePart(TypedDict):
@@ -151,6 +153,13 @@ class ClusterSummary(TypedDict):
     paused_pools: dict[str, str]
     master_tokens: NotRequired[list[MasterToken]]
     master_identities: NotRequired[list[str]]
+    lost_results: NotRequired[dict[str, int]]
+
+# trimast.model.status.CopiedAgent
+class CopiedAgent(TypedDict):
+    id: str
+    address: str
+    copy_address: str
 
 # trimast.master.api.sandbox_routes.Directory
 class Directory(TypedDict):
@@ -394,6 +403,7 @@ class JobRow(TypedDict):
     is_cron: bool
     healthy: int | None
     calls: Calls | None
+    lost_results: NotRequired[int]
 
 # trimast.master.api.job_routes.JobStates
 class JobStates(TypedDict):
@@ -557,6 +567,7 @@ class OutputLocation(TypedDict):
     has_output: bool
     numbers: list[int]
     agent_key: NotRequired[str | None]
+    is_interrupted: NotRequired[bool]
 
 # trimast.master.api.job_routes.OutputLocations
 class OutputLocations(TypedDict):

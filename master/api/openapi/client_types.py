@@ -21,14 +21,16 @@ STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"accounts"},
     "AgentRow": {"key", "stall"},
-    "ClusterSummary": {"master_identities", "master_tokens"},
+    "AgentSummary": {"copies", "successors"},
+    "ClusterSummary": {"lost_results", "master_identities", "master_tokens"},
     "InstanceRow": {"agent_key"},
+    "JobRow": {"lost_results"},
     "KnownName": {"expires_at_ms"},
     "KnownToken": {"author", "digest", "login_ms"},
     "MasterStatus": {"can_commit", "impairment"},
     "MemberHealth": {"impairment"},
     "MissingAgent": {"stall"},
-    "OutputLocation": {"agent_key"},
+    "OutputLocation": {"agent_key", "is_interrupted"},
 }
 """The keys that masters of release 1.0.0 do not send, by class. They become `NotRequired`."""
 

@@ -10,7 +10,8 @@ from tests.harness.leader.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
-from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.agents import AdmitAgent, RecordAgentCopy
+from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.pool_records import PoolInfo, PoolMachine, PoolRecord
@@ -18,6 +19,7 @@ from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.views.events import LogEvent, Subject, log_events
 from trimast.master.views.history import EventRing
+from trimast.model.agent_link import StopAnnounced
 from trimast.model.ids import JobName
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -139,3 +141,25 @@ def test_a_backoff_is_an_event_of_the_command_that_caused_it(
     registry.pool_machines[agent_id] = PoolMachine(agent_id, "cpu", info.shape_of(agent_id), 0, 0)
     events = log_events(registry, 1, entry, APPLIED)
     assert [event.state for event in events if event.subject is Subject.POOL] == states
+
+
+def test_an_agent_that_has_announced_its_stop_is_not_called_unreachable() -> None:
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1")
+    cluster.feed(StopAnnounced(cluster.leader.state.agents.link_of[agent_id].link_id))
+    cluster.disconnect(agent_id)
+    cluster.wait(2_000)
+    assert story_of(cluster)[2:] == ["agent a1 stopping", "agent a1 stopped"]
+
+
+def test_refused_copies_and_lost_results_are_events() -> None:
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1")
+    name = cluster.submit()
+    cluster.decide(RecordAgentCopy(agent_id, "clone:5051"))
+    job_index = cluster.registry.jobs.records[name].index
+    cluster.decide(MarkResultsLost(agent_id, name, job_index, lost=((0, 0),)))
+    assert story_of(cluster)[-2:] == [
+        "agent a1 copy refused clone:5051",
+        "job job results lost 1 on agent a1",
+    ]

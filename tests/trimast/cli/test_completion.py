@@ -33,7 +33,7 @@ def test_commands_and_options_are_completed() -> None:
 
 def test_subcommands_for_masters_and_agents_are_completed() -> None:
     assert completed("trimast master re") == ["remove", "replace"]
-    assert completed("trimast agent r") == ["release-brake", "remove", "run"]
+    assert completed("trimast agent r") == ["release-brake", "remove", "reset", "run"]
     assert completed("trimast agent drain ") == []
 
 

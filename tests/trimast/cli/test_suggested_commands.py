@@ -14,6 +14,7 @@ from trimast.model.identity import IdentityKind
 GUIDES = (
     "runbook",
     "deploying",
+    "machine-images",
     "kubernetes",
     "operating",
     "changing-masters",

@@ -11,7 +11,7 @@ from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import pluralize, printable
-from trimast.net.api_client import ApiClient, Document, quote_name
+from trimast.net.api_client import ABSENT_AGENT_STATES, ApiClient, Document, quote_name
 from trimast.net.responses import AgentDetails, AgentRow, Brake, Trust
 
 OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted", "stall")
@@ -23,7 +23,7 @@ COLUMNS = (
 
 @click.command()
 @masters_options
-@click.option("--state", help="Only agents in this state, such as active or unreachable.")
+@click.option("--state", help="Only agents in this state, such as active, stopped or unreachable.")
 @click.option(
     "--label", "labels", multiple=True, metavar="KEY[=VALUE]", help="Only with this attribute."
 )
@@ -113,7 +113,7 @@ def activate(agent: str, target: Target) -> None:
 @click.argument("agent_id", shell_complete=complete_agent)
 @masters_options
 def remove(agent_id: str, target: Target) -> None:
-    """Remove an unreachable agent permanently.
+    """Remove an unreachable or stopped agent permanently.
 
     Its tasks are reported as gone, and job instances are rescheduled on other agents.
     """
@@ -180,7 +180,7 @@ def trust(agent_id: str, resources: str, attributes: str, target: Target) -> Non
 def _resolve(api: ApiClient, agent: str) -> str:
     """Return the id of the agent with this id or host name."""
     rows: list[AgentRow] = list(api.list("/v1/agents", name=agent))
-    ids = [row["id"] for row in rows if row["state"] != "unreachable" or len(rows) == 1]
+    ids = [row["id"] for row in rows if row["state"] not in ABSENT_AGENT_STATES or len(rows) == 1]
     if len(ids) > 1:
         raise InvalidUsage(f"{agent} has several agents; choose one: {', '.join(ids)}")
     if not ids:

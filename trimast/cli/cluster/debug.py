@@ -18,6 +18,7 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.machines.directories import machine
 from trimast.model.status import RECENT_LOG_PATH
+from trimast.net.api_client import ABSENT_AGENT_STATES
 from trimast.net.http_peer import HttpPeer
 from trimast.net.master_locator import MASTER_STATUS_PATH
 from trimast.net.responses import AgentRow, JobRow
@@ -110,7 +111,7 @@ class Bundle:
         elif (agents := self._attempt("agents.json", _list, masters, "/v1/agents", {})) is not None:
             self._add_json("agents.json", agents)
             # Agents that have lost their connection are the most interesting ones.
-            order = {"disconnected": 0, "unreachable": 2}
+            order = {"disconnected": 0} | dict.fromkeys(ABSENT_AGENT_STATES, 2)
             for agent in sorted(agents, key=lambda row: order.get(row["state"], 1))[:agents_max]:
                 peer = masters.agent_at(agent["http"], agent.get("key"))
                 name = agent["id"].replace("/", "_")

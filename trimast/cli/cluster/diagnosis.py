@@ -19,6 +19,7 @@ from trimast.model.status import (
     failure_tolerance,
     majority_of,
 )
+from trimast.model.strings import pluralize
 from trimast.model.token_limits import validate_token_limits
 from trimast.model.units import format_duration
 
@@ -390,9 +391,21 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             remedy,
         )
     for agent in agents.missing[:NAMED_MAX]:
-        yield _missing_agent_problem(agent, is_local=is_local)
+        if successor := agents.successors.get(agent.id):
+            yield Problem(
+                f"agent {agent.id} is {agent.state}, and agent {successor} has its address",
+                f"if the machine was reinstalled: trimast agent remove {agent.id}",
+            )
+        else:
+            yield _missing_agent_problem(agent, is_local=is_local)
+    for copied in agents.copies[:NAMED_MAX]:
+        yield Problem(
+            f"agent {copied.id} at {copied.address} has a copy at {copied.copy_address}, which was "
+            "refused",
+            "on the copy: trimast join",
+        )
     states = Counter(agents.states)
-    absent = states["disconnected"] + states["unreachable"]
+    absent = states["disconnected"] + states["unreachable"] + states["stopped"]
     impaired = states["stalled"] + states["short_of_space"]
     if absent + impaired > NAMED_MAX:
         what = "accept no tasks" if impaired else "are not connected"
@@ -433,6 +446,16 @@ def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:
 
 def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     jobs = summary.jobs
+    for name, count in list(summary.lost_results.items())[:NAMED_MAX]:
+        yield Problem(
+            f"job {name} has lost {pluralize(count, 'result')} in a restart of a machine",
+            f"trimast job retry --lost {name}; if it must not run again: trimast job forget {name}",
+        )
+    if len(summary.lost_results) > NAMED_MAX:
+        yield Problem(
+            f"{len(summary.lost_results)} jobs in total have lost results",
+            "trimast jobs --completed --json",
+        )
     for job in jobs.failing[:NAMED_MAX]:
         kind = "cron job" if job.kind is FailureKind.CRON else "service"
         yield Problem(

@@ -19,6 +19,7 @@ from trimast.jobs.errors import ResultsMissing
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize, printable_lines
+from trimast.net.api_client import ABSENT_AGENT_STATES
 from trimast.net.responses import AgentRow, JobDetails, JobRow
 from trimast.output.agent_client import ConnectionPool
 from trimast.output.errors import ReadError
@@ -258,7 +259,7 @@ class _Follower:
         if tail is None or tail.output.reader.attempts != reader.attempts:
             if tail is not None:
                 agents: Iterator[AgentRow] = self._client.api.list("/v1/agents", name=tail.agent_id)
-                if any(row["state"] != "unreachable" for row in agents):
+                if any(row["state"] not in ABSENT_AGENT_STATES for row in agents):
                     self._copy(tail)
                 self._write(tail, b"", is_last=True)
                 if file.path == next(iter(self._targets)):

@@ -13,7 +13,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.task_lifecycle import TERMINAL_STATES
-from trimast.net.api_client import WAIT_MS, ApiClient
+from trimast.net.api_client import ABSENT_AGENT_STATES, WAIT_MS, ApiClient
 from trimast.net.errors import Conflict, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import AgentRow, JobRow, TaskRow
@@ -130,8 +130,11 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
             raise NotStarted(name, number)
         return None
     agents: list[AgentRow] = _list(masters, "/v1/agents", name=row["agent_id"])
-    agent_state = agents[0]["state"] if agents else "removed"
-    if agent_state not in ("removed", "unreachable"):
+    if not agents:
+        agent_state = "removed"
+    elif agents[0]["state"] in ABSENT_AGENT_STATES:
+        agent_state = "unreachable"
+    else:
         agent_state = "active"
     return found.job, Location(
         "cancelled",  # A later attempt has superseded this one.

@@ -30,5 +30,7 @@ def find_reader(
     agent = AgentClient(peer, pool)
     found = locate_attempt(masters, launch.task_id, launch.framework_id)
     if found is None:
-        return launch, Reader(agent=agent, agent_id=peer.address, launch=launch)
+        return launch, Reader(
+            agent=agent, agent_id=peer.address, launch=launch, may_be_partial=True
+        )
     return launch, replace(reader_for(*found), agent=agent, launch=launch)

@@ -45,7 +45,7 @@ export function agentOperations({ id, state, tasks }) {
   return [{
     title: "Drain", danger: true, command: `trimast agent drain ${quoted(id)}`, request: { path: `${path}/drain` },
     effect: `It takes no new tasks, and instances of jobs move to other agents. It has ${tasks} tasks now.`,
-  }, state === "unreachable" && {
+  }, ["unreachable", "stopped"].includes(state) && {
     title: "Remove", danger: true, command: `trimast agent remove ${quoted(id)}`, request: { method: "DELETE", path },
     effect: `Remove the agent only if it will never return. Its ${tasks} tasks are reported as gone, and jobs reschedule their instances.`,
   }];

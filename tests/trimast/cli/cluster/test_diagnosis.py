@@ -5,12 +5,13 @@ from typing import Any
 
 import pytest
 
-from trimast.cli.cluster.diagnosis import Diagnosis, diagnose
+from trimast.cli.cluster.diagnosis import NAMED_MAX, Diagnosis, diagnose
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
 from trimast.model.status import (
     AgentSummary,
     BackupSummary,
     ClusterSummary,
+    CopiedAgent,
     FailingJob,
     FailureKind,
     JobSummary,
@@ -224,3 +225,25 @@ def test_an_agent_with_untrusted_claims_is_a_problem() -> None:
 def test_a_machine_with_the_keys_of_a_master_must_be_a_member() -> None:
     [found] = diagnose(reports(), replace(SUMMARY, master_identities=[*IDS, "m6"]), 0).problems
     assert "trimast revoke master m6" in found.remedy
+
+
+def test_a_refused_copy_is_named_with_both_addresses() -> None:
+    agents = replace(AGENTS, copies=[CopiedAgent("a1", "original:5051", "clone:5051")])
+    [found] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    assert "a1 at original:5051 has a copy at clone:5051" in found.problem
+    assert found.remedy == "on the copy: trimast join"
+
+
+def test_the_former_agent_of_a_reinstalled_machine_is_to_be_removed() -> None:
+    missing = [MissingAgent("a1", "host", "unreachable")]
+    agents = replace(AGENTS, missing=missing, successors={"a1": "a2"})
+    [found] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    assert found.remedy.endswith("trimast agent remove a1")
+
+
+def test_a_few_jobs_with_lost_results_are_named_and_all_are_counted() -> None:
+    lost = {f"job{number}": 2 for number in range(27)}
+    problems = diagnose(reports(), replace(SUMMARY, lost_results=lost), 0).problems
+    assert problems[0].remedy.startswith("trimast job retry --lost job0;")
+    assert problems[-1].problem == "27 jobs in total have lost results"
+    assert len(problems) == NAMED_MAX + 1
