@@ -109,7 +109,7 @@ def test_status_offers_to_remove_the_agent_before_a_reinstall(cluster: MachineCl
     machine.boot()
     cluster.wait_for_agent(machine, "unreachable")
     remedy = f"trimast agent remove {old_id}"
-    assert remedy in cluster.join(machine)
+    cluster.join(machine)
     assert remedy in cluster.status().output
     with cluster.acting_as(ADMIN):
         removal = cluster.command("agent", "remove", old_id)

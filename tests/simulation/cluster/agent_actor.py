@@ -13,8 +13,8 @@ from trimast.agent.core.records import AgentRegistered, Record
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.state import AgentRules
 from trimast.agent.server.link_codec import message_to_protos, order_from_proto
-from trimast.model.agent import AgentInfo
-from trimast.model.agent_link import DiskSpace, Hello, Inventory, LinkId, Pong, Stall, StatusReports
+from trimast.model.agent import NO_INCARNATION, AgentInfo, Incarnation
+from trimast.model.agent_link import AgentMessage, LinkId
 from trimast.model.attributes import Attribute
 from trimast.model.resources import Resources
 from trimast.protos.trimast.v1 import agent_link_pb2
@@ -40,7 +40,7 @@ class Stamps:
         return self.world.now_ms
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, slots=True)
 class AgentActor:
     """A simulated agent.
 
@@ -68,6 +68,7 @@ class AgentActor:
     is_up: bool = False
     crashes: int = 0
     boot_id: str = "boot"
+    incarnation: Incarnation = NO_INCARNATION
     store_fails_until_ms: int = 0
     disk: Gate = field(default_factory=Gate)
     launcher: Gate = field(default_factory=Gate)
@@ -90,7 +91,7 @@ class AgentActor:
         info = AgentInfo(
             self.name, 5051, self.total, boot_id=self.boot_id, attributes=self.attributes
         )
-        state, effects = recover(list(self._disk), self.rules, info)
+        state, effects = recover(list(self._disk), self.rules, info, self.incarnation)
         self._agent = Agent(state, Stamps(self.world))
         self.is_up = True
         self.processes.agent_connects()
@@ -191,7 +192,7 @@ class AgentActor:
                 self.dial(self, effect.epoch_min)
             case fx.CloseLink():
                 self._feed_later(ev.LinkClosed(effect.link_id, effect.reason))
-            case Hello() | Inventory() | StatusReports() | Pong() | Stall() | DiskSpace():
+            case _ if isinstance(effect, AgentMessage):
                 for message in message_to_protos(effect):
                     self._send(message)
             case _:

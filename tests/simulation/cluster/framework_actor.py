@@ -53,6 +53,7 @@ class FrameworkActor:
     has_whims: bool = True
     role: str | None = None
     failover_timeout_s: float = 600.0
+    refuse_s: float = 0.1
     kills: int = 0
     used: deque[Offer] = field(default_factory=lambda: deque(maxlen=10))
     _stream: int = 0
@@ -102,7 +103,7 @@ class FrameworkActor:
     def _respond(self, offer: Offer) -> None:
         call = Call(type=Call.ACCEPT)
         call.accept.offer_ids.add(value=offer.offer_id)
-        call.accept.filters.refuse_seconds = 0.1
+        call.accept.filters.refuse_seconds = self.refuse_s
         left = offer.resources
         operation = call.accept.operations.add(type=mesos_pb2.Offer.Operation.LAUNCH)
         while left.covers(NEEDS) and self._missing > 0:

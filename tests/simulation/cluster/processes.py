@@ -127,12 +127,14 @@ class Processes:
         self._watched.clear()
         self._lives += 1
 
-    def reboot(self) -> None:
-        """Restart the machine: tasks and all knowledge about them are gone."""
+    def reboot(self, *, keeps_exits: bool = False) -> None:
+        """Restart the machine. Its tasks are gone, but the records of exits may be on the disk."""
         self.agent_died()
         self.running.clear()
         self.next_of.clear()
-        self._pids.clear()
+        self._pids = {
+            launch: pid for launch, pid in self._pids.items() if keeps_exits and launch in self.ends
+        }
 
     def _watch(self, launch: Launch) -> None:
         pid = self._pids[launch]

@@ -1,11 +1,7 @@
 """A simulated cluster whose faults a test chooses."""
 
-from collections.abc import Callable
-
 from tests.simulation.cluster.story import Story
 from trimast.model.task_lifecycle import TaskState
-
-Condition = Callable[[], bool]
 
 
 class Stage(Story):
@@ -18,15 +14,6 @@ class Stage(Story):
         self.framework.has_whims = False
         for agent in self.agents:
             agent.processes.last_forever = True
-
-    def until(self, condition: Condition, within_ms: int = 20_000) -> None:
-        end_ms = self.world.now_ms + within_ms
-        while not condition():
-            assert self.world.now_ms < end_ms, f"not within {within_ms} ms"
-            self.wait(10)
-
-    def wait(self, for_ms: int) -> None:
-        self.world.run_until(self.world.now_ms + for_ms)
 
     def until_all(self, state: TaskState, within_ms: int = 20_000) -> None:
         states = self.framework.states

@@ -1,6 +1,6 @@
 """One simulated run: masters, agents and a framework; faults at first, and none at the end."""
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from random import Random
 
@@ -75,6 +75,15 @@ class Story:
         self.world.check = self._check
         self.masters.elect()
         self._dial_framework(self.framework)
+
+    def until(self, condition: Callable[[], object], within_ms: int = 20_000) -> None:
+        end_ms = self.world.now_ms + within_ms
+        while not condition():
+            assert self.world.now_ms < end_ms, f"seed {self.seed}: not within {within_ms} ms"
+            self.wait(10)
+
+    def wait(self, for_ms: int) -> None:
+        self.world.run_until(self.world.now_ms + for_ms)
 
     def _some_masters(self) -> Masters:
         return Masters(self.world, self, bugs=self.bugs)

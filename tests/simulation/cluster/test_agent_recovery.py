@@ -70,7 +70,7 @@ def test_44_reboot() -> None:
     agent.processes.reboot()
     agent.boot_id = "another boot"
     agent.begin()
-    stage.until_all(TaskState.LOST)
+    stage.until_all(TaskState.GONE)
     assert len(stage.masters.registry_log.state.agents) == 2, "there is no third one"
 
 
@@ -142,7 +142,7 @@ def test_53_multiple_slaves() -> None:
     agent.processes.reboot()
     agent.boot_id = "another boot"
     agent.begin()
-    stage.until(lambda: TaskState.LOST in stage.framework.states.values())
+    stage.until(lambda: TaskState.GONE in stage.framework.states.values())
     stage.wait(5_000)
     assert untouched <= set(other.processes.running)
 

@@ -15,6 +15,7 @@ from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.jobs import stops as stopping_by_leader
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs import lifecycle, reports
+from trimast.master.registry.jobs.attempts import Blame, EndReason
 from trimast.master.registry.jobs.lifecycle import AttemptOutcome
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.outcome import Outcome
@@ -76,6 +77,7 @@ def losses_are_failures(patch: pytest.MonkeyPatch) -> None:
         dict.fromkeys(lifecycle._OUTCOMES, AttemptOutcome.FAILED) | lifecycle._OUTCOMES,
     )
     patch.setattr(lifecycle, "LOSSES_MAX", 0)
+    patch.setattr(lifecycle, "BLAME", dict.fromkeys(EndReason, Blame.TASK))
 
 
 def promises_do_not_count(patch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,1 @@
+"""Simulated clusters whose machines reboot, lose power, stop and are cloned."""
