@@ -3,7 +3,10 @@
 from pathlib import Path
 from typing import Final
 
+from trimast.master.registry.agent_lifecycle import LIFECYCLE, AgentPhase
+from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.lifecycle import (
+    LOSSES_MAX,
     AttemptOutcome,
     FinishedAttempt,
     Result,
@@ -25,10 +28,19 @@ _ENDS: Final = {
     AttemptOutcome.LOST: "It did not start, or its agent was lost",
     AttemptOutcome.INVALID: "The agent refused the task as invalid",
 }
+_PHASES: Final = {
+    AgentPhase.ACTIVE: "It is in service",
+    AgentPhase.DRAINING: "An operator moves its work away",
+    AgentPhase.STOPPING: "It has announced its exit, and terminates its tasks",
+    AgentPhase.STOPPED: "It has exited as announced",
+    AgentPhase.UNREACHABLE: "It has not responded in time; its tasks may still run",
+    AgentPhase.RETIRED: "It was drained, and has been switched off",
+    AgentPhase.GONE: "It was removed, and is about to be forgotten",
+}
 
 
 def states_page() -> str:
-    return f"""# States of tasks and instances
+    return f"""# States of tasks, instances and agents
 
 This page is the reference of state transitions, for users and for developers of frameworks.
 
@@ -67,7 +79,29 @@ failure, while a service is restarted.
 
 An invalid task also affects the whole job; see
 [what happens when an instance ends](jobs.md#what-happens-when-an-instance-ends).
+
+## Agents
+
+The phase of an agent decides whether it gets new tasks, whether service discovery lists its
+instances, whether its silence can count for [the brake](agents.md#the-brake), and whether
+`trimast status` reports a problem if it does not work.
+
+| phase | meaning | new tasks | discovery | brake | reported |
+| --- | --- | --- | --- | --- | --- |
+{_agent_rows()}
+
+An agent that returns is active again, or draining if it was drained. `trimast agents` shows retired
+and gone agents as `unreachable`. It also shows what only the leader knows: that an agent is
+`disconnected`, `stalled` or `short_of_space`. Such an agent gets no new tasks in any phase.
 """
+
+
+def _agent_rows() -> str:
+    rows = []
+    for phase in AgentPhase:
+        cells = " | ".join("yes" if holds else "no" for holds in LIFECYCLE[phase])
+        rows.append(f"| `{phase}` | {_PHASES[phase]} | {cells} |")
+    return "\n".join(rows)
 
 
 def _task_arrows() -> str:
@@ -90,14 +124,20 @@ def _instance_rows() -> str:
     rows = [_row(text, Instance(0), end) for end, text in _ENDS.items()]
     again = Instance(0, failures=1)
     rows.insert(2, _row("It failed again", again, AttemptOutcome.FAILED))
+    lost = AttemptOutcome.LOST
+    unlucky = Instance(0, losses=LOSSES_MAX - 1)
+    rows.append(_row(f"It lost {LOSSES_MAX} agents in a row", unlucky, lost, EndReason.LOST))
+    rows.append(_row("Its machine was shut down", Instance(0), lost, EndReason.AGENT_STOPPED))
     moved = Instance(0, stopping=StopReason.DRAINED)
     return "\n".join(
         [*rows, _row("The masters stopped it to move it", moved, AttemptOutcome.KILLED)]
     )
 
 
-def _row(text: str, instance: Instance, end: AttemptOutcome) -> str:
-    ended = FinishedAttempt(end, AgentId("a1"), ran_ms=10, at_ms=0)
+def _row(
+    text: str, instance: Instance, end: AttemptOutcome, reason: EndReason | None = None
+) -> str:
+    ended = FinishedAttempt(end, AgentId("a1"), ran_ms=10, at_ms=0, reason=reason)
     steps = [next_step(job, 0, instance, ended) for job in (_BATCH, _SERVICE)]
     return f"| {text} | {' | '.join(map(_step, steps))} |"
 
@@ -105,7 +145,7 @@ def _row(text: str, instance: Instance, end: AttemptOutcome) -> str:
 def _step(step: Instance | Result) -> str:
     if isinstance(step, Result):
         return f"**{step.name.lower()}**"
-    later = "with backoff" if step.failures else "after a second"
+    later = "with backoff" if step.failures or step.losses else "after a second"
     when = later if step.not_before_ms else "at once"
     return f"starts again {when}{', on another agent if possible' if step.avoid else ''}"
 

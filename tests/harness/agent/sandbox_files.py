@@ -3,11 +3,13 @@
 import asyncio
 import os
 import threading
+from collections.abc import Callable
 from pathlib import Path
 
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
+from trimast.agent.sandbox.checksums import Integrity
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 
@@ -22,10 +24,14 @@ def make_deep(root: Path, depth: int) -> None:
     os.close(here)
 
 
-def get_file(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
+def get_file(
+    boxes: Sandboxes,
+    path: str,
+    verify: Callable[[Path], Integrity] = lambda _sandbox: Integrity.INTACT,
+) -> tuple[int, bytes]:
     async def ask() -> tuple[int, bytes]:
         app = web.Application()
-        OutputRoutes(boxes, threading.Lock()).mount(app)
+        OutputRoutes(boxes, threading.Lock(), verify=verify).mount(app)
         async with TestClient(TestServer(app)) as client, client.get(path) as response:
             return response.status, await response.read()
 
