@@ -49,6 +49,7 @@ from trimast.agent.server.core_failure import FailureHistory, restart_process
 from trimast.agent.server.disk_space import FREE_INODES_MIN, DiskSpaceMonitor
 from trimast.agent.server.effects import EffectPerformer
 from trimast.agent.server.journal import JournalUnusable, JournalWriter
+from trimast.agent.server.late_sigterm import hold_of_exit_s
 from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
 from trimast.agent.server.routes import add_routes
@@ -83,8 +84,6 @@ log = structlog.get_logger()
 LOOP_WATCH_S: Final = 0.5
 CANNOT_START: Final = 1
 KILLED_TWICE: Final = 130
-SIGTERM_WAIT_S: Final = 1.0
-"""Slurm may signal the tasks a moment before their agent. Their exits then belong to its stop."""
 
 
 async def run_agent(config: AgentConfig) -> int:
@@ -473,8 +472,9 @@ class RunningAgent:
         if task.key.framework_id == JOBS:
             sandbox = self._sandbox_of(task)
             self._result_checker.record_soon(sandbox, is_service=task.metadata.is_service)
-        if self._config.on_sigterm == STOP_TASKS and task.kill is None and _is_by_sigterm(event):
-            asyncio.get_running_loop().call_later(SIGTERM_WAIT_S, self.submit, event)
+        may_be_stop = self._config.on_sigterm == STOP_TASKS and task.kill is None
+        if may_be_stop and isinstance(event, ev.ProcessExited):
+            asyncio.get_running_loop().call_later(hold_of_exit_s(event), self.submit, event)
         else:
             self.submit(event)
 
@@ -517,12 +517,6 @@ class RunningAgent:
             )
         except OSError as error:
             log.error("ready_file_not_written", path=str(path), error=str(error))
-
-
-def _is_by_sigterm(event: ev.AgentEvent) -> bool:
-    if not isinstance(event, ev.ProcessExited):
-        return False
-    return event.signal == signal.SIGTERM or event.exit_code == 128 + signal.SIGTERM
 
 
 def _stop_on_signals(agent: RunningAgent, config: AgentConfig) -> None:
