@@ -29,7 +29,8 @@ address=${POOL_ADDRESS:-$(hostname)}
 # Without cgroups of their own, the tasks stay within the limits of the allocation.
 "$POOL_PYTHON" -P -m trimast.cli agent run --work-dir "$dir/work" --isolation process \
     --on-sigterm stop --stop-grace-ms 20000 --http-port 0 --hostname "$address" --http-host "${POOL_ADDRESS:-0.0.0.0}" &
-trap 'kill -USR1 $!' TERM
+# A second signal must not end the wait: Slurm kills all processes when this script exits.
+trap 'trap "" TERM; kill -USR1 $!' TERM
 wait $! || wait $!
 rm -rf "$dir"
 SCRIPT
