@@ -14,9 +14,11 @@ from typing import Any
 
 import pytest
 
+from tests.harness.cluster.interrupted_job import InterruptedJob
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.conditions import eventually
+from tests.harness.faults.dead_machine import kill_tasks_under
 from tests.harness.programs.slurm import start_slurm
 from trimast import hooks
 
@@ -181,3 +183,48 @@ def test_a_machine_is_kept_for_its_results_and_released_when_it_dies(
     assert eventually(lambda: not pool_of(local)["machines"], within_s=90)
     assert "results of these jobs are lost: one" in local("events", "--no-follow")
     assert not pid_file.parent.exists()
+
+
+@pytest.mark.parametrize("tracking", ["cgroup", "linuxproc"])
+def test_an_allocation_that_reaches_its_time_limit_is_replaced_at_once(
+    cluster: JoinedCluster, shared: Path, tracking: str
+) -> None:
+    with start_slurm(shared / "slurm", tracking=tracking) as slurm:
+        variables = (f"--env=SLURM_CONF={slurm.configuration}", "--env=POOL_ADDRESS=127.0.0.1")
+        set_pool(cluster.run, shared, "slurm", "--max=1", "--boot-timeout=12h", *variables)
+        job = InterruptedJob(cluster.run, shared / "job")
+        [allocation] = slurm.run("squeue", "-ho", "%A").split()
+        slurm.run("scontrol", "update", f"JobId={allocation}", "EndTime=now+1")
+        assert eventually(lambda: bool(slurm.run("squeue", "-h", "--states=TIMEOUT")), within_s=90)
+        job.assert_rescheduled_once("agent_stopped")
+        assert job.has_saved
+        assert "its agent has stopped" in cluster.run("events", "--no-follow")
+
+
+def test_a_second_signal_from_slurm_does_not_end_the_grace_period(local: Run, shared: Path) -> None:
+    with start_slurm(shared / "slurm", tracking="cgroup") as slurm:
+        set_pool(local, shared, "slurm", "--max=1", f"--env=SLURM_CONF={slurm.configuration}")
+        job = InterruptedJob(local, shared / "job")
+        slurm.run("scancel", "--me", "--batch", "--signal=TERM")
+        assert eventually(job.has_begun_saving)
+        slurm.run("scancel", "--me")
+        assert eventually(lambda: job.has_saved, within_s=15)
+        job.assert_rescheduled_once("agent_stopped")
+
+
+def test_the_only_machine_of_a_pool_is_replaced_when_it_dies(
+    cluster: JoinedCluster, shared: Path
+) -> None:
+    set_pool(cluster.run, shared, "local", "--max=1", "--boot-timeout=12h")
+    starts = shared / "starts"
+    starts.touch()
+    starts.chmod(0o666)
+    script = f"echo started >>{starts}; exec sleep 600"
+    cluster.run("submit", "--service", "--name", "web", "--", "sh", "-c", script)
+    assert eventually(lambda: starts.read_text().count("started") == 1)
+    [pid_file] = shared.glob("pool/cpu-*/pid")
+    os.kill(int(pid_file.read_text()), signal.SIGKILL)
+    kill_tasks_under(pid_file.parent)
+    is_replaced = eventually(lambda: starts.read_text().count("started") == 2, within_s=45)
+    assert is_replaced, cluster.run("events", "--no-follow")
+    assert eventually(lambda: not pid_file.parent.exists())

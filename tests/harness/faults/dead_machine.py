@@ -12,6 +12,11 @@ def kill_machine(cluster: ClusterFile, sandbox: Path) -> None:
     """Kill the agent that has this sandbox, its launcher and all its tasks."""
     name = sandbox.relative_to(cluster.directory).parts[0]
     kill_member(cluster, name)
+    kill_tasks_under(cluster.directory / name)
+
+
+def kill_tasks_under(directory: Path) -> None:
+    """Kill the launcher and the tasks of a dead agent."""
     for find in (keepers_under, launchers_under, tasks_left_under):
-        for process in find(cluster.directory / name):
+        for process in find(directory):
             send(process, signal.SIGKILL)

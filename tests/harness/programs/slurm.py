@@ -7,7 +7,7 @@ import os
 import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.harness.conditions import eventually
@@ -24,7 +24,7 @@ StateSaveLocation={directory}/state
 SlurmdSpoolDir={directory}/spool
 SlurmctldPidFile={directory}/slurmctld.pid
 SlurmdPidFile={directory}/slurmd.pid
-ProctrackType=proctrack/linuxproc
+ProctrackType=proctrack/{tracking}
 TaskPlugin=task/none
 MpiDefault=none
 SelectType=select/cons_tres
@@ -49,11 +49,14 @@ class Slurm:
 
 
 @contextmanager
-def start_slurm(directory: Path) -> Iterator[Slurm]:
+def start_slurm(directory: Path, *, tracking: str = "linuxproc") -> Iterator[Slurm]:
+    """Run Slurm, which finds the processes of a job by `tracking`: linuxproc or cgroup."""
     for name in ("state", "spool"):
         (directory / name).mkdir(parents=True)
     slurm, host = Slurm(directory), socket.gethostname().partition(".")[0]
-    slurm.configuration.write_text(CONFIGURATION.format(host=host, directory=directory))
+    configuration = CONFIGURATION.format(host=host, directory=directory, tracking=tracking)
+    slurm.configuration.write_text(configuration)
+    (directory / "cgroup.conf").write_text("CgroupPlugin=autodetect\n")
     (directory / "munge.key").touch(0o600)
     (directory / "munge.key").write_bytes(os.urandom(64))
     files = (f"--{name}-file={directory}/munge.{name}" for name in ("key", "pid", "seed"))
@@ -77,3 +80,5 @@ def start_slurm(directory: Path) -> Iterator[Slurm]:
         for daemon in reversed(daemons):
             daemon.terminate()
             daemon.wait()
+        with suppress(OSError):
+            os.rmdir(f"/sys/fs/cgroup/freezer/slurm_{host}")
