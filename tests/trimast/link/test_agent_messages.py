@@ -37,6 +37,8 @@ MESSAGES: Final[list[agent_link.AgentMessage]] = [
     agent_link.Inventory(LINK, (HeldTask(*KEY, 7),)),
     agent_link.Pong(LINK, (agent_link.TaskSample(KEY.task_id, CallCounts(1, 2), 0),)),
     agent_link.Goodbye(LINK),
+    agent_link.StopAnnounced(LINK),
+    agent_link.ResultsVerified(LINK, (0, 7)),
     agent_link.MessageFromExecutor(LINK, KEY.framework_id, ExecutorId("x"), b"data"),
     agent_link.ExecutorExited(LINK, KEY.framework_id, ExecutorId("x"), 256),
     agent_link.VolumesDestroyed(LINK, (HeldVolume("web", "v", 1),)),
