@@ -219,7 +219,7 @@ class DrainAgent(Command):
     def since(self) -> int:
         if self.drain is not None and self.drain.grace_max_ms is not None:
             return 2
-        return 1
+        return self.SINCE
 
 
 class RecordBrokenGpus(Command):
