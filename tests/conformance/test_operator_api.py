@@ -241,9 +241,11 @@ def test_a_watcher_receives_the_state_and_then_events(served: Served) -> None:
         shown = updated["framework_updated"]["framework"]["framework_info"]
         assert shown["name"] == "renamed"
         await again.call("TEARDOWN")
-        removed = await stream.event("FRAMEWORK_REMOVED", master_pb2.Event)
-        removed_info = removed["framework_removed"]["framework_info"]
-        assert removed_info["id"]["value"] == framework.framework_id
+        # The framework of an earlier test may reach its failover timeout meanwhile.
+        removed_id = ""
+        while removed_id != framework.framework_id:
+            removed = await stream.event("FRAMEWORK_REMOVED", master_pb2.Event)
+            removed_id = removed["framework_removed"]["framework_info"]["id"]["value"]
         assert agent["agent_info"]["id"] == offer["agent_id"]
 
     served.run(story)
