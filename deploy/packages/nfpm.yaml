@@ -30,14 +30,18 @@ contents:
   - {src: deploy/systemd/trimast-master.service, dst: /usr/lib/systemd/system/trimast-master.service}
   - {src: deploy/systemd/trimast-agent.service, dst: /usr/lib/systemd/system/trimast-agent.service}
   - {dst: /etc/trimast, type: dir, file_info: {mode: 0755}}
-  - src: deploy/systemd/master.env.example
+  # The Debian package has no configuration files, so that dpkg never asks about one. rpm asks nothing, but it would
+  # rename the files of release 1.0 if they were missing here.
+  - src: deploy/packages/unit.env
     dst: /etc/trimast/master.env
     type: config|noreplace
-    file_info: {mode: 0640}
-  - src: deploy/systemd/agent.env.example
+    file_info: {mode: 0600}
+    packager: rpm
+  - src: deploy/packages/unit.env
     dst: /etc/trimast/agent.env
     type: config|noreplace
     file_info: {mode: 0600}
+    packager: rpm
 scripts:
   postinstall: deploy/packages/scripts/postinstall.sh
   preremove: deploy/packages/scripts/preremove.sh

@@ -14,7 +14,6 @@ from trimast.model.version import VERSION
 
 SETTINGS = {"/etc/trimast/agent.env", "/etc/trimast/master.env"}
 FILES = {
-    *SETTINGS,
     "/opt/trimast/bin/trimast",
     "/opt/trimast/ssl/cert.pem",
     "/usr/share/doc/trimast/docs/operating.md",
@@ -59,6 +58,7 @@ def test_the_debian_package_is_complete(tmp_path: Path) -> None:
     assert made.name.startswith(f"trimast_{VERSION}_")
     rows = output("dpkg-deb", "--contents", made).splitlines()
     assert {row.split()[5].removeprefix(".") for row in rows} >= FILES
+    assert not any(row.endswith(tuple(SETTINGS)) for row in rows)
     assert any(row.endswith("/share/zoneinfo -> /usr/share/zoneinfo") for row in rows)
     assert "python" not in output("dpkg-deb", "--field", made, "Depends")
 

@@ -3,5 +3,4 @@
 set -e
 getent passwd trimast >/dev/null ||
     useradd --system --user-group --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin trimast
-chgrp trimast /etc/trimast/master.env
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi

@@ -8,9 +8,10 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.auth.identity_directory import CERTIFICATE_FILE, KEY_FILE, write_private
+from trimast.auth.identity_directory import CERTIFICATE_FILE, KEY_FILE
 from trimast.auth.known_clusters import default_machine_directory
 from trimast.cli.errors import Failed
+from trimast.cli.machines import unit_environment
 from trimast.cli.machines.directories import Machine
 from trimast.local import processes
 from trimast.local.processes import is_alive, start_detached
@@ -41,8 +42,7 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
     unit = f"trimast-{machine.kind}"
     process = None
     if _has_unit(unit):
-        variables = f"TRIMAST_CONFIG={machine.settings}\n"
-        write_private(SETTINGS_OF_UNITS / f"{machine.kind}.env", variables.encode())
+        unit_environment.point_to(_environment_file(machine), machine.settings)
         _chown_to_unit_user(unit, machine)
         subprocess.run(["systemctl", "enable", "--now", unit], check=True)
     else:
@@ -112,10 +112,14 @@ def last_id(machine: Machine) -> str:
     return str(_ready(machine).get("id") or "")
 
 
+def _environment_file(machine: Machine) -> Path:
+    return SETTINGS_OF_UNITS / f"{machine.kind}.env"
+
+
 def _unit_runs(machine: Machine) -> bool:
     """Return whether the unit is set up for this directory, and not for another one."""
     try:
-        return str(machine.settings) in (SETTINGS_OF_UNITS / f"{machine.kind}.env").read_text()
+        return unit_environment.points_to(_environment_file(machine), machine.settings)
     except OSError:
         return False
 
