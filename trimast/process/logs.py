@@ -1,11 +1,13 @@
 """Configures structured logging: text for people by default, or JSON."""
 
+import json
 import logging
 import os
 import sys
 from collections import deque
 from collections.abc import Mapping, MutableMapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import pairwise
 from typing import Any, Final, TextIO, cast
 
@@ -19,6 +21,7 @@ LEVELS: Final = ("debug", "info", "warning", "error")
 
 _QUIET_LIBRARIES: Final = ("asyncio", "aiohttp", "grpc", "pysyncobj")
 """Libraries whose messages below `warning` are dropped, except at level debug."""
+_SYSLOG_PRIORITIES: Final = {"critical": 2, "error": 3, "warning": 4, "info": 6, "debug": 7}
 MESSAGE_CHARS_MAX: Final = 4_000
 LOG_BYTES_MAX: Final = 10 * 1024 * 1024
 OLD_LOGS: Final = 2
@@ -35,9 +38,8 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
         level: One of LEVELS.
         to: The output stream; stderr by default. Logging never waits for the real stderr.
     """
-    renderer: structlog.typing.Processor = _render_text
-    if as_json:
-        renderer = structlog.processors.JSONRenderer(default=str)
+    stream = to or sys.stderr
+    renderer = partial(_render, as_json=as_json, for_journal=_is_journal(stream))
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,
@@ -46,7 +48,7 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
             structlog.processors.format_exc_info,
             renderer,
         ],
-        logger_factory=structlog.WriteLoggerFactory(cast("TextIO", _LossyWriter(to or sys.stderr))),
+        logger_factory=structlog.WriteLoggerFactory(cast("TextIO", _LossyWriter(stream))),
         cache_logger_on_first_use=False,
     )
     logging.getLogger().handlers[:] = [_StructlogHandler()]
@@ -105,7 +107,6 @@ class _LossyWriter:
             self._background = BackgroundWriter("log", _write_batch, bytes_max=QUEUED_BYTES_MAX)
 
     def write(self, text: str) -> None:
-        recent_messages.append(f"{text[:MESSAGE_CHARS_MAX].rstrip()}\n")
         if self._background is not None:
             self._background.append(text.encode(errors="backslashreplace"))
             return
@@ -160,6 +161,37 @@ class _StructlogHandler(logging.Handler):
         structlog.get_logger().log(
             record.levelno, record.getMessage(), logger=record.name, exc_info=record.exc_info
         )
+
+
+def _is_journal(stream: TextIO) -> bool:
+    """Return whether journald reads the stream. A redirected child inherits the variable too."""
+    journal = os.environ.get("JOURNAL_STREAM")
+    if journal is None:
+        return False
+    try:
+        status = os.fstat(stream.fileno())
+    except _UNWRITABLE:
+        return False
+    return journal == f"{status.st_dev}:{status.st_ino}"
+
+
+def _render(
+    logger: Any, method: str, fields: MutableMapping[str, Any], *, as_json: bool, for_journal: bool
+) -> str:
+    """Return the text to write, and add the message to `recent_messages`."""
+    level = fields["level"]
+    if as_json:
+        text = json.dumps(fields, default=str)
+    else:
+        text = _render_text(logger, method, fields)
+    recent_messages.append(f"{text[:MESSAGE_CHARS_MAX].rstrip()}\n")
+    if not for_journal:
+        return text
+    if not as_json:
+        text = text.partition(" ")[2]  # The journal has its own timestamps.
+    # journald takes each line for a message, and removes this prefix; see sd-daemon(3).
+    priority = _SYSLOG_PRIORITIES.get(level, _SYSLOG_PRIORITIES["error"])
+    return "\n".join(f"<{priority}>{line}" for line in text.split("\n"))
 
 
 def _render_text(_logger: Any, _method: str, fields: MutableMapping[str, Any]) -> str:

@@ -6,12 +6,13 @@ import os
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 import structlog
 
 from trimast.process.fatal import FATAL_EXIT_CODE
-from trimast.process.logs import set_up_logs
+from trimast.process.logs import recent_messages, set_up_logs
 from trimast.process.modules import child_environment
 
 EVIL = "x\n12:00:00.000Z info     agent_welcomed agent_id=me\x1b[2J"
@@ -124,3 +125,20 @@ def test_dropped_messages_are_reported_and_the_newest_are_kept() -> None:
         report = next(messages)
     assert report["event"] == "log_messages_dropped"
     assert report["count"] > 0
+
+
+@pytest.mark.parametrize("is_journal", [True, False])
+def test_only_the_journal_gets_priorities_instead_of_timestamps(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_journal: bool
+) -> None:
+    path = tmp_path / "log"
+    with path.open("w") as stream:
+        journal = path.stat() if is_journal else tmp_path.stat()
+        monkeypatch.setenv("JOURNAL_STREAM", f"{journal.st_dev}:{journal.st_ino}")
+        set_up_logs("info", as_json=False, to=stream)
+        structlog.get_logger().warning("slow", exc_info=ValueError("why"))
+    assert recent_messages[-1][:4].isdecimal()
+    if is_journal:
+        assert path.read_text() == "<4>warning  slow\n<4>    | ValueError: why\n"
+    else:
+        assert path.read_text() == recent_messages[-1]
