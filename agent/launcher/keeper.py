@@ -15,9 +15,11 @@ import os
 import signal
 import sys
 import time
+from contextlib import suppress
 from typing import Any, Final
 
 from trimast.agent.launcher.__main__ import main as launch
+from trimast.agent.launcher.cgroups.detection import leave_agent_unit
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.launcher.orphans import CHILDREN, ORPHANS, Orphan, OrphanExit
 from trimast.agent.launcher.proc_stat import (
@@ -45,10 +47,13 @@ _CLEAN_EXITS: Final = (0, 75)
 """The exit codes of a launcher that left no tasks behind; see `__main__.py`."""
 
 
-def main(directory: str, *settings: str) -> None:
+def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
     for number in _IGNORED:
         signal.signal(number, signal.SIG_IGN)
     ctypes.CDLL(None).prctl(_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    if cgroup_root:
+        with suppress(OSError):  # Staying costs only a message of systemd.
+            leave_agent_unit()
     # Otherwise the first garbage collection of the launcher would copy all memory that both share.
     gc.freeze()
     launcher = os.fork()
@@ -56,7 +61,7 @@ def main(directory: str, *settings: str) -> None:
         os.setsid()
         with open("/proc/self/comm", "w", encoding="ascii") as name:
             name.write(LAUNCHER_NAME)
-        sys.exit(launch(directory, *settings))
+        sys.exit(launch(directory, idle_s, cgroup_root))
     # The agent reads from this pipe until the launcher is ready or has exited.
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)

@@ -21,6 +21,7 @@ def test_tasks_are_limited_by_cgroups_v2_and_outlive_their_agent(cluster: Machin
     assert greedy.attempts[0].reason == "out_of_memory"
 
     machine.run("systemctl restart trimast-agent; touch /run/gate")
+    assert "left-over" not in machine.run("journalctl --unit trimast-agent")
     limited.wait(120)
     assert len(limited.attempts) == 1
     assert int(limited.outputs()[0]) == 64 << 20

@@ -11,6 +11,7 @@ from trimast.agent.launcher.cgroups import v1, v2
 from trimast.agent.launcher.cgroups.files import (
     directories_below,
     directories_in,
+    make_directories,
     open_directory,
     read_numbers,
     remove_directory,
@@ -29,6 +30,9 @@ from trimast.agent.launcher.log import log
 from trimast.process.mounts import Mount, read_mounts
 
 _SYSTEMD = "name=systemd"
+_AGENT_UNIT: Final = "trimast-agent.service"
+_KEEPERS: Final = "trimast-keepers"
+"""The cgroup of all keepers. They outlive their launchers, which remove their own cgroups."""
 
 
 def find_groups(root: str) -> Groups:
@@ -54,6 +58,22 @@ def find_groups(root: str) -> Groups:
             return found
         reason = reason or found
     return NoGroups(reason)
+
+
+def leave_agent_unit() -> None:
+    """Leave the cgroup of the agent's systemd unit, if this process is in it. Raises OSError.
+
+    Otherwise systemd reports the process as left over whenever the agent restarts.
+    """
+    with open("/proc/self/cgroup", encoding="utf-8", errors="replace") as file:
+        if f"/{_AGENT_UNIT}\n" not in file.read():
+            return
+    unified, mounts = cgroup_mounts(read_mounts())
+    for mount_point in filter(None, (unified, mounts.get(_SYSTEMD))):
+        cgroup = os.path.join(mount_point, _KEEPERS)
+        make_directories(cgroup)
+        with open(os.path.join(cgroup, "cgroup.procs"), "w", encoding="ascii") as members:
+            members.write(str(os.getpid()))
 
 
 def _find_v2(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
