@@ -14,7 +14,7 @@ runuser -m -u trimast -- trimast demo >&2
 key=$(trimast init --dir $PWD/prod --address 127.0.0.1 | grep -o 'AGE-SECRET-KEY-[A-Z0-9]*')
 trimast backup --dir $PWD/prod --out prod.backup >&2
 echo $key | trimast backup --check prod.backup >&2
-trimast stop --dir $PWD/prod >&2
+trimast stop --force --dir $PWD/prod >&2
 cd /
 dpkg --purge trimast >/dev/null
 find / -xdev -name '*trimast*' -not -path '/proc/*' -not -path '/dist/*'

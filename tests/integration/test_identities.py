@@ -321,7 +321,7 @@ def test_root_starts_recovers_and_restores_a_master_as_its_account(
         for _ in range(2):
             owned.set_up("join", TOKEN.findall(printed)[0])
         for master in owned.machines:
-            owned.run("stop", "--dir", str(master))
+            owned.run("stop", "--force", "--dir", str(master))
         data = machine / "master" / "data"
         owned.run("recover", "plan", str(data), "--out", f"{name}/plan")
         owned.run("recover", "apply", "--data-dir", str(data), "--plan", f"{name}/plan", "--yes")

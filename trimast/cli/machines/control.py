@@ -8,6 +8,7 @@ import click
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines import startup
 from trimast.cli.machines.directories import Machine, directory_option, machine
+from trimast.cli.machines.quorum_check import check_quorum_survives
 from trimast.local.processes import launchers_under
 
 KINDS: Final = ("master", "agent")
@@ -35,12 +36,18 @@ def start(kind: str | None, directory: Path | None) -> None:
 @click.command()
 @_kind_argument
 @directory_option
-def stop(kind: str | None, directory: Path | None) -> None:
+@click.option("--force", is_flag=True, help="Stop the master even if that breaks the quorum.")
+def stop(kind: str | None, directory: Path | None, force: bool) -> None:
     """Stop the master and the agent of this machine. Tasks keep running.
 
-    A leader transfers its leadership first. To move the tasks away, see `trimast agent drain`.
+    A leader transfers its leadership first. If the quorum needs the master, nothing is stopped. To
+    move the tasks away, see `trimast agent drain`.
     """
-    for server in reversed(_find_machines(kind, directory)):
+    servers = _find_machines(kind, directory)
+    for server in servers:
+        if server.kind == "master" and not force and startup.is_running(server):
+            check_quorum_survives(server)
+    for server in reversed(servers):
         was_running = startup.is_running(server)
         startup.stop(server)
         if was_running:
