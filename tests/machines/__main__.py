@@ -22,6 +22,7 @@ def main() -> int:
     os.umask(0o022)
     # The tests cannot download anything, since they have a network of their own.
     cache.kernel()
+    cache.released_package()
     package = cache.package(is_exact=options.exact)
     cache.disk(package)
     logs = ROOT / "build" / "machines" / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"

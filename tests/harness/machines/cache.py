@@ -18,8 +18,9 @@ from tests.harness.machines.host import run
 
 CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "trimast-machines")
 _DEBIAN_PACKAGES: Final = (
-    "systemd,systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,tzdata,libstdc++6"
+    "systemd,systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,tzdata,libstdc++6,rpm"
 )
+_RELEASE_1_0: Final = "7fa43fb6feef33e7680d1c3b7d2406e08ae5faf6"
 _PACKAGING: Final = ("deploy/release.py", "deploy/requirements.lock", "deploy/packages", "setup.py")
 _SOURCES: Final = (
     "agent",
@@ -56,7 +57,7 @@ def kernel() -> Path:
 
 
 def package(*, is_exact: bool) -> Path:
-    """Return our Debian package.
+    """Return our Debian package. The RPM is beside it, with the suffix `.rpm`.
 
     Args:
         is_exact: Require the present source code. Otherwise the present packaging is enough.
@@ -64,8 +65,7 @@ def package(*, is_exact: bool) -> Path:
 
     def build(target: Path) -> None:
         release.build_release(["packages"], target.parent)
-        [built] = target.parent.glob("*.deb")
-        built.rename(target)
+        _collect_packages(target.parent, target)
 
     inputs = list(_PACKAGING)
     if is_exact:
@@ -73,7 +73,27 @@ def package(*, is_exact: bool) -> Path:
     listed = run("git", "ls-files", "-co", "--exclude-standard", *inputs, cwd=release.ROOT)
     names = sorted(name for name in listed.splitlines() if (release.ROOT / name).is_file())
     checksums = run("sha256sum", *names, cwd=release.ROOT)
-    return _cached(f"trimast-{_digest(checksums)}.deb", build)
+    return _cached(f"trimast-{_digest(checksums)}", build) / "trimast.deb"
+
+
+def released_package() -> Path:
+    """Return the package of release 1.0.0, like `package`."""
+
+    def build(target: Path) -> None:
+        source = target.with_name("source")
+        run("git", "clone", "--shared", "--no-checkout", release.ROOT, source)
+        run("git", "checkout", _RELEASE_1_0, cwd=source)
+        run(sys.executable, "-m", "deploy.release", "packages", cwd=source)
+        _collect_packages(source / "dist", target)
+
+    return _cached("trimast-1.0.0", build) / "trimast.deb"
+
+
+def _collect_packages(output: Path, target: Path) -> None:
+    target.mkdir()
+    for kind in ("deb", "rpm"):
+        [built] = output.glob(f"*.{kind}")
+        built.rename(target / f"trimast.{kind}")
 
 
 def disk(installed_package: Path) -> Path:
@@ -86,7 +106,7 @@ def disk(installed_package: Path) -> Path:
         run("dpkg", f"--root={root}", "--force-unsafe-io", "--install", installed_package)
         run("mke2fs", "-q", "-t", "ext4", "-d", root, image, "8G")
 
-    return _cached(f"{system.name}-{installed_package.stem}.img", build)
+    return _cached(f"{system.name}-{installed_package.parent.name}.img", build)
 
 
 def _cached(name: str, build: Callable[[Path], None]) -> Path:
