@@ -122,10 +122,15 @@ class MasterConfig:
 
     `trimast init` and `trimast join` set it. Without it, no backups are scheduled.
     """
+    backup_store: str = ""
+    """Store to which scheduled backups are copied, such as s3://bucket/backups.
+
+    It may be any store that results can use, and needs backup_dir. Set it on all masters.
+    """
     backup_interval_ms: Annotated[int, AtLeast(1_000)] = 3_600_000
     """Interval between scheduled backups. At least 1000."""
     backups_kept: Annotated[int, AtLeast(1)] = 24
-    """Number of scheduled backups to keep in backup_dir. Older ones are deleted."""
+    """Number of scheduled backups to keep in backup_dir, and in backup_store."""
     offer_timeout_ms: Annotated[int, AtLeast(1_000)] = _DEFAULTS.offer_timeout_ms
     """How long a framework may hold an offer before it is rescinded. At least 1000."""
     agent_ping_ms: Annotated[int, AtLeast(50)] = _DEFAULTS.agent_ping_ms
@@ -242,6 +247,8 @@ class MasterConfig:
         above_minimum.check("election_timeout_max_ms", self.election_timeout_max_ms)
         AtLeast(2 * self.agent_ping_ms).check("agent_timeout_ms", self.agent_timeout_ms)
         _ = self.default_store  # Raises if it is invalid.
+        if self.backup_url and self.backup_dir is None:
+            raise ValueError("backup_store needs backup_dir, where backups are written first")
         _ = self.dns_server  # Raises if it is invalid.
         if self.peers and self.id not in {peer.partition("=")[0] for peer in self.peers}:
             raise ValueError(f"peers must list all masters, but {self.id} is missing")
@@ -253,6 +260,14 @@ class MasterConfig:
             if self.results in ("", NO_STORE):
                 return ""
             return normalize_store(self.results)
+
+    @property
+    def backup_url(self) -> str:
+        """The normalized URL of `backup_store`, or "". Raises ValueError if it is invalid."""
+        if not self.backup_store:
+            return ""
+        with field_errors("backup_store"):
+            return normalize_store(self.backup_store)
 
     @property
     def dns_server(self) -> tuple[str, int] | None:

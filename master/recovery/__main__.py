@@ -21,6 +21,7 @@ from trimast.master.recovery.poisoned_log import find_entry_command, void_entry_
 from trimast.master.recovery.quorum_loss import apply_command, plan_command
 from trimast.master.recovery.restore import first_master_command, restore_command
 from trimast.master.registry.summary import format_counts
+from trimast.model.jobs.results import is_in_store
 
 INTERRUPTED = 130
 
@@ -31,24 +32,24 @@ def cli() -> None:
 
 
 @cli.command("inspect")
-@click.argument("path", type=click.Path(path_type=Path))
+@click.argument("path", type=click.Path())
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @click.option("--backup", "is_backup", is_flag=True, hidden=True)
 @key_option
-def inspect(path: Path, as_json: bool, is_backup: bool, key_file: str) -> None:
+def inspect(path: str, as_json: bool, is_backup: bool, key_file: str) -> None:
     """Show what a master's data directory holds and what is damaged in it, or check a backup.
 
     Changes nothing, so it can be used on a copy, a read-only disk or the directory of a running
     master. Exit code 1 if no master would start from it, or if a restore would lack anything.
     """
-    if is_backup or path.is_file():
+    if is_backup or is_in_store(path) or Path(path).is_file():
         with open_backup(path, key_file) as verified:
-            fields = backup_fields(str(path), verified)
+            fields = backup_fields(path, verified)
         _print(fields, backup_lines(fields), as_json=as_json)
         if verified.incomplete_jobs:
             raise Failed(format_incomplete(verified.incomplete_jobs))
         return
-    fields = directory_fields(inspect_directory(path))
+    fields = directory_fields(inspect_directory(Path(path)))
     _print(fields, directory_lines(fields), as_json=as_json)
     if not fields["sound"]:
         sys.exit(1)

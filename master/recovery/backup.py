@@ -23,6 +23,7 @@ from trimast.master.recovery.archive import (
     decode_attachment,
     files_needed_by,
 )
+from trimast.master.recovery.backup_stores import download_backup
 from trimast.master.recovery.data_directories import (
     Failed,
     InspectedDirectory,
@@ -36,6 +37,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder
 from trimast.model.access import AuthorityRecord
 from trimast.model.ids import JobName
+from trimast.model.jobs.results import is_in_store
 from trimast.net.messages import BadMessage
 from trimast.process.clock import wall_ms
 from trimast.process.system_calls import memfd_create
@@ -82,29 +84,41 @@ class VerifiedBackup:
 
 
 @contextmanager
-def open_backup(path: Path, key_file: str) -> Iterator[VerifiedBackup]:
+def open_backup(
+    location: str, key_file: str, cluster: str | None = None
+) -> Iterator[VerifiedBackup]:
     """Decrypt and verify a backup. Its plaintext stays in memory, and never reaches a disk.
+
+    Args:
+        location: A path, the URL of a backup, or the URL of a store for its newest backup.
+        cluster: The cluster whose newest backup is wanted, if a store has several.
 
     Raises:
         Failed: The backup cannot be restored.
     """
     with ExitStack() as stack:
         try:
-            file = BackupFile(path)
+            path = Path(location)
+            if is_in_store(location):
+                copy = stack.enter_context(open(memfd_create("download"), "wb"))
+                location = download_backup(location, cluster, copy)
+                click.echo(f"downloaded {location}", err=True)
+                path = Path(f"/proc/self/fd/{copy.fileno()}")
+            file = BackupFile(path, name=location)
             is_age = is_encrypted(path)
             if is_age:
                 plaintext = stack.enter_context(open(memfd_create("backup"), "wb"))
-                decrypt(path, key_file, plaintext)
-                file = BackupFile(Path(f"/proc/self/fd/{plaintext.fileno()}"), name=str(path))
-            backup = _verify(path, file, is_age=is_age)
+                decrypt(path, key_file, plaintext, name=location)
+                file = BackupFile(Path(f"/proc/self/fd/{plaintext.fileno()}"), name=location)
+            backup = _verify(location, file, is_age=is_age)
         except OSError as error:
-            raise Failed(f"{path} cannot be read: {error.strerror}") from error
+            raise Failed(f"{location} cannot be read: {error.strerror}") from error
         except BackupRefused as error:
             raise Failed(str(error)) from error
         yield backup
 
 
-def _verify(path: Path, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
+def _verify(location: str, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
     info = file.check()
     decoder = SnapshotDecoder()
     registry_chunks = 0
@@ -122,14 +136,14 @@ def _verify(path: Path, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
         if not decoder.is_complete:
             raise BadMessage("it is incomplete")
     except (BadMessage, ValueError) as error:
-        raise BackupRefused(f"{path}: the registry in it cannot be read: {error}") from error
+        raise BackupRefused(f"{location}: the registry in it cannot be read: {error}") from error
     state = decoder.state
     files = frozenset(
         name for name, digest in digests.items() if is_name_of(name, digest.hexdigest())
     )
     needed = files_needed_by(state.jobs.records.values())
     incomplete = sorted({job for name, jobs in needed.items() if name not in files for job in jobs})
-    authorities = _unseal(str(path), state.access.authorities, seal_key)
+    authorities = _unseal(location, state.access.authorities, seal_key)
     return VerifiedBackup(
         file=file,
         info=info,

@@ -80,13 +80,16 @@ def is_encrypted(path: Path) -> bool:
         return file.read(len(_MAGIC)) == _MAGIC
 
 
-def decrypt(path: Path, key_file: str, plaintext: BinaryIO) -> None:
+def decrypt(path: Path, key_file: str, plaintext: BinaryIO, *, name: str) -> None:
     """Decrypt a backup. The checksums of the backup itself show whether the result is complete.
+
+    Args:
+        name: The name of the backup in error messages.
 
     Raises:
         BackupRefused: The key is missing or wrong, or the file is damaged.
     """
-    identities = _read_keys(path, key_file)
+    identities = _read_keys(name, key_file)
     try:
         with path.open("rb") as file:
             pyrage.decrypt_io(file, plaintext, identities)
@@ -94,15 +97,15 @@ def decrypt(path: Path, key_file: str, plaintext: BinaryIO) -> None:
     except (pyrage.DecryptError, OSError) as error:
         if "no matching keys" in str(error).lower():
             raise BackupRefused(
-                f"this recovery key does not decrypt {path}: the backup belongs to another "
+                f"this recovery key does not decrypt {name}: the backup belongs to another "
                 "cluster, or was made with an earlier or later key of this cluster"
             ) from error
         raise BackupRefused(
-            f"{path} is damaged: it is truncated or has been modified ({error}); use another backup"
+            f"{name} is damaged: it is truncated or has been modified ({error}); use another backup"
         ) from error
 
 
-def _read_keys(backup: Path, key_file: str) -> list[object]:
+def _read_keys(backup: str, key_file: str) -> list[object]:
     """Return all recovery keys in a file or on standard input, or prompt for one."""
     if re.search(KEY_PATTERN, key_file):
         raise BackupRefused(

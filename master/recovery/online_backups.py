@@ -2,12 +2,9 @@
 
 import asyncio
 import hashlib
-import re
 import shutil
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +14,13 @@ from prometheus_client import CollectorRegistry, Gauge
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested
 from trimast.master.recovery.archive import ArchiveWriter, format_incomplete
+from trimast.master.recovery.backup_stores import (
+    BackupDirectory,
+    delete_drafts,
+    delete_oldest,
+    name_backup,
+    upload_backup,
+)
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure
 from trimast.master.registry.command import Command
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
@@ -25,6 +29,7 @@ from trimast.master.registry.summary import count
 from trimast.master.server.leadership import Leadership
 from trimast.master.server.streamed_replies import ReplyStream, StreamedReplies, write
 from trimast.model.ids import MasterId
+from trimast.model.status import is_only_on_master
 from trimast.model.strings import printable
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.fair_threads import FairThreads
@@ -192,12 +197,7 @@ class BackupScheduler:
         interval_ms = self._config.backup_interval_ms
         backups = registry.backups
         own_id = MasterId(self._config.id)
-        # A last backup in the future was recorded by a master whose clock was wrong.
-        is_recent = abs(calendar_ms - backups.scheduled_at_ms) < interval_ms
-        if backups.path and backups.made_by not in self._source.position().configuration.members:
-            is_recent = False  # That backup is probably lost with the disk of its master.
-        if backups.error:
-            is_recent = False  # The failed attempt may have had a shorter interval.
+        is_recent = self._has_recent_backup(calendar_ms)
         is_early = now_ms < self._not_before_ms and backups.recipient == self._tried_recipient
         is_founding = self._source.seal_key is not None and not registry.access.has_authority
         if self._source.leadership.leader is None or is_recent or is_early or is_founding:
@@ -206,7 +206,7 @@ class BackupScheduler:
         self._tried_recipient = backups.recipient
         try:
             header, _, writer = await self._source.begin()
-            path = await self._disk.run(self._write, header, writer)
+            location = await self._disk.run(self._write, header, writer)
         except Exception as error:  # A bug here must not stop one leader after another.
             is_expected = isinstance(error, BackupRefused | OSError)
             if is_expected:
@@ -216,22 +216,53 @@ class BackupScheduler:
             log.error("backup_failed", error=reason, exc_info=not is_expected)
             self._source.record(RecordBackupFailure(own_id, reason))
             return
-        log.info("backup_written", path=str(path), index=header.index)
-        self._source.record(RecordBackup(own_id, writer.recipient, str(path)))
+        log.info("backup_written", path=location, index=header.index)
+        self._source.record(RecordBackup(own_id, writer.recipient, location))
 
-    def _write(self, header: BackupHeader, writer: ArchiveWriter) -> Path:
-        """Write the backup, and then delete the oldest ones. This blocks."""
+    def _has_recent_backup(self, calendar_ms: int) -> bool:
+        backups = self._source.registry.backups
+        if backups.error:
+            return False  # The failed attempt may have had a shorter interval.
+        members = self._source.position().configuration.members
+        if is_only_on_master(backups.path) and backups.made_by not in members:
+            return False  # That backup is probably lost with the disk of its master.
+        store = self._config.backup_url
+        if store and backups.path and not backups.path.startswith(f"{store}/"):
+            return False  # The operator should learn at once whether a new store works.
+        # A last backup in the future was recorded by a master whose clock was wrong.
+        return abs(calendar_ms - backups.scheduled_at_ms) < self._config.backup_interval_ms
+
+    def _write(self, header: BackupHeader, writer: ArchiveWriter) -> str:
+        """Write the backup, delete the oldest ones, and return its location. This blocks."""
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._delete_oldest(".backup.partial", kept=0)
-        made_at = datetime.fromtimestamp(header.made_at_ms / 1000, UTC)
-        path = self._directory / f"{header.cluster_id}-{made_at:%Y%m%dT%H%M%SZ}.backup"
+        directory = BackupDirectory(self._directory)
+        delete_drafts(directory, header.cluster_id)
+        path = self._directory / name_backup(header)
         write_backup(path, writer.parts(), overwrite=True, on_progress=self._check_progress)
         if writer.incomplete_jobs:
             # Keep the newest of these, but do not let them displace complete backups.
             path.replace(path.with_name(f"{header.cluster_id}-incomplete.backup"))
             raise BackupRefused(format_incomplete(writer.incomplete_jobs))
-        self._delete_oldest(".backup", kept=self._config.backups_kept - 1, spared=path)
-        return path
+        location = self._upload(path)
+        delete_oldest(
+            directory, header.cluster_id, latest=path.name, kept=self._config.backups_kept
+        )
+        return location
+
+    def _upload(self, path: Path) -> str:
+        """Copy a backup to the store if there is one, and return its safest location."""
+        config = self._config
+        if not config.backup_url:
+            return str(path)
+        fallback = path.with_name(f"{config.cluster}-not-uploaded.backup")
+        try:
+            url = upload_backup(path, config.backup_url, config.cluster, kept=config.backups_kept)
+        except BaseException:
+            # A retry every minute would soon displace all older backups, or fill the disk.
+            path.replace(fallback)
+            raise
+        fallback.unlink(missing_ok=True)
+        return url
 
     def _check_progress(self, _size_bytes: int) -> None:
         if self._is_stopped:
@@ -242,14 +273,6 @@ class BackupScheduler:
                 f"the disk of {self._directory} is almost full; free some space, lower "
                 "backups_kept, or change backup_dir"
             )
-
-    def _delete_oldest(self, suffix: str, *, kept: int, spared: Path | None = None) -> None:
-        """Delete all but the newest files that a scheduler of this cluster has named."""
-        name = re.compile(rf"{re.escape(self._config.cluster)}-\d{{8}}T\d{{6}}Z{re.escape(suffix)}")
-        found = [path for path in self._directory.iterdir() if name.fullmatch(path.name)]
-        for path in sorted(set(found) - {spared or self._directory}, reverse=True)[kept:]:
-            with suppress(FileNotFoundError):  # Masters may share the directory.
-                path.unlink()
 
 
 def backup_error(config: MasterConfig, registry: RegistryState) -> str:

@@ -73,7 +73,7 @@ _CLOCK_SKEW_MS: Final = 60_000
 """How far this machine's clock may be behind that of the master that made the backup."""
 _STARTED_WITHIN_S: Final = 3_600
 
-_file_argument = click.argument("file", type=click.Path(path_type=Path))
+_file_argument = click.argument("file", type=click.Path())
 _data_dir_option = click.option(
     "--data-dir",
     required=True,
@@ -110,7 +110,7 @@ _peers_option = click.option(
 )
 @key_option
 def restore_command(
-    file: Path,
+    file: str,
     data_dir: Path,
     own_id: str,
     peers: str,
@@ -164,7 +164,7 @@ def restore_command(
 @click.option("--cluster")
 @key_option
 def first_master_command(
-    file: Path,
+    file: str,
     data_dir: Path,
     chosen_id: str | None,
     addresses: str,
@@ -176,7 +176,7 @@ def first_master_command(
     """Write a master's data and identity, and an administrator's login, for `init --restore`."""
     now_ms = wall_ms()
     _check_empty(data_dir)
-    with open_backup(file, key_file) as backup:
+    with open_backup(file, key_file, cluster) as backup:
         name = backup.info.header.cluster_id
         access = backup.state.access
         login = clusters_directory() / name
@@ -273,7 +273,7 @@ def _enroll(backup: VerifiedBackup, kind: IdentityKind, name: str, addresses: st
     return Issued(certificate, key_to_pem(key))
 
 
-def _check_cluster(file: Path, backup: VerifiedBackup, expected: str | None, login: Path) -> None:
+def _check_cluster(file: str, backup: VerifiedBackup, expected: str | None, login: Path) -> None:
     name = backup.info.header.cluster_id
     if expected not in {None, name}:
         raise Failed(f"{file} is a backup of the cluster {name}, not of {expected}")

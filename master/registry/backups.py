@@ -42,7 +42,7 @@ class RecordBackup(Command):
 
     Attributes:
         recipient: The key for which the backup was encrypted, or "".
-        path: The file of a scheduled backup on that master, or "" if a user fetched the backup.
+        path: The URL of a scheduled backup, its file on that master, or "" if a user fetched it.
     """
 
     master_id: MasterId

@@ -377,7 +377,7 @@ class BackupRecord(Value):
     Attributes:
         recipient: The public half of the recovery key, or "" if the cluster has none.
         made_at_ms, made_by: The time and the master of the last complete backup; 0 and "" if none.
-        path: The file of that backup on that master, or "" if a user fetched it.
+        path: The URL of that backup, its file on that master, or "" if a user fetched it.
         scheduled_at_ms: The time of the last complete scheduled backup with the current key, or 0.
         error: Why the last scheduled backup failed, or "" if it did not.
     """

@@ -13,9 +13,11 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
+from tests.harness.programs.s3_server import BUCKET, flaky_s3
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 from trimast.local.processes import identify_process
+from trimast.stores.result_store import Bucket
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -131,3 +133,58 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
     os.kill(started_pids(root / "finished")[1], signal.SIGUSR1)
     cluster.run("job", "wait", "waiting", user="new")
     assert (root / "output").read_text() == "from a file"
+
+
+def last_backup(cluster: JoinedCluster) -> str:
+    return str(json.loads(cluster.run("status", "--json"))["backup"]["path"])
+
+
+def wait_for_backup(cluster: JoinedCluster, directory: Path) -> None:
+    """Wait until the first backup is recorded. A failed attempt may precede the recovery key."""
+    assert eventually(lambda: any(directory.glob("prod-2*.backup")))
+
+    def is_healthy() -> bool:
+        with cluster.begin("status") as status:
+            printed, _ = status.communicate()
+        return status.returncode == 0 and ".backup" in printed
+
+    assert eventually(is_healthy)
+
+
+def test_a_cluster_is_restored_from_a_bucket(
+    cluster: JoinedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = f"s3://{BUCKET}/backups"
+    key_file = cluster.directory / "key"
+    key = ("--key-file", str(key_file))
+    with flaky_s3() as s3:
+        for name, value in s3.environment.items():
+            monkeypatch.setenv(name, value)
+        bucket = Bucket(store)
+        for name in ("prod-20200101T000000Z.backup", "test-20200101T000000Z.backup"):
+            bucket.write(name, 3, [b"old"])
+        printed = cluster.set_up("init", "--cluster", "prod")
+        key_file.write_text(RECOVERY_KEY.findall(printed)[0])
+        [lost] = cluster.machines
+        cluster.log_in("alice", "developer")
+        wait_for_backup(cluster, lost / "master/backups")
+
+        with (lost / "master/settings.toml").open("a") as settings:
+            settings.write(f'\nbackup_store = "{store}"\nbackups_kept = 1\n')
+        cluster.restart(lost)
+        wait_for_backup(cluster, lost / "master/backups")
+        assert eventually(lambda: last_backup(cluster).startswith(store))
+        url = last_backup(cluster)
+        assert sorted(bucket.list_keys()) == [
+            url.rpartition("/")[2],
+            "test-20200101T000000Z.backup",
+        ]
+        assert "intact" in cluster.run("backup", "--check", url, *key)
+
+        cluster.kill(lost)
+        shutil.rmtree(lost / "master/backups")
+        first = cluster.directory / "restored"
+        cluster.machines.append(first)
+        where = ("--dir", str(first), "--address", cluster.address(first))
+        cluster.run("init", "--restore", store, "--cluster", "prod", *key, *where, user="new")
+    assert "alice" in cluster.run("access", user="new")

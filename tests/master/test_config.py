@@ -15,6 +15,10 @@ from trimast.process.settings import derive_settings
     ("settings", "message"),
     [
         ({"dns_port": 65_536}, "dns_port must be between 0 and 65535, not 65536"),
+        (
+            {"backup_store": "s3://bucket"},
+            "backup_store needs backup_dir, where backups are written first",
+        ),
         ({"backups_kept": 0}, "backups_kept must be at least 1, not 0"),
         ({"job_order": "size"}, "job_order must be one of share, age, need, not 'size'"),
         ({"election_timeout_min_ms": 800}, "election_timeout_max_ms must be at least 801"),

@@ -4,6 +4,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
+from trimast.model.jobs.results import is_in_store
+
 CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
 RECENT_LOG_PATH: Final = "/v1/debug/log"
 TARGETS_PATH: Final = "/v1/prometheus/targets"
@@ -214,7 +216,7 @@ class BackupSummary:
     Attributes:
         made_at_ms: The time of the last complete backup, if there is one.
         made_by: The master that made it.
-        path: Its file on that master, or "" if a user fetched it.
+        path: Its URL in a store, its file on that master, or "" if a user fetched it.
         error: Why the last scheduled backup failed, or "".
         interval_ms: The interval between scheduled backups, if this master schedules any.
         is_restore_held: Whether the work of a restored cluster waits for its release.
@@ -226,6 +228,11 @@ class BackupSummary:
     error: str
     interval_ms: int | None
     is_restore_held: bool
+
+
+def is_only_on_master(backup_path: str) -> bool:
+    """Return whether the backup with this `BackupSummary.path` would be lost with its master."""
+    return bool(backup_path) and not is_in_store(backup_path)
 
 
 @dataclass(frozen=True, slots=True)

@@ -269,6 +269,17 @@ class Bucket:
         with self._translate_errors(key):
             self._store.put(self._name(key), data, chunk_size=part_bytes, max_concurrency=2)
 
+    def list_keys(self) -> list[str]:
+        """Return the objects directly below the path of the store. Raises StoreError."""
+        with self._translate_errors(""):
+            listing = self._store.list_with_delimiter(self._path.rstrip("/") or None)
+        return [entry["path"].rpartition("/")[2] for entry in listing["objects"]]
+
+    def delete(self, key: str) -> None:
+        """Delete an object. Raises StoreError."""
+        with self._translate_errors(key):
+            self._store.delete(self._name(key))
+
     def _name(self, key: str) -> str:
         """Return the name of an object, which cannot have all characters of a file name."""
         escaped = re.sub("[%\x00-\x1f\x7f\ud800-\udfff]", lambda c: f"%{ord(c[0]) % 256:02X}", key)

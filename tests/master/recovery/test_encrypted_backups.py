@@ -225,3 +225,17 @@ def test_only_an_encrypted_backup_has_the_key_of_the_secrets(site: Site, recipie
     site.assert_refused(done, "pass --secrets-key FILE")
     assert run(*restore, *peers, "--secrets-key", key_file, stdin=KEY.secret).code == 0
     assert key_file.read_bytes() == key
+
+
+def test_the_url_of_a_store_means_the_newest_backup_of_its_only_cluster(site: Site) -> None:
+    store = f"file://{site.root}"
+    newest = "prod-20270102T000000Z.backup"
+    site.assert_refused(run("inspect", store), "has no scheduled backups")
+    site.back_up().rename(site.root / newest)
+    (site.root / "prod-20270101T000000Z.backup").touch()
+    assert "intact" in run("inspect", store, stdin=KEY.secret).out
+    wrong_key = run("inspect", store, stdin=new_recovery_key().secret)
+    site.assert_refused(wrong_key, f"does not decrypt {store}/{newest}")
+    (site.root / "test-20270103T000000Z.backup").touch()
+    site.assert_refused(run("inspect", store), "has backups of prod, test; name one")
+    assert "intact" in run("inspect", f"{store}/{newest}", stdin=KEY.secret).out

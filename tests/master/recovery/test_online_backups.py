@@ -283,3 +283,44 @@ def test_a_backup_leaves_the_reserve_of_the_log_alone(tmp_path: Path) -> None:
     tick(BackupScheduler(source, tmp_path), source, 0)
     assert "is almost full" in source.registry.backups.error
     assert not any(tmp_path.iterdir())
+
+
+def with_store(source: BackupSource, directory: Path, store: Path) -> BackupScheduler:
+    config = dataclasses.replace(
+        source.config, backup_dir=directory, backup_store=f"file://{store}"
+    )
+    return BackupScheduler(dataclasses.replace(source, config=config), directory)
+
+
+def test_a_store_keeps_the_newest_backups_of_all_leaders_and_foreign_files(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    store = tmp_path / "store"
+    store.mkdir()
+    (store / "prod-eu-20200101T000000Z.backup").touch()
+    for hours in range(3):
+        tick(with_store(source, tmp_path / f"leader-{hours}", store), source, hours * HOUR_MS)
+    newest = store / "prod-20270115T100000Z.backup"
+    assert sorted(path.name for path in store.iterdir()) == [
+        "prod-20270115T090000Z.backup",
+        newest.name,
+        "prod-eu-20200101T000000Z.backup",
+    ]
+    assert source.registry.backups.path == f"file://{newest}"
+    BackupFile(newest).check()
+
+
+def test_failed_uploads_are_reported_and_displace_no_backup(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    directory = tmp_path / "local"
+    store = tmp_path / "store"
+    tick(BackupScheduler(source, directory), source, 0)
+    scheduler = with_store(source, directory, store)
+    for attempt in range(1, 4):
+        tick(scheduler, source, attempt * backups.RETRY_MS)
+    assert f"cannot upload to file://{store}" in source.registry.backups.error
+    names = sorted(path.name for path in directory.iterdir())
+    assert names == ["prod-20270115T080000Z.backup", "prod-not-uploaded.backup"]
+    store.mkdir()
+    tick(scheduler, source, 4 * backups.RETRY_MS)
+    assert not source.registry.backups.error
+    assert not (directory / "prod-not-uploaded.backup").exists()

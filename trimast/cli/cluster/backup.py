@@ -55,7 +55,8 @@ class BackupSummary:
 @click.option(
     "--check",
     "checked",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=click.Path(dir_okay=False),
+    metavar="FILE|URL",
     help="Test everything that a restore of this backup needs, and show its contents.",
 )
 @click.option(
@@ -79,7 +80,7 @@ def backup(
     force: bool,
     any_master: bool,
     data_dir: Path | None,
-    checked: Path | None,
+    checked: str | None,
     key_file: str | None,
     identity: Path | None,
     new_key: bool,
@@ -106,7 +107,7 @@ def backup(
             raise click.UsageError("--check cannot be combined with --out or --data-dir")
         key = ("--key-file", key_file or "-")
         # `exec_module` replaces this process, so it does not return.
-        exec_module("trimast.master.recovery", ("inspect", "--backup", *key, "--", str(checked)))
+        exec_module("trimast.master.recovery", ("inspect", "--backup", *key, "--", checked))
     if out is None:
         raise click.UsageError(
             "--out is missing: name the output file, as in --out registry.backup"

@@ -18,6 +18,7 @@ from trimast.model.status import (
     ClusterSummary,
     JobSummary,
     MasterStatus,
+    is_only_on_master,
 )
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_duration
@@ -179,6 +180,8 @@ def _format_backup(backup: BackupSummary, now_ms: int) -> str:
             return "none yet"
         return "none, and none is scheduled"
     age = format_duration(now_ms - backup.made_at_ms)
-    if backup.path:
+    if is_only_on_master(backup.path):
         return f"{age} ago, {backup.path} on {backup.made_by}"
+    if backup.path:
+        return f"{age} ago, {backup.path}"
     return f"{age} ago, fetched by a user"

@@ -57,7 +57,7 @@ def init(
     directory: Path | None,
     ca_cert: Path | None,
     ca_key: Path | None,
-    backup: Path | None,
+    backup: str | None,
     key_file: str | None,
 ) -> None:
     """Create a cluster with this machine as its first master, and you as its administrator.

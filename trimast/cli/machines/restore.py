@@ -5,7 +5,6 @@ import os
 import subprocess
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, TypeVar
 
 import click
@@ -25,8 +24,10 @@ def restore_options(command: CommandT) -> CommandT:
     backup = click.option(
         "--restore",
         "backup",
-        type=click.Path(path_type=Path, dir_okay=False),
-        help="Restore a cluster whose masters are all lost from this backup.",
+        type=click.Path(dir_okay=False),
+        metavar="FILE|URL",
+        help="Restore a cluster whose masters are all lost from this backup, or from the newest "
+        "backup in a store such as s3://bucket/backups.",
     )
     key = click.option(
         "--key-file",
@@ -52,7 +53,7 @@ class RestoredCluster:
 
 
 def restore_master(
-    backup: Path,
+    backup: str,
     key_file: str | None,
     here: Machine,
     master_id: str | None,
@@ -81,7 +82,7 @@ def restore_master(
     }
     arguments = [f"--{name}={value}" for name, value in options.items() if value is not None]
     done = subprocess.run(
-        [*module_command("trimast.master.recovery"), "first-master", *arguments, "--", str(backup)],
+        [*module_command("trimast.master.recovery"), "first-master", *arguments, "--", backup],
         env=child_environment(os.environ),
         stdout=subprocess.PIPE,
         check=False,
@@ -102,6 +103,7 @@ You are logged in as its administrator {restored.user}. The recovery key stays t
 Keep the lost masters from starting: disable their units, or move their directories away. They
 cannot learn of this restore, so a majority of them would form a second cluster.
 Users, agents and agent tokens that were revoked after the backup are valid again: revoke them.
+A backup has no settings: set backup_store again on each master.
 
 On two more machines, so that the cluster survives the loss of a master:
     {format_token_command(for_masters, "join")}

@@ -63,6 +63,11 @@ class JobInput(Value):
     error: str = ""
 
 
+def is_in_store(location: str) -> bool:
+    """Return whether a location is a URL, and not a path on one machine."""
+    return "://" in location
+
+
 def normalize_store(url: str) -> str:
     """Return the URL of a result store without a final slash. Raises ValueError."""
     bare = url.rstrip("/")
