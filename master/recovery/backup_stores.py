@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, Final
 
+import psutil
 import structlog
 
 from trimast.model.jobs.results import normalize_store
@@ -22,6 +23,9 @@ log = structlog.get_logger()
 _SUFFIX: Final = ".backup"
 _DRAFT_SUFFIX: Final = ".partial"
 _TIME_AND_SUFFIX: Final = re.compile(r"\d{8}T\d{6}Z\.backup")
+_NETWORK_FILE_SYSTEMS: Final = frozenset(
+    {"beegfs", "ceph", "cifs", "fuse.glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3"}
+)
 
 
 class BackupDirectory:
@@ -50,6 +54,15 @@ def name_backup(header: BackupHeader) -> str:
     """Return the name of a scheduled backup. The names of one cluster sort by time."""
     made_at = datetime.fromtimestamp(header.made_at_ms / 1000, UTC)
     return f"{header.cluster_id}-{made_at:%Y%m%dT%H%M%SZ}{_SUFFIX}"
+
+
+def locate_file(path: Path) -> str:
+    """Return the location of a file. A network file system counts as a store."""
+    types = {mount.mountpoint: mount.fstype for mount in psutil.disk_partitions(all=True)}
+    enclosing = (types[str(parent)] for parent in path.resolve().parents if str(parent) in types)
+    if next(enclosing, "") in _NETWORK_FILE_SYSTEMS:
+        return f"{FILE_SCHEME}{path}"
+    return str(path)
 
 
 def delete_drafts(store: BackupDirectory | Bucket, cluster: str) -> None:

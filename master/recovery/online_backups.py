@@ -18,6 +18,7 @@ from trimast.master.recovery.backup_stores import (
     BackupDirectory,
     delete_drafts,
     delete_oldest,
+    locate_file,
     name_backup,
     upload_backup,
 )
@@ -253,7 +254,7 @@ class BackupScheduler:
         """Copy a backup to the store if there is one, and return its safest location."""
         config = self._config
         if not config.backup_url:
-            return str(path)
+            return locate_file(path)
         fallback = path.with_name(f"{config.cluster}-not-uploaded.backup")
         try:
             url = upload_backup(path, config.backup_url, config.cluster, kept=config.backups_kept)
@@ -299,6 +300,11 @@ def add_backup_metrics(
         "1 if the last scheduled backup has failed; `trimast status` has the reason.",
         registry=prometheus,
     ).set_function(lambda: bool(backup_error(config, registry)))
+    Gauge(
+        "trimast_master_backup_only_local",
+        "1 if the last backup is only on the disk of a master; set backup_store.",
+        registry=prometheus,
+    ).set_function(lambda: is_only_on_master(registry.backups.path))
     Gauge(
         "trimast_master_restore_hold",
         "1 while the work of a restored cluster waits for `trimast hold release`.",

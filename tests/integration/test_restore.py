@@ -168,12 +168,14 @@ def test_a_cluster_is_restored_from_a_bucket(
         [lost] = cluster.machines
         cluster.log_in("alice", "developer")
         wait_for_backup(cluster, lost / "master/backups")
+        assert "only on that master's disk" in cluster.run("status")
 
         with (lost / "master/settings.toml").open("a") as settings:
             settings.write(f'\nbackup_store = "{store}"\nbackups_kept = 1\n')
         cluster.restart(lost)
         wait_for_backup(cluster, lost / "master/backups")
         assert eventually(lambda: last_backup(cluster).startswith(store))
+        assert "only on that master's disk" not in cluster.run("status")
         url = last_backup(cluster)
         assert sorted(bucket.list_keys()) == [
             url.rpartition("/")[2],

@@ -8,6 +8,7 @@ import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import aiohttp
@@ -324,3 +325,16 @@ def test_failed_uploads_are_reported_and_displace_no_backup(tmp_path: Path) -> N
     tick(scheduler, source, 4 * backups.RETRY_MS)
     assert not source.registry.backups.error
     assert not (directory / "prod-not-uploaded.backup").exists()
+
+
+def test_a_network_file_system_counts_as_a_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mounts = [
+        SimpleNamespace(mountpoint="/", fstype="ext4"),
+        SimpleNamespace(mountpoint=str(tmp_path), fstype="nfs4"),
+    ]
+    monkeypatch.setattr("psutil.disk_partitions", lambda **_options: mounts)
+    source = a_source(RegistryState())
+    tick(BackupScheduler(source, tmp_path), source, 0)
+    assert source.registry.backups.path.startswith(f"file://{tmp_path}/")

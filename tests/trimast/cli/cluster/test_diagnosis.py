@@ -77,7 +77,8 @@ def test_a_healthy_cluster_fits_on_one_screen() -> None:
         "",
         "Quorum        5 of 5 masters healthy, failure tolerance 2, leader m1",
     ]
-    assert lines[-2] == "Last backup   60s ago, /backups/prod.backup on m1"
+    assert lines[-3] == "Last backup   60s ago, /backups/prod.backup on m1"
+    assert "Note: it is only on that master's disk" in lines[-2]
     assert lines[-1] == "Certificates  that of master m1 expires in 60d"
     document = diagnosis_to_json(diagnosis)
     assert (document["healthy"], document["failure_tolerance"]) == (True, 2)
@@ -247,3 +248,9 @@ def test_a_few_jobs_with_lost_results_are_named_and_all_are_counted() -> None:
     assert problems[0].remedy.startswith("trimast job retry --lost job0;")
     assert problems[-1].problem == "27 jobs in total have lost results"
     assert len(problems) == NAMED_MAX + 1
+
+
+def test_a_backup_in_a_store_needs_no_note() -> None:
+    summary = replace(SUMMARY, backup=replace(BACKUP, path="s3://b/prod.backup"))
+    lines = list(format_diagnosis(diagnose(reports(), summary, 0), 0))
+    assert lines[-2] == "Last backup   60s ago, s3://b/prod.backup"
