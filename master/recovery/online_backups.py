@@ -182,6 +182,9 @@ class BackupScheduler:
         self._disk = FairThreads("backup")
         self._not_before_ms = 0
         self._tried_recipient = ""
+        self._authorities = source.registry.access.authorities
+        self._outdated_at_ms: int | None = None
+        """The time of the last scheduled backup before the authorities changed."""
         self._is_stopped = False
 
     async def run(self) -> None:
@@ -198,6 +201,7 @@ class BackupScheduler:
         interval_ms = self._config.backup_interval_ms
         backups = registry.backups
         own_id = MasterId(self._config.id)
+        self._notice_rotation()
         is_recent = self._has_recent_backup(calendar_ms)
         is_early = now_ms < self._not_before_ms and backups.recipient == self._tried_recipient
         is_founding = self._source.seal_key is not None and not registry.access.has_authority
@@ -220,10 +224,23 @@ class BackupScheduler:
         log.info("backup_written", path=location, index=header.index)
         self._source.record(RecordBackup(own_id, writer.recipient, location))
 
+    def _notice_rotation(self) -> None:
+        """Make a backup due, because soon nobody will trust the authority in the last one.
+
+        Followers do this too, in case the leader fails before it has written that backup.
+        """
+        registry = self._source.registry
+        if self._authorities and self._authorities != registry.access.authorities:
+            self._outdated_at_ms = registry.backups.scheduled_at_ms
+            self._not_before_ms = 0
+        self._authorities = registry.access.authorities
+
     def _has_recent_backup(self, calendar_ms: int) -> bool:
         backups = self._source.registry.backups
         if backups.error:
             return False  # The failed attempt may have had a shorter interval.
+        if backups.scheduled_at_ms == self._outdated_at_ms:
+            return False
         members = self._source.position().configuration.members
         if is_only_on_master(backups.path) and backups.made_by not in members:
             return False  # That backup is probably lost with the disk of its master.

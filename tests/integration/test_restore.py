@@ -190,3 +190,12 @@ def test_a_cluster_is_restored_from_a_bucket(
         where = ("--dir", str(first), "--address", cluster.address(first))
         cluster.run("init", "--restore", store, "--cluster", "prod", *key, *where, user="new")
     assert "alice" in cluster.run("access", user="new")
+
+
+def test_a_rotation_is_followed_by_a_backup(cluster: JoinedCluster) -> None:
+    cluster.set_up("init", "--cluster", "prod")
+    directory = cluster.machines[0] / "master/backups"
+    wait_for_backup(cluster, directory)
+    earlier = set(directory.glob("*.backup"))
+    cluster.run("tls", "rotate")
+    assert eventually(lambda: set(directory.glob("*.backup")) > earlier)

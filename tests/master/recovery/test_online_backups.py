@@ -33,12 +33,14 @@ from trimast.master.recovery.online_backups import (
     BackupSource,
     LogPosition,
 )
+from trimast.master.registry.auth import RotateAuthority
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
 from trimast.master.registry.command import Commit
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import streamed_replies
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.server.streamed_replies import ReplyAborted
+from trimast.model.access import AuthorityRecord
 from trimast.model.ids import AgentId, MasterId
 from trimast.protos.trimast.v1 import cluster_pb2
 from trimast.replication.recovery.backup_file import BackupFile
@@ -338,3 +340,19 @@ def test_a_network_file_system_counts_as_a_store(
     source = a_source(RegistryState())
     tick(BackupScheduler(source, tmp_path), source, 0)
     assert source.registry.backups.path.startswith(f"file://{tmp_path}/")
+
+
+@pytest.mark.parametrize("has_failed_over", [False, True])
+def test_a_rotation_makes_one_backup_due(tmp_path: Path, has_failed_over: bool) -> None:
+    source = dataclasses.replace(a_source(RegistryState()), seal_key=bytes(32))
+    source.registry.access.authorities = (AuthorityRecord(b"old", b"sealed"),)
+    source.record(SetRecoveryKey(new_recovery_key().recipient))
+    leader = BackupScheduler(source, tmp_path)
+    follower = BackupScheduler(source, tmp_path)
+    tick(leader, source, 0)
+    source.record(RotateAuthority(AuthorityRecord(b"new", b"sealed")))
+    if has_failed_over:
+        leader = follower
+    for after_ms in (1_000, 2 * backups.RETRY_MS):
+        tick(leader, source, after_ms)
+        assert source.registry.backups.made_at_ms == NOW_MS + 1_000
