@@ -76,6 +76,10 @@ class AuditLog:
             action = "receive a snapshot from another master, which has the entries before this one"
             self._write((index, _WHOLE_ENTRY), at_ms, "", action, None)
 
+    def record_restore(self, index: int, at_ms: int, by: str, backup: str) -> None:
+        """Record that the cluster begins after `index`, from the backup with this description."""
+        self._write((index, 0), at_ms, by, f"restore the cluster from {backup}", None)
+
     def _write(
         self, at: tuple[int, int], at_ms: int, by: str, action: str, refusal: str | None
     ) -> None:

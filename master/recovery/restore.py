@@ -37,6 +37,7 @@ from trimast.auth.identity_directory import (
     write_private,
 )
 from trimast.auth.known_clusters import clusters_directory
+from trimast.master.auth.audit import AuditLog
 from trimast.master.recovery.archive import CONTENT_DIRECTORY, NO_SECRETS_KEY, format_incomplete
 from trimast.master.recovery.backup import VerifiedBackup, open_backup
 from trimast.master.recovery.data_directories import (
@@ -57,7 +58,7 @@ from trimast.model.access import Grant, IdentityRecord, Level
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.ids import MasterId
-from trimast.model.units import format_timestamp
+from trimast.model.units import format_iso_timestamp, format_timestamp
 from trimast.process.clock import wall_ms
 from trimast.replication.config import ID_PATTERN, PeerAddress
 from trimast.replication.membership import Configuration, Member
@@ -205,7 +206,7 @@ def first_master_command(
             login: _enroll(backup, IdentityKind.USER, user),
         }
         access.version += 1
-        _write_data(backup, data_dir, own_id, masters, now_ms)
+        _write_data(backup, data_dir, own_id, masters, now_ms, user=user)
     try:
         with as_owner_of(identity):
             identity.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -310,6 +311,8 @@ def _write_data(
     own_id: str,
     masters: Mapping[MasterId, MasterAddress],
     now_ms: int,
+    *,
+    user: str = "",
 ) -> Configuration:
     """Fill an empty data directory. All masters derive the same one from the same arguments."""
     header = backup.info.header
@@ -330,6 +333,7 @@ def _write_data(
         backup_at_ms=header.made_at_ms,
         base_index=base.index,
     )
+    origin = f"the backup of {format_iso_timestamp(header.made_at_ms)}, after entry {header.index}"
     identity = DiskIdentity(header.cluster_id, own_id, members[own_id].disk_id, 0)
     try:
         with ExitStack() as lock:
@@ -342,6 +346,9 @@ def _write_data(
                     directory = OsDirectory(data_dir)
                     make_directory(directory, identity, configuration, CapturedRegistry(snapshot))
                     (data_dir / CONTENT_DIRECTORY).mkdir(mode=0o700)
+                    audit_log = AuditLog(data_dir)
+                    audit_log.record_restore(base.index, now_ms, user, origin)
+                    audit_log.sync()
                 # Only root may be able to read the backup.
                 _write_files(backup, data_dir / CONTENT_DIRECTORY)
             except BaseException:

@@ -96,6 +96,7 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
         cluster.run("join", for_agents, *here, user="new")
     assert "again" in cluster.run("run", "--cpus", "0.1", "--", "echo", "again", user="new")
     assert time.monotonic() - began_s < 60
+    assert "restore the cluster from the backup" in cluster.run("audit", user="new")
 
     at_first = ("login", "--address", cluster.address(first))
     cluster.run(*at_first, user="alice")

@@ -20,6 +20,7 @@ from trimast.auth.authority import Authority, Seal, sealed_authority
 from trimast.auth.certificates import key_digest
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.recovery_key import new_recovery_key
+from trimast.master.auth import audit
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
 from trimast.master.recovery.archive import ArchiveWriter
@@ -138,6 +139,15 @@ def test_a_master_that_joined_after_the_backup_cannot_pass_for_its_successor(sit
 def test_a_restore_neither_readmits_nor_promotes_a_user(site: Site, user: str) -> None:
     site.back_up()
     assert json.loads(site.restore(user=user).out)["user"] == f"{user}-2"
+
+
+def test_a_restore_is_the_first_line_of_the_audit_log(site: Site) -> None:
+    site.back_up()
+    site.restore()
+    [line] = (site.root / "new/data" / audit.NAME).read_text().splitlines()
+    record = json.loads(line)
+    assert record["by"] == "root"
+    assert record["action"].startswith("restore the cluster from the backup of 1970-01-01")
 
 
 def test_a_wrong_key_or_cluster_changes_nothing(site: Site) -> None:
