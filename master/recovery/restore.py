@@ -70,6 +70,7 @@ from trimast.replication.storage.identity import DataDirectoryRefused
 from trimast.replication.storage.identity import Identity as DiskIdentity
 
 _ID_DIGITS: Final = 32
+_SUFFIX_BYTES: Final = 3
 _CLOCK_SKEW_MS: Final = 60_000
 """How far this machine's clock may be behind that of the master that made the backup."""
 _STARTED_WITHIN_S: Final = 3_600
@@ -193,7 +194,8 @@ def first_master_command(
             sealed = seal.close(Seal(backup.seal_key).open(secret.sealed))
             backup.state.secrets[key] = replace(secret, sealed=sealed)
         revoke_lost_masters(access)
-        own_id = chosen_id or access.new_master_id()
+        # The backup knows neither the masters that joined later, nor those of earlier restores.
+        own_id = chosen_id or f"{access.new_master_id()}-{os.urandom(_SUFFIX_BYTES).hex()}"
         if own_id in access.retired_masters:
             raise InvalidUsage(f"{own_id} is the id of a lost master; choose another id")
         masters = _parse_masters(f"{own_id}={addresses}", own_id)

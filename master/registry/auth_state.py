@@ -214,7 +214,8 @@ class AccessState:
     def new_master_id(self) -> str:
         """Return an id like m4, above those of all present and former masters."""
         taken = {*self.master_ids, *self.retired_masters}
-        numbers = (int(name[1:]) for name in taken if re.fullmatch(r"m[0-9]{1,9}", name))
+        stems = (name.partition("-")[0] for name in taken)  # A restore adds a suffix.
+        numbers = (int(name[1:]) for name in stems if re.fullmatch(r"m[0-9]{1,9}", name))
         candidates = (f"m{number}" for number in count(max(numbers, default=0) + 1))
         return next(name for name in candidates if name not in taken)
 

@@ -88,6 +88,7 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
     cluster.machines.append(first := root / "restored")
     where = ("--dir", str(first), "--address", cluster.address(first))
     printed = cluster.run("init", "--restore", str(backup), *key, *where, user="new")
+    assert "is its master m2-" in printed  # m2 has joined after the backup.
     assert "Keep the lost masters from starting" in printed
     assert "revoked after the backup are valid again" in printed
     for_masters, for_agents = TOKEN.findall(printed)

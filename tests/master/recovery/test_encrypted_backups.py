@@ -3,6 +3,7 @@
 import hashlib
 import json
 import os
+import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -102,7 +103,7 @@ def test_a_restore_has_the_authority_and_the_files_but_not_the_lost_masters(site
     assert b"swordfish" not in backup.read_bytes()
     assert "intact" in run("inspect", backup, stdin=f"# a comment\n{KEY.secret}\n").out
     site.assert_refused(site.restore("--id", "m1"), "m1 is the id of a lost master")
-    assert json.loads(site.restore().out)["master_id"] == "m2"
+    assert json.loads(site.restore().out)["master_id"].startswith("m2-")
     state, new = site.restored(), site.root / "new"
     for directory in (new / "identity", new / "logins/prod"):
         own = OwnIdentity(directory)
@@ -116,6 +117,14 @@ def test_a_restore_has_the_authority_and_the_files_but_not_the_lost_masters(site
     assert (new / "data/content" / SHA256).read_bytes() == CONTENT
     assert state.restore.is_held
     assert state.backups == BackupRecord(KEY.recipient)
+
+
+def test_two_restores_of_one_backup_choose_different_ids(site: Site) -> None:
+    site.back_up()
+    first = json.loads(site.restore().out)["master_id"]
+    shutil.rmtree(site.root / "new")
+    assert json.loads(site.restore().out)["master_id"] != first
+    assert site.restored().access.new_master_id() == "m3"
 
 
 def test_a_master_that_joined_after_the_backup_cannot_pass_for_its_successor(site: Site) -> None:
