@@ -65,8 +65,7 @@ def hold_rows(state: LeaderState) -> Iterator[HoldRow]:
                 yield HoldRow(HoldAction.RERUN, "task", key.task_id, detail)
     for name in list(registry.jobs.records):
         job = registry.jobs.records.get(name)
-        is_open = job is not None and job.ended_at_ms is None and not job.cancelled
-        if job is not None and is_open and job.held == HELD_BY_RESTORE:
+        if job is not None and not job.cancelled and job.held == HELD_BY_RESTORE:
             yield _job_row(state, job, newer[name], missing[name])
     for framework_id in list(state.frameworks.removed_at_ms):
         if tasks := registry.number_holding_of(framework_id):
@@ -119,6 +118,13 @@ def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> Ho
         kind = "cron run"
     else:
         kind = "job"
+    if job.ended_at_ms is not None:
+        detail = "has ended during the hold, and will not run again"
+        if info.policy.is_at_most_once:
+            detail += (
+                "; it has at_most_once, so a lost instance fails although it may have succeeded"
+            )
+        return HoldRow(HoldAction.NONE, kind, name, detail)
     starts = job.unstarted + len(state.registry.jobs.waiting.get(name, ()))
     if missing:
         starts = info.count  # A gang restarts completely.

@@ -60,6 +60,7 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
     cluster.run("revoke", "user", "mallory")
     kept = submit_sleeper(cluster, "kept", "--service")
     finished = submit_sleeper(cluster, "finished", "--lost-after", "never")
+    once = submit_sleeper(cluster, "once", "--at-most-once")
     (root / "input").write_text("from a file")
     waiting = ("--name", "waiting", "--after", "finished", "--file", str(root / "input"))
     cluster.run("submit", *waiting, "--cpus", "0.1", "--", "cp", "input", str(root / "output"))
@@ -72,6 +73,8 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
         assert "intact" in cluster.run("backup", "--check", str(root / "plain"))
 
     # The backup knows none of this.
+    os.kill(once, signal.SIGUSR1)
+    cluster.run("job", "wait", "once")
     cluster.run("job", "cancel", "finished")
     assert eventually(lambda: identify_process(finished) is None)
     cluster.set_up("join", for_agents)
@@ -116,6 +119,7 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
     expected = {
         ("kill", "newer.0.0"),
         ("kill", "newer.1.0"),
+        ("none", "once"),
         ("rerun", "finished"),
         ("rerun", "waiting"),
         ("resume", "kept"),

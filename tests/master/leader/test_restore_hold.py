@@ -96,6 +96,20 @@ def test_a_job_that_is_cancelled_during_the_hold_does_not_run_again() -> None:
     assert (cluster.state(), cluster.started) == (JobState.CANCELLED, [])
 
 
+def test_a_job_that_must_not_run_again_is_listed() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    lost.submit(at_most_once=True)
+    backup = back_up(lost)
+    lost.end("job.0.0")
+    cluster = restore(backup, lost)
+    cluster.connect("a1")
+    cluster.wait(5_000)
+    assert listed(cluster) == [("none", "job")]
+    release(cluster)
+    assert cluster.started == []
+
+
 def test_new_jobs_run_with_attempts_that_no_earlier_restore_has_used() -> None:
     lost = JobCluster()
     lost.connect("a1")
