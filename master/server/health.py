@@ -12,6 +12,7 @@ from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import add_endpoint
 from trimast.model.ids import MasterId
 from trimast.model.status import CANNOT_COMMIT, MemberHealth
+from trimast.model.strings import describe_lag
 from trimast.net.http_server import json_error
 from trimast.replication.health import HealthReport
 from trimast.replication.replicated_log import LogStatus, PeerStatus
@@ -78,7 +79,7 @@ def validate_follower(peer: PeerStatus, learners: Container[str]) -> str | None:
     if peer.replica_id in learners:
         return "it is copying the log, and does not vote yet"
     if (peer.lag_entries or 0) > ENTRIES_BEHIND_MAX:
-        return f"it is {peer.lag_entries} log entries behind"
+        return f"it is {describe_lag(peer.lag_entries or 0)}"
     return None
 
 
@@ -135,7 +136,7 @@ def validate_ready(status: LogStatus, *, is_voter: bool) -> str | None:
         return "the leader has not sent its position in the log yet"
     behind = status.leader_commit_index - status.applied_index
     if behind > ENTRIES_BEHIND_MAX:
-        return f"this master is {behind} log entries behind"
+        return f"this master is {describe_lag(behind)}"
     if not status.can_commit:
         return CANNOT_COMMIT
     return None

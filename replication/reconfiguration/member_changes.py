@@ -17,6 +17,7 @@ from typing import Final
 import structlog
 
 from trimast.model.addresses import join_host_port
+from trimast.model.strings import describe_lag
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.membership import (
     ChangeListener,
@@ -287,7 +288,7 @@ class MembershipChanger:
             if lacks is None:
                 unready.append(f"{name} was not reached at {address}; is it running there?")
             elif lacks > _LAG_MAX:
-                unready.append(f"{name} still lacks {lacks} entries")
+                unready.append(f"{name} is still {describe_lag(lacks)}")
         return "; ".join(unready)
 
     def _validate_quorum(self, change: _Change) -> str | None:

@@ -2,6 +2,9 @@
 
 from typing import Final
 
+_LOG_ENTRIES_MAX: Final = 1_000_000_000
+"""More entries than any log holds. A larger lag counts the indexes that a restore has skipped."""
+
 
 def printable(text: str) -> str:
     """Return the string as a single line, with control characters escaped."""
@@ -40,3 +43,10 @@ def validate_argument(text: str) -> str | None:
     if size_bytes > ARGUMENT_BYTES_MAX:
         return f"has {size_bytes} bytes; Linux allows {ARGUMENT_BYTES_MAX}"
     return None
+
+
+def describe_lag(entries: int) -> str:
+    """Return how far a master is behind the leader, to follow the word "is"."""
+    if entries > _LOG_ENTRIES_MAX:
+        return "waiting for a snapshot"
+    return f"{entries} log entries behind"

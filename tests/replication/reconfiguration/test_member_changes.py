@@ -178,7 +178,7 @@ def test_a_change_fails_without_progress() -> None:
     leader.now_s = 59.9
     leader.run()
     assert leader.refusal() == ChangeRefused(
-        ChangeRefusalCause.UNREADY, "d still lacks 900 entries"
+        ChangeRefusalCause.UNREADY, "d is still 900 log entries behind"
     )
     assert leader.member_changer.learners == {}
 
@@ -191,7 +191,7 @@ def test_an_unreachable_new_member_is_named_with_its_address() -> None:
     leader.now_s = 30.0
     leader.run()
     assert leader.refusal().detail == (
-        "d still lacks 900 entries; e was not reached at e:5053; is it running there?"
+        "d is still 900 log entries behind; e was not reached at e:5053; is it running there?"
     )
 
 

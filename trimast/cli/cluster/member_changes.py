@@ -11,6 +11,7 @@ import click
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, LeaderMissing
+from trimast.model.strings import describe_lag
 from trimast.net import responses
 from trimast.net.api_client import ApiClient, Document
 from trimast.net.errors import NO_EFFECT, ClusterError, NoLeader, OutcomeUnknown
@@ -93,7 +94,7 @@ def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float)
 def _describe_learner(name: str, lag: int | None) -> str:
     if lag is None:
         return f"{name} has not been reached yet"
-    return f"{name} is {lag} entries behind"
+    return f"{name} is {describe_lag(lag)}"
 
 
 def _print_progress(api: ApiClient, printed: list[str], is_done: Event) -> None:

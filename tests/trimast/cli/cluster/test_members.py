@@ -161,7 +161,7 @@ def test_the_list_shows_voting_and_catching_up_masters() -> None:
 
 def test_each_new_state_of_a_learner_is_printed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member_changes, "PROGRESS_EVERY_S", 0)
-    lags, printed, is_done = [None, 7, 7], list[str](), Event()
+    lags, printed, is_done = [None, 17_983_316_627_771, 7, 7], list[str](), Event()
 
     class Api:
         def get(self, _path: str) -> Any:
@@ -171,4 +171,8 @@ def test_each_new_state_of_a_learner_is_printed_once(monkeypatch: pytest.MonkeyP
 
     api: Any = Api()
     member_changes._print_progress(api, printed, is_done)
-    assert printed == ["m4 has not been reached yet", "m4 is 7 entries behind"]
+    assert printed == [
+        "m4 has not been reached yet",
+        "m4 is waiting for a snapshot",
+        "m4 is 7 log entries behind",
+    ]
