@@ -648,6 +648,19 @@ tests:
               runbook_url: "docs/runbook.md#trimastopenfilesshort"
   - interval: 1m
     input_series:
+      - {series: 'trimast_master_backup_only_local{cluster="c", instance="h1"}', values: "1x65"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x65"}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: TrimastBackupsOnlyLocal}
+      - eval_time: 62m
+        alertname: TrimastBackupsOnlyLocal
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "The last backup of c is only on the disk of a master."
+              runbook_url: "docs/runbook.md#trimastbackupsonlylocal"
+  - interval: 1m
+    input_series:
       - {series: 'trimast_master_backup_failing{cluster="c", instance="h1"}', values: "1x20"}
       - {series: 'trimast_master_restore_hold{cluster="c", instance="h1"}', values: "1x20"}
       - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x20"}

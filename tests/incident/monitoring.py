@@ -127,6 +127,8 @@ class Monitoring:
         for page in map(json.loads, lines):
             alert = Alert(page["labels"], **page["annotations"])
             say(f"!!! {page['status']} {alert}")
+            if alert.matches({"alertname": "TrimastBackupsOnlyLocal"}):
+                continue  # It is true throughout, because the site has no store.
             if page["status"] == "firing":
                 self._firing[page["fingerprint"]] = alert
                 self._fired.append(alert)

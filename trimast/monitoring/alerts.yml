@@ -191,6 +191,18 @@ groups:
         annotations:
           summary: "The scheduled backups of {{ $labels.cluster }} fail."
           runbook_url: "docs/runbook.md#trimastbackupsfail"
+      - record: trimast:problem
+        labels: {alertname: TrimastBackupsOnlyLocal}
+        expr: >
+          max by (cluster) (trimast_master_backup_only_local
+          and on (cluster, instance) trimast_log_has_leader == 1) == 1
+      - alert: TrimastBackupsOnlyLocal
+        expr: trimast:problem{alertname="TrimastBackupsOnlyLocal"} or trimast:held{alertname="TrimastBackupsOnlyLocal"}
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The last backup of {{ $labels.cluster }} is only on the disk of a master."
+          runbook_url: "docs/runbook.md#trimastbackupsonlylocal"
       - alert: TrimastRestoreOnHold
         expr: >
           max by (cluster) (trimast_master_restore_hold
