@@ -50,8 +50,10 @@ from trimast.agent.server.disk_space import FREE_INODES_MIN, DiskSpaceMonitor
 from trimast.agent.server.effects import EffectPerformer
 from trimast.agent.server.journal import JournalUnusable, JournalWriter
 from trimast.agent.server.late_sigterm import hold_of_exit_s
+from trimast.agent.server.machine_usage import MachineMeter
 from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
+from trimast.agent.server.pongs import PongFiller
 from trimast.agent.server.routes import add_routes
 from trimast.agent.server.self_tests import list_components
 from trimast.agent.server.stall_monitor import StallMonitor
@@ -61,6 +63,7 @@ from trimast.agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_di
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.auth.principal import current_user
 from trimast.model.addresses import join_host_port, local_host
+from trimast.model.agent_link import MachineReport
 from trimast.model.ids import JOBS
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
@@ -155,10 +158,13 @@ class RunningAgent:
             allow_users=config.allow_users,
             identity=self._access.identity,
         )
+        pongs = PongFiller(lambda: self._sampler.sample(), self._report_machine)
         self._link = MasterLink(
-            finder, random=random, submit=self._on_link_event, sample=lambda: self._sampler.sample()
+            finder, random=random, submit=self._on_link_event, fill_pong=pongs.fill
         )
         self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
+        self._meter = MachineMeter(work_dir.path, lambda: self._gpus.used)
+        registry.register(self._meter)
         disk_limits = DiskLimits(config.enforce_container_disk_quota, config.sandbox_bytes_max)
 
         # Each step uses components that the steps before it have created.
@@ -376,6 +382,8 @@ class RunningAgent:
             start_critical_task(self._disk_space.run_checks()),
             start_critical_task(self._stall_monitor.run()),
             start_critical_task(self._gpus.keep_checking()),
+            start_critical_task(self._gpus.keep_measuring()),
+            start_critical_task(self._meter.keep_measuring()),
             start_critical_task(self._collector.keep_collecting(held)),
             start_critical_task(self._logs.keep_rotating()),
             start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
@@ -446,6 +454,12 @@ class RunningAgent:
         if self._for_executors is not self._http:
             await self._for_executors.stop()
         self._work_dir.close()
+
+    def _report_machine(self) -> MachineReport:
+        return MachineReport(
+            usage=self._meter.usage,
+            no_limits_reason=self._containerizer.no_isolation_reason,
+        )
 
     def _has_cgroups(self) -> bool:
         return not self._containerizer.no_isolation_reason

@@ -46,11 +46,44 @@ async def query_devices(root: Path) -> Mapping[str, Device] | None:
     Args:
         root: The root of the file system that contains /dev and /sys.
     """
-    if (root / "dev/kfd").exists() and not any((root / "dev").glob("nvidia[0-9]*")):
+    if _is_amd(root):
         return await asyncio.to_thread(_amd_devices, root)  # A driver that resets a GPU blocks.
     if shutil.which("nvidia-smi"):
         return await _nvidia_devices()
     return None
+
+
+def _is_amd(root: Path) -> bool:
+    return (root / "dev/kfd").exists() and not any((root / "dev").glob("nvidia[0-9]*"))
+
+
+async def _query_utilization(root: Path) -> dict[str, int]:
+    """Return the utilization in percent of each GPU that reports it, by index."""
+    try:
+        if _is_amd(root):
+            return await asyncio.to_thread(_read_amd_utilization, root)
+        return parse_utilization(await _run_nvidia_smi("--query-gpu=index,utilization.gpu"))
+    except (DriverFailed, OSError):
+        return {}
+
+
+def parse_utilization(text: str) -> dict[str, int]:
+    """Return the percentages in lines of nvidia-smi like `0, 75 %`, by index."""
+    percents: dict[str, int] = {}
+    for line in text.splitlines():
+        gpu, _, percent = line.partition(",")
+        with suppress(ValueError):
+            percents[gpu] = int(percent.strip(" %"))
+    return percents
+
+
+def _read_amd_utilization(root: Path) -> dict[str, int]:
+    percents: dict[str, int] = {}
+    for number, path in enumerate(amd_gpus(root / "dev")):
+        counter = root / "sys/class/drm" / path.name / "device/gpu_busy_percent"
+        with suppress(OSError, ValueError):
+            percents[str(number)] = int(counter.read_bytes())
+    return percents
 
 
 def read_topology(address: str, root: Path) -> tuple[str, ...]:
@@ -68,11 +101,11 @@ def read_topology(address: str, root: Path) -> tuple[str, ...]:
     return node, *device.parent.parts[len(root.resolve().parts) + 2 :]  # Below sys/devices.
 
 
-async def _nvidia_devices() -> dict[str, Device]:
-    """Query nvidia-smi. If a GPU is lost, it exits with an error but may still list the others."""
+async def _run_nvidia_smi(query: str) -> str:
+    """Return its output, or else a description of its exit. Raises DriverFailed."""
     try:
         process = await asyncio.create_subprocess_exec(
-            *("nvidia-smi", _QUERY, "--format=csv,noheader"),
+            *("nvidia-smi", query, "--format=csv,noheader"),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -85,12 +118,18 @@ async def _nvidia_devices() -> dict[str, Device]:
         with suppress(ProcessLookupError):
             process.kill()
         raise
+    return text or f"exit code {process.returncode}"
+
+
+async def _nvidia_devices() -> dict[str, Device]:
+    """Query nvidia-smi. If a GPU is lost, it exits with an error but may still list the others."""
+    text = await _run_nvidia_smi(_QUERY)
     found = {
         number: Device(_address(domain, rest), _describe_nvidia_errors(errors.strip()))
         for number, domain, rest, errors in _ROW.findall(text)
     }
     if not found:
-        first_line = text.partition("\n")[0] or f"exit code {process.returncode}"
+        first_line = text.partition("\n")[0]
         raise DriverFailed(f"nvidia-smi lists no GPU: {first_line}")
     return found
 
@@ -140,7 +179,7 @@ QUERY_TIMEOUT_S: Final = 60.0
 
 
 class GpuWatch:
-    """A monitor of the GPUs' health.
+    """A monitor of the GPUs' health and utilization.
 
     Args:
         gpus: The indexes of the GPUs that the agent offers.
@@ -164,6 +203,8 @@ class GpuWatch:
         """The PCI address of each GPU when it was first seen."""
         self._topology: dict[str, tuple[str, ...]] = {}
         self._errors: dict[str, str] = {}
+        self.used: float | None = None
+        """The sum of the utilization of the GPUs, each from 0 to 1; None if it is not known."""
 
     async def begin(self) -> None:
         """Start the first check, so that its result is available before the first task."""
@@ -178,6 +219,14 @@ class GpuWatch:
         finally:
             if self._query is not None:
                 self._query.cancel()
+
+    async def keep_measuring(self) -> None:
+        """Keep `used` current. The query is separate, so that its failure breaks no GPU."""
+        while self._gpus:
+            await asyncio.sleep(self._every_s)
+            percents = await _query_utilization(self._root)
+            known = [percents[gpu] for gpu in self._gpus if gpu in percents]
+            self.used = sum(known) / 100 if known else None
 
     async def check(self) -> None:
         """Check the GPUs once, and report the result.

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
 from trimast.auth.codec import access_rules_from_proto, client_grant_from_proto
-from trimast.link.agent_messages import NOTICES, hello_to_proto
+from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, hello_to_proto
 from trimast.link.compat.mesos_messages import (
     FRAMEWORK_CHANGED,
     RUN_TASK,
@@ -150,7 +150,11 @@ def message_to_protos(
                 )
                 for sample in message.samples
             )
-            yield pb.AgentMessage(pong=pb.Pong(samples=samples, probe=message.probe))
+            pong = pb.Pong(samples=samples, probe=message.probe)
+            if message.machine is not None:
+                pong.machine.SetInParent()
+                MACHINE_REPORT.fill(pong.machine, message.machine)
+            yield pb.AgentMessage(pong=pong)
         case Inventory():
             held = [
                 pb.HeldTask(framework_id=t.framework_id, task_id=t.task_id, fence=t.fence)

@@ -25,7 +25,6 @@ from trimast.model.agent_link import (
     MessageFromExecutor,
     Pong,
     StatusReports,
-    TaskSample,
     Welcome,
 )
 from trimast.model.backoff import exponential_delay_ms
@@ -123,9 +122,9 @@ class MasterLink:
         *,
         random: Random,
         submit: Callable[[LinkEvent], None],
-        sample: Callable[[], tuple[TaskSample, ...]] = tuple,
+        fill_pong: Callable[[Pong], Pong] = lambda pong: pong,
     ) -> None:
-        self._sample = sample
+        self._fill_pong = fill_pong
         self._finder = finder
         finder.agent = secrets.token_hex(8)
         self._random = random
@@ -160,7 +159,7 @@ class MasterLink:
         if message.link_id != self._link_id or self._outbox is None:
             return
         if isinstance(message, Pong):
-            message = Pong(message.link_id, self._sample(), message.probe)
+            message = self._fill_pong(message)
         try:
             self._outbox.put(message)
         except OverflowError:

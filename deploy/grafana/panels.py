@@ -311,6 +311,46 @@ DASHBOARDS: Final[Mapping[str, tuple[Panel, ...]]] = {
             "By tasks with a cgroup.",
         ),
         Panel(
+            "Busy CPUs of machines",
+            "percentunit",
+            {
+                "{{instance}}": "topk(10, trimast_agent_machine_cpus_used / "
+                "trimast_agent_machine_cpus)"
+            },
+            "By all processes.",
+        ),
+        Panel(
+            "Waiting for a CPU",
+            "percentunit",
+            {"{{instance}}": "topk(10, trimast_agent_machine_cpu_wait_ratio)"},
+            "Tasks on these machines run slower than they could.",
+        ),
+        Panel(
+            "Used memory of machines",
+            "percentunit",
+            {
+                "{{instance}}": "topk(10, trimast_agent_machine_memory_used_bytes / "
+                "trimast_agent_machine_memory_bytes)"
+            },
+            "Without caches.",
+        ),
+        Panel(
+            "Used disk of machines",
+            "percentunit",
+            {
+                "{{instance}}": "topk(10, trimast_agent_machine_disk_used_bytes / "
+                "trimast_agent_machine_disk_bytes)"
+            },
+            "The file system of the work directory.",
+        ),
+        Panel(
+            "Busy GPUs",
+            "none",
+            {"{{instance}}": "topk(10, trimast_agent_machine_gpus_used)"},
+            "The sum of their utilization.",
+            may_be_empty=True,
+        ),
+        Panel(
             "Throttled tasks",
             "percentunit",
             {"{{instance}}": "topk(10, rate(trimast_agent_tasks_throttled_seconds_total[R]))"},

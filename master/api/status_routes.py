@@ -24,6 +24,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.views.agent_addresses import AgentAddresses
 from trimast.master.views.cluster_counts import agent_state_of
 from trimast.master.views.job_health import summarize_jobs
+from trimast.master.views.rows import machine_report_of
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
 from trimast.model.status import (
@@ -177,6 +178,7 @@ class StatusRoutes:
         versions = Counter[str]()
         missing: list[MissingAgent] = []
         distrusted: dict[str, str] = {}
+        without_limits = 0
         addresses = AgentAddresses()
         leader = self._leader_check.leadership.leader
         leader_state = None if leader is None else leader.state
@@ -189,6 +191,8 @@ class StatusRoutes:
                 state = agent.phase.value
             addresses.add(agent, is_connected=state in {"active", "draining"})
             states[state] += 1
+            if machine_report_of(leader_state, agent.agent_id).no_limits_reason:
+                without_limits += 1
             if state in {"active", "draining"}:
                 versions[agent.info.version] += 1
                 if len(distrusted) < MISSING_AGENTS_MAX and (claims := agent.distrusted):
@@ -206,6 +210,7 @@ class StatusRoutes:
             distrusted=distrusted,
             copies=addresses.list_copies(wall_ms()),
             successors=addresses.find_successors(agent.id for agent in missing),
+            without_limits=without_limits,
         )
 
     @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)

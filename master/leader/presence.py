@@ -12,9 +12,11 @@ from trimast.master.registry.records import TaskRecord
 from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation
 from trimast.model.agent_link import (
     DEFAULT_GRACE_MS,
+    NO_MACHINE_REPORT,
     Hello,
     KillTask,
     LinkId,
+    MachineReport,
     TaskSample,
     VerifyResults,
 )
@@ -53,6 +55,7 @@ class AgentLink:
         is_shrunk: Whether it has fewer resources than the tasks from before its restart have used.
         displaced_ms: When this link has replaced another open one, or None.
         grace_max_ms: The limit that its drain puts on grace periods, or None.
+        machine: Its latest report about its machine.
     """
 
     link_id: LinkId
@@ -77,6 +80,7 @@ class AgentLink:
     is_shrunk: bool = False
     displaced_ms: int | None = None
     grace_max_ms: int | None = None
+    machine: MachineReport = NO_MACHINE_REPORT
 
     def order_kill(self, task: TaskRecord) -> KillTask:
         """Return the order to kill a task of this agent."""

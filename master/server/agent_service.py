@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from trimast.auth.codec import access_rules_to_proto, split_access_rules
 from trimast.auth.principal import Principal, current_principal
-from trimast.link.agent_messages import NOTICES, hello_from_proto
+from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, hello_from_proto
 from trimast.link.compat.mesos_messages import FRAMEWORK_CHANGED, RUN_TASK, salvage_status_report
 from trimast.link.compat.option_variables import downgrade_order
 from trimast.link.launches import put_launch
@@ -296,8 +296,7 @@ def event_from_message(
             reports = message.reports.reports
             return agent_link.StatusReports(link_id, tuple(map(salvage_status_report, reports)))
         case "pong":
-            samples = tuple(map(_sample_from_proto, message.pong.samples))
-            return agent_link.Pong(link_id, samples, message.pong.probe)
+            return _pong_from_proto(message.pong, link_id)
         case "hello":
             return hello_from_proto(message.hello, link_id, ip_address)
         case "inventory":
@@ -398,6 +397,14 @@ def _split_order(orders: Iterable[Order]) -> Iterator[Order]:
             continue
         for begin in range(0, max(1, len(order.volumes)), _VOLUMES_PER_ORDER_MAX):
             yield replace(order, volumes=order.volumes[begin : begin + _VOLUMES_PER_ORDER_MAX])
+
+
+def _pong_from_proto(message: pb.Pong, link_id: agent_link.LinkId) -> agent_link.Pong:
+    samples = tuple(map(_sample_from_proto, message.samples))
+    machine: agent_link.MachineReport | None = None
+    if message.HasField("machine"):
+        machine = MACHINE_REPORT.read(message.machine)
+    return agent_link.Pong(link_id, samples, message.probe, machine)
 
 
 def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:

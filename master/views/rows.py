@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
 from trimast.master.registry.state import RegistryState
+from trimast.model.agent import MachineUsage
+from trimast.model.agent_link import NO_MACHINE_REPORT, MachineReport
 from trimast.model.attributes import format_attributes
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
@@ -44,7 +46,9 @@ class AgentRow:
         hostname: The name at which other machines reach it.
         http: The agent's `host:port`, or "" if it has no HTTP server.
         resources: Its resources, such as `cpus:8;mem:16000`.
-        used: The resources of its tasks and executors.
+        used: The resources that its tasks and executors have requested.
+        usage: What its machine really uses, or null if the leader has no measurement.
+        no_limits_reason: Why it enforces no limits on its tasks, or "".
         version: Its release and build.
         attributes: Its attributes, such as `rack:r1;zone:a`.
         tasks: The number of tasks that hold resources there.
@@ -72,6 +76,8 @@ class AgentRow:
     broken_gpus: str
     stall: str
     key: str | None
+    usage: MachineUsage | None
+    no_limits_reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +169,7 @@ def agent_row(
     registry: RegistryState, agent: AgentRecord, state: str, leader: LeaderState | None
 ) -> AgentRow:
     info = agent.info
+    machine = machine_report_of(leader, agent.agent_id)
     return AgentRow(
         id=agent.agent_id,
         state=state,
@@ -179,7 +186,16 @@ def agent_row(
         broken_gpus=broken_gpus(agent),
         stall="" if leader is None else leader.agents.stalled.get(agent.agent_id, ""),
         key=registry.access.key_of_agent(agent.agent_id),
+        usage=machine.usage,
+        no_limits_reason=machine.no_limits_reason,
     )
+
+
+def machine_report_of(leader: LeaderState | None, agent_id: AgentId) -> MachineReport:
+    """Return an agent's latest report, which is empty unless it is connected to this master."""
+    if leader is None or agent_id not in leader.agents.link_of:
+        return NO_MACHINE_REPORT
+    return leader.agents.link_of[agent_id].machine
 
 
 def _total_on(registry: RegistryState, agent: AgentRecord) -> Resources:

@@ -120,7 +120,8 @@ def test_every_expression_is_answered_after_three_failovers(
         # No job fails here; the incident drill checks that metric.
         # The metrics of pools exist only while there is a pool.
         pools = re.findall(r"trimast_master_pool_\w+", str(server.get("rules")))
-        absent = (CERTIFICATE_EXPIRY, "trimast_master_job_failing", *pools)
+        needs_driver = "trimast_agent_machine_gpus_used"
+        absent = (CERTIFICATE_EXPIRY, "trimast_master_job_failing", needs_driver, *pools)
         known = {*server.get("label/__name__/values"), *absent}
         for title, panels in DASHBOARDS.items():
             for panel in panels:

@@ -1,5 +1,6 @@
 """Converts the hello of an agent and its short notices to their messages, and back."""
 
+import math
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
@@ -43,6 +44,13 @@ def _displayable(reason: str) -> str:
     return printable(reason)[:_REASON_CHARS_MAX]
 
 
+def _read_figure(figure: float) -> float:
+    """Replace the values that JSON cannot express, so that one agent cannot break a listing."""
+    if math.isfinite(figure):
+        return figure
+    return 0.0
+
+
 def _read_id(owner: str, text: str) -> str:
     if error := validate_id(text):
         raise BadMessage(f"{owner} id: {error}")
@@ -61,6 +69,8 @@ _CHECKED: Final[Converters] = {
     "executor_id": Converter(str, partial(_read_id, "executor")),
     "reason": Converter(str, _displayable),
     "stall": Converter(str, _displayable),
+    "no_limits_reason": Converter(str, _displayable),
+    float: Converter(float, _read_figure),
     tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),
     Resources: REPORTED_RESOURCES,
 }
@@ -83,6 +93,7 @@ NOTICES: Final = {
 }
 """The messages that are never split, by field of `AgentMessage`. Their `read` needs a `link_id`."""
 
+MACHINE_REPORT: Final = MessageMap(agent_link.MachineReport, pb.MachineReport, _CHECKED)
 _DESCRIPTION: Final = MessageMap(AgentInfo, pb.AgentDescription, _CHECKED)
 _HELLO: Final = MessageMap(
     Hello,

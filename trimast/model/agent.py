@@ -2,6 +2,7 @@
 
 import hashlib
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
@@ -100,6 +101,31 @@ class AgentInfo(Value):
         attributes = self.attributes if is_same else trusted.attributes
         resources = self.resources.common(trusted.resources)
         return self.with_traits(AgentTraits(trusted.hostname, resources, attributes))
+
+
+@dataclass(frozen=True, slots=True)
+class MachineUsage:
+    """What all processes on an agent's machine have recently used, whether tasks or not.
+
+    Attributes:
+        cpus: The number of its cores.
+        cpus_used: How many of them were busy on average.
+        cpu_wait_ratio: The share of the time in which processes waited for a CPU, from 0 to 1.
+        memory_bytes: Its memory.
+        memory_used_bytes: The part that the kernel cannot reclaim.
+        disk_bytes: The size of the file system of the agent's work directory.
+        disk_used_bytes: The part that is used.
+        gpus_used: The sum of the utilization of the agent's GPUs, each from 0 to 1; or null.
+    """
+
+    cpus: int
+    cpus_used: float
+    cpu_wait_ratio: float
+    memory_bytes: int
+    memory_used_bytes: int
+    disk_bytes: int
+    disk_used_bytes: int
+    gpus_used: float | None
 
 
 class BrokenGpu(Value):

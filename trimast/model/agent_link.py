@@ -14,6 +14,7 @@ from trimast.model.agent import (
     HeldTask,
     HeldVolume,
     Incarnation,
+    MachineUsage,
     VolumeRecord,
 )
 from trimast.model.framework import FrameworkInfo
@@ -342,17 +343,34 @@ class TaskSample(Value):
     cpu_milli: int | None = None
 
 
+class MachineReport(Value):
+    """The condition of an agent's machine. Only the leader's memory keeps it.
+
+    Attributes:
+        usage: None if it is not known.
+        no_limits_reason: Why the agent enforces no limits on its tasks, or "".
+    """
+
+    usage: MachineUsage | None = None
+    no_limits_reason: str = ""
+
+
+NO_MACHINE_REPORT: Final = MachineReport()
+
+
 class Pong(Value):
     """The response to a ping.
 
     Attributes:
         samples: One for each running task that counts calls or belongs to a service.
         probe: That of the ping.
+        machine: None if it has not changed since the last pong on this link.
     """
 
     link_id: LinkId
     samples: tuple[TaskSample, ...] = ()
     probe: int = 0
+    machine: MachineReport | None = None
 
 
 class Goodbye(Value):

@@ -196,6 +196,7 @@ class AgentSummary:
         distrusted: The claims that are not trusted, by agent id, for up to 20 connected agents.
         copies: Up to 20 agents of which a copy was refused during the last day.
         successors: For each missing agent whose machine was reinstalled, the agent that runs there.
+        without_limits: The number of connected agents that enforce no limits on their tasks.
     """
 
     states: dict[str, int]
@@ -207,6 +208,7 @@ class AgentSummary:
     distrusted: dict[str, str] = field(default_factory=dict)
     copies: list[CopiedAgent] = field(default_factory=list)
     successors: dict[str, str] = field(default_factory=dict)
+    without_limits: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,6 +56,8 @@ class AgentRow(TypedDict):
     broken_gpus: str
     stall: NotRequired[str]
     key: NotRequired[str | None]
+    usage: NotRequired[MachineUsage | None]
+    no_limits_reason: NotRequired[str]
 
 # trimast.model.status.AgentSummary
 class AgentSummary(TypedDict):
@@ -68,6 +70,7 @@ class AgentSummary(TypedDict):
     distrusted: dict[str, str]
     copies: NotRequired[list[CopiedAgent]]
     successors: NotRequired[dict[str, str]]
+    without_limits: NotRequired[int]
 
 # trimast.master.api.sandbox_routes.AttemptFilePart
 class AttemptFilePart(TypedDict):
@@ -485,6 +488,17 @@ class MachineRow(TypedDict):
     stage: str
     since_ms: int
     detail: str
+
+# trimast.model.agent.MachineUsage
+class MachineUsage(TypedDict):
+    cpus: int
+    cpus_used: float
+    cpu_wait_ratio: float
+    memory_bytes: int
+    memory_used_bytes: int
+    disk_bytes: int
+    disk_used_bytes: int
+    gpus_used: float | None
 
 # trimast.master.views.timeline.Marker
 class Marker(TypedDict):

@@ -51,6 +51,8 @@ def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[Leade
         return []
     link.last_message_ms = now_ms
     link.samples = {sample.task_id: sample for sample in event.samples}
+    if event.machine is not None:
+        link.machine = event.machine
     if link.is_shrunk and not state.registry.has_inherited_tasks(link.agent_id):
         return [CloseAgentLink(link.link_id, f"{link.agent_id} can now register its new size")]
     return record_broken_gpus(state, link, now_ms) + record_link(state, link, now_ms)

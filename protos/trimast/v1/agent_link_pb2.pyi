@@ -1307,24 +1307,95 @@ class Pong(_message.Message):
 
     SAMPLES_FIELD_NUMBER: _builtins.int
     PROBE_FIELD_NUMBER: _builtins.int
+    MACHINE_FIELD_NUMBER: _builtins.int
     probe: _builtins.int
     @_builtins.property
     def samples(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSample]:
         """One for each running task that counts calls or belongs to a service."""
+
+    @_builtins.property
+    def machine(self) -> Global___MachineReport:
+        """Unset if it has not changed since the last pong on this link."""
 
     def __init__(
         self,
         *,
         samples: _abc.Iterable[Global___TaskSample] | None = ...,
         probe: _builtins.int = ...,
+        machine: Global___MachineReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["machine", b"machine"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["probe", b"probe", "samples", b"samples"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["machine", b"machine", "probe", b"probe", "samples", b"samples"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Pong: _TypeAlias = Pong  # noqa: Y015
+
+@_typing.final
+class MachineReport(_message.Message):
+    """See trimast/model/agent_link.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Usage(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        CPUS_FIELD_NUMBER: _builtins.int
+        CPUS_USED_FIELD_NUMBER: _builtins.int
+        CPU_WAIT_RATIO_FIELD_NUMBER: _builtins.int
+        MEMORY_BYTES_FIELD_NUMBER: _builtins.int
+        MEMORY_USED_BYTES_FIELD_NUMBER: _builtins.int
+        DISK_BYTES_FIELD_NUMBER: _builtins.int
+        DISK_USED_BYTES_FIELD_NUMBER: _builtins.int
+        GPUS_USED_FIELD_NUMBER: _builtins.int
+        cpus: _builtins.int
+        cpus_used: _builtins.float
+        cpu_wait_ratio: _builtins.float
+        memory_bytes: _builtins.int
+        memory_used_bytes: _builtins.int
+        disk_bytes: _builtins.int
+        disk_used_bytes: _builtins.int
+        gpus_used: _builtins.float
+        def __init__(
+            self,
+            *,
+            cpus: _builtins.int = ...,
+            cpus_used: _builtins.float = ...,
+            cpu_wait_ratio: _builtins.float = ...,
+            memory_bytes: _builtins.int = ...,
+            memory_used_bytes: _builtins.int = ...,
+            disk_bytes: _builtins.int = ...,
+            disk_used_bytes: _builtins.int = ...,
+            gpus_used: _builtins.float | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["_gpus_used", b"_gpus_used", "gpus_used", b"gpus_used"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["_gpus_used", b"_gpus_used", "cpu_wait_ratio", b"cpu_wait_ratio", "cpus", b"cpus", "cpus_used", b"cpus_used", "disk_bytes", b"disk_bytes", "disk_used_bytes", b"disk_used_bytes", "gpus_used", b"gpus_used", "memory_bytes", b"memory_bytes", "memory_used_bytes", b"memory_used_bytes"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        _WhichOneofReturnType__gpus_used: _TypeAlias = _typing.Literal["gpus_used"]  # noqa: Y015
+        _WhichOneofArgType__gpus_used: _TypeAlias = _typing.Literal["_gpus_used", b"_gpus_used"]  # noqa: Y015
+        def WhichOneof(self, oneof_group: _WhichOneofArgType__gpus_used) -> _WhichOneofReturnType__gpus_used | None: ...
+
+    USAGE_FIELD_NUMBER: _builtins.int
+    NO_LIMITS_REASON_FIELD_NUMBER: _builtins.int
+    no_limits_reason: _builtins.str
+    @_builtins.property
+    def usage(self) -> Global___MachineReport.Usage: ...
+    def __init__(
+        self,
+        *,
+        usage: Global___MachineReport.Usage | None = ...,
+        no_limits_reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["usage", b"usage"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["no_limits_reason", b"no_limits_reason", "usage", b"usage"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MachineReport: _TypeAlias = MachineReport  # noqa: Y015
 
 @_typing.final
 class TaskSample(_message.Message):

@@ -12,9 +12,9 @@ from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import pluralize, printable
 from trimast.net.api_client import ABSENT_AGENT_STATES, ApiClient, Document, quote_name
-from trimast.net.responses import AgentDetails, AgentRow, Brake, Trust
+from trimast.net.responses import AgentDetails, AgentRow, Brake, MachineUsage, Trust
 
-OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted", "stall")
+OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted", "stall", "usage", "no_limits_reason")
 COLUMNS = (
     *("id", "state", "hostname", "http", "resources", "used", "tasks", "attributes", "version"),
     *OPTIONAL_COLUMNS,
@@ -32,15 +32,13 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
     """List agents."""
     with open_api(target) as api:
         rows: list[AgentRow] = list(api.list("/v1/agents", state=state, label=labels))
-    for row in rows:
-        row.setdefault("stall", "")  # Masters of release 1.0 do not send it.
     distrusted = [row for row in rows if row["distrusted"]]
     if state or labels:
         empty_message = "no agents match"
     else:
         empty_message = "no agents; add one: trimast join --help"
     print_rows(
-        rows,
+        [_to_cells(row, as_json=as_json) for row in rows],
         COLUMNS,
         as_json=as_json,
         empty_message=empty_message,
@@ -49,6 +47,29 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
     if distrusted and not as_json:
         agent_id = distrusted[0]["id"]
         click.echo(f"if these claims are correct, run: trimast agent trust {agent_id}", err=True)
+
+
+def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
+    # Masters of release 1.0 do not send these keys.
+    cells: dict[str, object] = {"stall": "", "usage": None, "no_limits_reason": ""}
+    cells.update(row)
+    usage = row.get("usage")
+    if usage and not as_json:
+        cells["usage"] = _format_usage(usage)
+    return cells
+
+
+def _format_usage(usage: MachineUsage) -> str:
+    """Format a measurement like the resources beside it, with sizes in MiB."""
+    parts = [
+        f"cpus:{usage['cpus_used']:g}",
+        f"mem:{usage['memory_used_bytes'] >> 20}",
+        f"disk:{usage['disk_used_bytes'] >> 20}",
+    ]
+    if usage["gpus_used"] is not None:
+        parts.append(f"gpus:{usage['gpus_used']:g}")
+    parts.append(f"cpu_wait:{usage['cpu_wait_ratio']:.0%}")
+    return ";".join(parts)
 
 
 @click.command()

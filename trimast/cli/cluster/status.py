@@ -147,6 +147,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
     else:
         outdated = "" if diagnosis.quorum else "when a master last led: "
         yield "Agents", outdated + _format_counts(summary.agents.states)
+        if unlimited := summary.agents.without_limits:
+            yield "Limits", f"not enforced on {pluralize(unlimited, 'agent')}; see: trimast agents"
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
         if is_only_on_master(summary.backup.path):

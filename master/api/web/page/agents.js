@@ -14,6 +14,9 @@ export function agents(state) {
       ["Host", (agent) => agent.http || agent.hostname],
       ["Requested cores", (agent) => usage("", "cpus", agent)],
       ["Requested memory", (agent) => usage("", "mem", agent)],
+      ["Busy cores", (agent) => agent.usage ? usage("", "cpus", measured(agent)) : "unknown"],
+      ["Used memory", (agent) => agent.usage ? usage("", "mem", measured(agent)) : "unknown"],
+      ["CPU wait", cpuWait, true],
       ["Tasks", (agent) => number(agent.tasks), true],
       ["Version", (agent) => agent.version],
       ["Since", (agent) => ago(agent.changed_at_ms, state.now)],
@@ -24,6 +27,23 @@ function withAmounts(row) {
   return { ...row, total: amountsIn(row.resources), used: amountsIn(row.used) };
 }
 
+/** What the whole machine uses, in the units of requests: thousandths of a core, a MiB or a GPU. */
+function measured({ usage: machine, total }) {
+  const size = (bytes) => 1000 * Math.round(bytes / 2 ** 20);
+  return {
+    total: { cpus: 1000 * machine.cpus, mem: size(machine.memory_bytes), disk: size(machine.disk_bytes), gpus: machine.gpus_used === null ? 0 : total.gpus },
+    used: { cpus: 1000 * machine.cpus_used, mem: size(machine.memory_used_bytes), disk: size(machine.disk_used_bytes), gpus: 1000 * machine.gpus_used },
+  };
+}
+
+function cpuWait({ usage: machine }) {
+  return machine ? `${Math.round(100 * machine.cpu_wait_ratio)}%` : "unknown";
+}
+
+function bars(amounts) {
+  return Object.keys(RESOURCES).filter((name) => amounts.total[name]).map((name) => usage(RESOURCES[name], name, amounts));
+}
+
 export function agent(state, actions) {
   const { data, error } = state.responses.agent ?? {};
   if (!data) return placeholder(state.route.id || "Agent", state.responses.agent, "agents");
@@ -31,13 +51,14 @@ export function agent(state, actions) {
   return [
     panel(found.id, { wide: true, aside: badge(found.state) }, errorMessage(error),
       h("p", { class: "quiet" }, "Requested by its tasks"),
-      Object.keys(RESOURCES).filter((name) => found.total[name]).map((name) => usage(RESOURCES[name], name, found)),
+      bars(found),
       facts([
         ["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)],
         ["limits of tasks", isolation(state.responses.isolation)], ["attributes", found.attributes], ["GPUs in use", found.gpus],
         ["stalled because", found.stall], ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
       ]),
       can(state, "operate") && buttons(state, agentOperations(found), actions)),
+    Boolean(found.usage) && panel("Used on its machine", { wide: true, aside: `CPU wait: ${cpuWait(found)}` }, bars(measured(found))),
     reservations(data),
     data.volumes.length > 0 && volumes(data),
     panel("Tasks on this agent", { wide: true }, taskTable(state, { has_agent: false })),
