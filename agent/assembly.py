@@ -58,6 +58,7 @@ from trimast.agent.server.routes import add_routes
 from trimast.agent.server.self_tests import list_components
 from trimast.agent.server.stall_monitor import StallMonitor
 from trimast.agent.server.startup import RealStamps, ReconfigurationRefused, restore
+from trimast.agent.server.starvation import StarvationMonitor
 from trimast.agent.server.task_sampler import TaskSampler
 from trimast.agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
@@ -158,7 +159,10 @@ class RunningAgent:
             allow_users=config.allow_users,
             identity=self._access.identity,
         )
-        pongs = PongFiller(lambda: self._sampler.sample(), self._report_machine)
+        self._starvation = StarvationMonitor(self._state)
+        pongs = PongFiller(
+            lambda: self._sampler.sample(self._starvation.starved), self._report_machine
+        )
         self._link = MasterLink(
             finder, random=random, submit=self._on_link_event, fill_pong=pongs.fill
         )
@@ -384,6 +388,7 @@ class RunningAgent:
             start_critical_task(self._gpus.keep_checking()),
             start_critical_task(self._gpus.keep_measuring()),
             start_critical_task(self._meter.keep_measuring()),
+            start_critical_task(self._starvation.keep_examining(lambda: self._meter.usage)),
             start_critical_task(self._collector.keep_collecting(held)),
             start_critical_task(self._logs.keep_rotating()),
             start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
@@ -459,6 +464,7 @@ class RunningAgent:
         return MachineReport(
             usage=self._meter.usage,
             no_limits_reason=self._containerizer.no_isolation_reason,
+            starved_jobs=self._starvation.jobs,
         )
 
     def _has_cgroups(self) -> bool:

@@ -147,6 +147,7 @@ def message_to_protos(
                     calls_done=sample.calls.done,
                     calls_failed=sample.calls.failed,
                     cpu_milli=sample.cpu_milli,
+                    is_starved=sample.is_starved,
                 )
                 for sample in message.samples
             )

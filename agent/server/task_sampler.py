@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping
 from contextlib import suppress
 from itertools import islice
 from typing import Final
@@ -28,7 +28,7 @@ class TaskSampler:
         self._totals: dict[LaunchId, tuple[float, float] | None] = {}
         self._cpu_milli: dict[LaunchId, int] = {}
 
-    def sample(self) -> tuple[TaskSample, ...]:
+    def sample(self, starved: Container[LaunchId] = ()) -> tuple[TaskSample, ...]:
         tasks = (task for task in self._state.tasks.values() if task.is_live)
         wanted = (task for task in tasks if task.metadata.counts_calls or task.metadata.is_service)
         samples: list[TaskSample] = []
@@ -38,8 +38,9 @@ class TaskSampler:
                 sandbox = self._sandboxes.find(task.key, task.fence)
                 if sandbox is not None:
                     calls = read_call_counts(sandbox)
-            cpu_milli = self._cpu_milli.get(LaunchId(task.key, task.fence))
-            samples.append(TaskSample(task.key.task_id, calls, cpu_milli))
+            launch = LaunchId(task.key, task.fence)
+            cpu_milli = self._cpu_milli.get(launch)
+            samples.append(TaskSample(task.key.task_id, calls, cpu_milli, launch in starved))
         return tuple(samples)
 
     async def keep_measuring(

@@ -121,7 +121,8 @@ class ReportRoutes:
             calls: CallCounts | None = None
             if counted:
                 calls = CallCounts(counted.done, counted.failed)
-            return report_job(call.registry, current, calls, self._now_ms())
+            agents = None if call.state is None else call.state.agents
+            return report_job(call.registry, current, calls, self._now_ms(), agents)
 
         is_final = job.ended_at_ms is not None
         report = await self._cache.get(_version_of(job), steps, is_final=is_final)

@@ -403,6 +403,7 @@ def _pong_from_proto(message: pb.Pong, link_id: agent_link.LinkId) -> agent_link
     samples = tuple(map(_sample_from_proto, message.samples))
     machine: agent_link.MachineReport | None = None
     if message.HasField("machine"):
+        del message.machine.starved_jobs[agent_link.STARVED_JOBS_MAX :]
         machine = MACHINE_REPORT.read(message.machine)
     return agent_link.Pong(link_id, samples, message.probe, machine)
 
@@ -410,7 +411,7 @@ def _pong_from_proto(message: pb.Pong, link_id: agent_link.LinkId) -> agent_link
 def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:
     calls = CallCounts(message.calls_done, message.calls_failed)
     cpu_milli = message.cpu_milli if message.HasField("cpu_milli") else None
-    return agent_link.TaskSample(TaskId(message.task_id), calls, cpu_milli)
+    return agent_link.TaskSample(TaskId(message.task_id), calls, cpu_milli, message.is_starved)
 
 
 def _put(message: pb.MasterMessage, order: Order, link_version: int) -> None:

@@ -12,6 +12,7 @@ from heapq import heappush, heappushpop, nlargest
 from itertools import pairwise
 from typing import Final
 
+from trimast.master.leader.presence import AgentPresence
 from trimast.master.registry.jobs.attempts import EndReason, Span, span_of
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
@@ -205,13 +206,18 @@ class _Totals:
 
 
 def report_job(
-    registry: RegistryState, job: JobRecord, calls: CallCounts | None, now_ms: int
+    registry: RegistryState,
+    job: JobRecord,
+    calls: CallCounts | None,
+    now_ms: int,
+    agents: AgentPresence | None = None,
 ) -> Generator[None, None, JobReport]:
     """Return the report of a job as it is at the call, and yield after each small step.
 
     Args:
         calls: The current counts of a job with `calls`.
         now_ms: The wall clock time.
+        agents: The leader's links to the agents, which know whether the job was starved.
     """
     name = job.info.name
     size = max(job.info.count, job.next)
@@ -241,6 +247,9 @@ def report_job(
                     span.number, span.agent_id, span.ending, is_deciding=letters[span.number] == "f"
                 )
         yield
+    was_starved = False
+    if agents is not None:
+        was_starved = yield from _find_starvation(agents, job, records.agents)
     groups = failures.groups(registry, job)
     ages = [max(0, now_ms - started_at_ms(task)) for task in running]
     yield
@@ -260,7 +269,7 @@ def report_job(
             calls=calls,
             now_ms=now_ms,
         ),
-        sizing=_describe_sizing(job, totals, groups),
+        sizing=_describe_sizing(job, totals, groups, was_starved=was_starved),
         grid=_build_grid(grid_letters),
     )
 
@@ -388,7 +397,23 @@ def _estimate_left_ms(
     return rounds * mean_ms + last_round_ms
 
 
-def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGroup]) -> Sizing:
+def _find_starvation(
+    agents: AgentPresence, job: JobRecord, agent_ids: Sequence[AgentId]
+) -> Generator[None, None, bool]:
+    """Return whether one of these agents has seen a task of the job wait for a CPU."""
+    for agent_id in agent_ids:
+        link = agents.link_of.get(agent_id)
+        if link is not None:
+            for starved in link.machine.starved_jobs:
+                if starved.name == job.info.name and starved.fence >= job.index:
+                    return True
+        yield
+    return False
+
+
+def _describe_sizing(
+    job: JobRecord, totals: _Totals, groups: Sequence[FailureGroup], *, was_starved: bool
+) -> Sizing:
     amounts = job.info.run.template.resources.amounts
     cpus = amounts.scalar_milli("cpus") / 1000
     memory_mib = amounts.scalar_milli("mem") / 1000
@@ -413,7 +438,10 @@ def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGr
         unit = "CPU" if cpus == 1 else "CPUs"
         compared = f"requested {cpus:g} {unit}, used {used:g} on average"
         fitting = _round_up_cpus(used)
-        if cpus >= 0.5 and fitting <= cpus / 2:
+        seems_idle = cpus >= 0.5 and fitting <= cpus / 2
+        if seems_idle and was_starved:
+            hints.append(f"{compared}, but waited for a CPU; find busy machines: trimast agents")
+        elif seems_idle:
             hints.append(f"{compared}; --cpus {fitting:g} would be enough")
         elif used > max(1.5 * cpus, cpus + 0.3):
             hints.append(f"{compared}; reserve that with --cpus {fitting:g}")

@@ -336,11 +336,27 @@ class TaskSample(Value):
 
     Attributes:
         cpu_milli: The recent CPU use of a task of a service in thousandths of a core, or None.
+        is_starved: Whether it has recently waited for a CPU for much of the time.
     """
 
     task_id: TaskId
     calls: CallCounts
     cpu_milli: int | None = None
+    is_starved: bool = False
+
+
+STARVED_JOBS_MAX: Final = 16
+
+
+class StarvedJob(Value):
+    """A job of which a task has waited for a CPU for much of the time.
+
+    Attributes:
+        fence: That of the task, since a later job may have the same name.
+    """
+
+    name: JobName
+    fence: int
 
 
 class MachineReport(Value):
@@ -349,10 +365,12 @@ class MachineReport(Value):
     Attributes:
         usage: None if it is not known.
         no_limits_reason: Why the agent enforces no limits on its tasks, or "".
+        starved_jobs: The jobs that were most recently starved there, including finished ones.
     """
 
     usage: MachineUsage | None = None
     no_limits_reason: str = ""
+    starved_jobs: tuple[StarvedJob, ...] = ()
 
 
 NO_MACHINE_REPORT: Final = MachineReport()

@@ -5,7 +5,7 @@ Autoscaler of Kubernetes. All measurements are in the leader's memory; see docs/
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
@@ -46,7 +46,7 @@ def scale_services(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if job is None or job.info.policy.scale is None or job.held or job.cancelled:
         history.summary = ""
         return []
-    samples = samples_of(state.registry, state.agents, name)
+    samples = list(samples_of(state.registry, state.agents, name))
     count = _choose_count(samples, job, job.info.policy.scale, history, now_ms)
     if count == job.info.count or state.registry.restore.is_held:
         return []
@@ -54,7 +54,7 @@ def scale_services(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 
 def _choose_count(
-    samples: Iterable[TaskSample],
+    samples: Sequence[TaskSample],
     job: JobRecord,
     scale: Scale,
     history: ScalingHistory,
@@ -83,13 +83,17 @@ def _choose_count(
         needed = max(needed, len(used) * SATURATED_FACTOR)
     is_close = abs(needed / count - 1) <= TOLERANCE
     lacks_samples_to_shrink = needed < count and len(used) < count
-    if is_close or lacks_samples_to_shrink:
+    # Starved instances hide their demand. That is no reason to grow, since their machines are full.
+    only_seems_idle = needed < count and any(sample.is_starved for sample in samples)
+    if is_close or lacks_samples_to_shrink or only_seems_idle:
         desired = count
     else:
         # Rounding first keeps a floating-point error from adding an instance.
         desired = scale.clamp(math.ceil(round(needed, 3)))
     history.desired.append((now_ms, desired))
     history.summary = f"instances use {use:.0%} of their CPUs, and the target is {target:.0%}"
+    if only_seems_idle:
+        history.summary += "; the count stays, because instances wait for a CPU"
     if desired > count:
         is_urgent = use >= SATURATED or needed >= URGENT_RATIO * count
         pause_ms = SETTLE_MS if is_urgent else STABLE_MS

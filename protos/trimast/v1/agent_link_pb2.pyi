@@ -1378,20 +1378,44 @@ class MachineReport(_message.Message):
         _WhichOneofArgType__gpus_used: _TypeAlias = _typing.Literal["_gpus_used", b"_gpus_used"]  # noqa: Y015
         def WhichOneof(self, oneof_group: _WhichOneofArgType__gpus_used) -> _WhichOneofReturnType__gpus_used | None: ...
 
+    @_typing.final
+    class StarvedJob(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        NAME_FIELD_NUMBER: _builtins.int
+        FENCE_FIELD_NUMBER: _builtins.int
+        name: _builtins.str
+        fence: _builtins.int
+        def __init__(
+            self,
+            *,
+            name: _builtins.str = ...,
+            fence: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["fence", b"fence", "name", b"name"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     USAGE_FIELD_NUMBER: _builtins.int
     NO_LIMITS_REASON_FIELD_NUMBER: _builtins.int
+    STARVED_JOBS_FIELD_NUMBER: _builtins.int
     no_limits_reason: _builtins.str
     @_builtins.property
     def usage(self) -> Global___MachineReport.Usage: ...
+    @_builtins.property
+    def starved_jobs(self) -> _containers.RepeatedCompositeFieldContainer[Global___MachineReport.StarvedJob]: ...
     def __init__(
         self,
         *,
         usage: Global___MachineReport.Usage | None = ...,
         no_limits_reason: _builtins.str = ...,
+        starved_jobs: _abc.Iterable[Global___MachineReport.StarvedJob] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["no_limits_reason", b"no_limits_reason", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["no_limits_reason", b"no_limits_reason", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1407,11 +1431,14 @@ class TaskSample(_message.Message):
     CALLS_DONE_FIELD_NUMBER: _builtins.int
     CALLS_FAILED_FIELD_NUMBER: _builtins.int
     CPU_MILLI_FIELD_NUMBER: _builtins.int
+    IS_STARVED_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     calls_done: _builtins.int
     calls_failed: _builtins.int
     cpu_milli: _builtins.int
     """The recent CPU use of a task of a service, in thousandths of a core."""
+    is_starved: _builtins.bool
+    """It has recently waited for a CPU for much of the time."""
     def __init__(
         self,
         *,
@@ -1419,10 +1446,11 @@ class TaskSample(_message.Message):
         calls_done: _builtins.int = ...,
         calls_failed: _builtins.int = ...,
         cpu_milli: _builtins.int | None = ...,
+        is_starved: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli", "cpu_milli", b"cpu_milli"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli", "calls_done", b"calls_done", "calls_failed", b"calls_failed", "cpu_milli", b"cpu_milli", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli", "calls_done", b"calls_done", "calls_failed", b"calls_failed", "cpu_milli", b"cpu_milli", "is_starved", b"is_starved", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__cpu_milli: _TypeAlias = _typing.Literal["cpu_milli"]  # noqa: Y015
     _WhichOneofArgType__cpu_milli: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli"]  # noqa: Y015

@@ -16,6 +16,7 @@ from trimast.master.views.events import LogEvent, Subject
 from trimast.master.views.history import ClusterHistory
 from trimast.master.views.job_report import JobReport, report_job, started_at_ms
 from trimast.master.views.timeline import Timeline, build_timeline
+from trimast.model.agent_link import MachineReport, Pong, StarvedJob
 from trimast.model.status_update import CallCounts, StatusReason
 
 
@@ -260,3 +261,19 @@ def test_a_hint_about_cpus_needs_a_clear_difference(
     attempt = an_attempt(run_ms=run_ms, cpu_ms=cpu_ms, peak_memory_bytes=100 << 20)
     hints = report_of(attempt, cpus=cpus).sizing.hints
     assert [hint.partition("; ")[2] for hint in hints] == advice
+
+
+@pytest.mark.parametrize(("offset", "advice"), [(1, "waited for a CPU"), (-1, "would be enough")])
+def test_a_starved_job_is_not_told_to_request_less(offset: int, advice: str) -> None:
+    cluster = start(memory=100)
+    end(cluster, "job.0.0", peak_mib=90, cpu_ms=100)
+    job = cluster.job()
+    agents = cluster.leader.state.agents
+    [link_id] = agents.links
+    # A fence before the submission belongs to an earlier job of the same name.
+    machine = MachineReport(starved_jobs=(StarvedJob(job.info.name, job.index + offset),))
+    cluster.leader.handle(Pong(link_id, machine=machine), cluster.now_ms)
+    cluster.leader.handle(Pong(link_id), cluster.now_ms)
+    found = finish_steps(report_job(cluster.registry, job, None, now(cluster), agents))
+    [hint] = found.sizing.hints
+    assert advice in hint

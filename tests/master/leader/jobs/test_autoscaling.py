@@ -121,12 +121,16 @@ class SampledService(Service):
         self.settle()
         self.leader.state.jobs.scaling[WEB] = history
 
-    def examine(self, used_milli: list[int], now_ms: int) -> int | None:
+    def examine(
+        self, used_milli: list[int], now_ms: int, *, is_starved: bool = False
+    ) -> int | None:
         """Return the count that is proposed for these samples, if any."""
         state = self.leader.state
         samples = zip(map(TaskId, self.all_running), used_milli, strict=False)
         [link] = state.agents.link_of.values()
-        link.samples = {task_id: TaskSample(task_id, NO_CALLS, milli) for task_id, milli in samples}
+        link.samples = {
+            task_id: TaskSample(task_id, NO_CALLS, milli, is_starved) for task_id, milli in samples
+        }
         state.due_ms.clear()
         effects = scale_services(state, now_ms)
         assert PeriodicTask.SCALE_SERVICES in state.due_ms
@@ -211,3 +215,9 @@ def test_no_service_is_scaled_during_the_hold_after_a_restore() -> None:
     cluster = sampled(ScalingHistory())
     cluster.registry.restore = replace(cluster.registry.restore, is_held=True)
     assert cluster.examine([900] * 10, 0) is None
+
+
+@pytest.mark.parametrize(("used_milli", "count"), [(200, None), (600, 12)])
+def test_a_starved_service_may_grow_but_does_not_shrink(used_milli: int, count: int | None) -> None:
+    cluster = sampled(ScalingHistory(count=10, changed_ms=0))
+    assert cluster.examine([used_milli] * 10, STABLE_MS, is_starved=True) == count
