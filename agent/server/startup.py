@@ -7,6 +7,8 @@ import secrets
 from collections.abc import Iterable
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.agent.config import CLEANUP, AgentConfig
 from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.failures import give_up
@@ -57,7 +59,8 @@ def restore(
     """
     records = read_journal(work_dir.journal)
     info = build_agent_info(config, work_dir)
-    state, found = recover(records, rules_of(config), info, begin_incarnation(work_dir))
+    incarnation = replace(begin_incarnation(work_dir), machine_name=machine.hostname())
+    state, found = recover(records, rules_of(config), info, incarnation)
     if config.recover == CLEANUP:
         allowed = Reconfiguration.ANY  # All tasks are about to be terminated.
     else:

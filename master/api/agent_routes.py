@@ -109,7 +109,7 @@ class AgentRoutes:
 
         def matches(agent: AgentRecord) -> bool:
             return (
-                name in ("", agent.agent_id, agent.info.hostname)
+                name in ("", agent.agent_id, agent.name, agent.info.hostname)
                 and state in (None, state_of(agent))
                 and has_labels(
                     ((attribute.name, attribute.text) for attribute in agent.info.attributes), label

@@ -247,7 +247,7 @@ class TaskRoutes:
             command_text = " ".join(command.arguments) or command.value
         return TaskDetails(
             task=redact_task(row, owner),
-            hostname="" if agent is None else agent.info.hostname,
+            hostname="" if agent is None else agent.name,
             command=command_text,
             events=events,
             attempt=attempt,

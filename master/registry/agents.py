@@ -67,6 +67,7 @@ class AdmitAgent(Command):
             )
         if state.has_rules_of_1_1:
             agent = self._with_incarnation(agent, known, commit.index)
+            agent = _with_machine_name(state, agent)
         state.agents[self.agent_id] = agent
         admit_machine(state, self.agent_id, info, commit.at_ms)
         # This comes last, because the access state has no undo log.
@@ -80,7 +81,7 @@ class AdmitAgent(Command):
         agent = replace(agent, incarnation=self.incarnation, has_announced_stop=self.is_stopping)
         if known is None:
             return agent
-        agent = replace(agent, copy=known.copy)
+        agent = replace(agent, copy=known.copy, machine_name=known.machine_name)
         if known.is_continued_by(self.incarnation, self.info):
             return replace(
                 agent, incarnation_index=known.incarnation_index, is_audit_due=known.is_audit_due
@@ -89,6 +90,13 @@ class AdmitAgent(Command):
 
     def __str__(self) -> str:
         return f"agent {self.agent_id} registers"
+
+
+def _with_machine_name(state: RegistryState, agent: AgentRecord) -> AgentRecord:
+    """Adopt the claimed name. An agent with a certificate keeps its first, as it attracts work."""
+    if agent.machine_name and (IdentityKind.AGENT, agent.agent_id) in state.access.identities:
+        return agent
+    return replace(agent, machine_name=agent.incarnation.machine_name)
 
 
 class UpdateAgent(Command):
@@ -105,9 +113,8 @@ class UpdateAgent(Command):
         agent = state.agents.get(self.agent_id)
         if agent is None or not agent.is_continued_by(self.incarnation, self.info):
             return refused(RefusalReason.AGENT_UNKNOWN, f"{self.agent_id} was replaced")
-        state.agents[self.agent_id] = replace(
-            agent, incarnation=self.incarnation, has_announced_stop=self.is_stopping
-        )
+        agent = replace(agent, incarnation=self.incarnation, has_announced_stop=self.is_stopping)
+        state.agents[self.agent_id] = _with_machine_name(state, agent)
         return APPLIED
 
     def __str__(self) -> str:
@@ -176,6 +183,8 @@ class TrustAgent(Command):
             refusal = validate_capacity(state, self.agent_id, info.resources)
             if refusal is not None:
                 return refusal
+            if trusted == claimed.traits:
+                known = replace(known, machine_name=known.incarnation.machine_name)
             state.agents[self.agent_id] = replace(
                 known, info=info, claimed=None if info == claimed else claimed.traits
             )

@@ -6,9 +6,10 @@ from typing import Final, NamedTuple
 
 from trimast.master.registry.agent_lifecycle import LIFECYCLE, AgentPhase, PhaseRules
 from trimast.model.agent import NO_INCARNATION, AgentInfo, AgentTraits, BrokenGpu, Incarnation
+from trimast.model.attributes import Attribute
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, TaskKey
-from trimast.model.jobs.info import InstanceId
+from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.operation import Operation
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities
 from trimast.model.status_update import GPUS_LABEL, StatusUpdate
@@ -104,6 +105,8 @@ class AgentRecord(Value):
         incarnation_index: The log index at which that has replaced another, or 0.
         has_announced_stop: Whether it has said that it terminates its tasks and exits.
         is_audit_due: Whether the results of earlier incarnations have yet to be verified.
+        machine_name: The host name that its machine is trusted to have, whereas `info.hostname`
+            is often an IP address. It is "" with the agents or the rules of release 1.0.
     """
 
     agent_id: AgentId
@@ -122,6 +125,25 @@ class AgentRecord(Value):
     is_audit_due: bool = False
     absence: Absence | None = None
     copy: AgentCopy | None = None
+    machine_name: str = ""
+
+    @property
+    def name(self) -> str:
+        """The name by which people know its machine."""
+        return self.machine_name or self.info.hostname
+
+    @property
+    def attributes(self) -> tuple[Attribute, ...]:
+        """The attributes that constraints see. `hostname` is built in, unless it is configured."""
+        configured = self.info.attributes
+        if not self.machine_name or any(attribute.name == "hostname" for attribute in configured):
+            return configured
+        names = (self.machine_name, self.info.hostname)
+        return (*configured, *(Attribute("hostname", name) for name in names))
+
+    def satisfies(self, job: JobInfo) -> bool:
+        """Return whether it meets the constraints of a job. This is cheap for a job without any."""
+        return not job.policy.constraints or job.accepts(self.attributes)
 
     @property
     def is_reachable(self) -> bool:

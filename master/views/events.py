@@ -229,7 +229,7 @@ def _job_event(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCron
 
 
 def _admitted(at: _At, agent: AgentRecord) -> LogEvent:
-    detail = agent.info.hostname
+    detail = agent.name
     if agent.distrusted:
         detail += f", not trusted with {agent.distrusted}"
     state = "stopping" if agent.has_announced_stop else "active"

@@ -162,7 +162,7 @@ def hostname_of(registry: RegistryState, agent_id: AgentId) -> str:
     agent = registry.agents.get(agent_id)
     if agent is None:
         return ""
-    return agent.info.hostname
+    return agent.name
 
 
 def select_like(

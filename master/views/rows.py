@@ -43,6 +43,7 @@ class AgentRow:
         id: The id of the agent.
         state: active, draining, short_of_space, stalled, disconnected, unreachable, stopping or
             stopped.
+        name: The host name of its machine if that is known, and otherwise `hostname`.
         hostname: The name at which other machines reach it.
         http: The agent's `host:port`, or "" if it has no HTTP server.
         resources: Its resources, such as `cpus:8;mem:16000`.
@@ -63,6 +64,7 @@ class AgentRow:
 
     id: AgentId
     state: str
+    name: str
     hostname: str
     http: str
     resources: str
@@ -173,6 +175,7 @@ def agent_row(
     return AgentRow(
         id=agent.agent_id,
         state=state,
+        name=agent.name,
         hostname=info.hostname,
         http=info.http_address if info.http_port else "",
         resources=str(_total_on(registry, agent)),

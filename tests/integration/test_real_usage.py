@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 from typing import Any
 
 import pytest
@@ -45,3 +46,11 @@ def test_sizing_advice_tells_a_starved_job_from_an_idle_one(start_cluster: Start
         assert trimast(cluster, "job", "wait", name).returncode == 0
     assert "waited for a CPU" in trimast(cluster, "job", "show", "busy").stdout
     assert "--cpus 0.1 would be enough" in trimast(cluster, "job", "show", "idle").stdout
+
+
+def test_an_agent_is_known_by_its_host_name(start_cluster: StartCluster) -> None:
+    cluster = start_cluster(masters=1)
+    name = socket.gethostname()
+    assert eventually(lambda: only_agent(cluster)["name"] == name)
+    finished = trimast(cluster, "run", "--constraint", f"hostname={name}", "--", "true")
+    assert finished.returncode == 0, finished.stderr

@@ -69,6 +69,7 @@ _CHECKED: Final[Converters] = {
     "executor_id": Converter(str, partial(_read_id, "executor")),
     "reason": Converter(str, _displayable),
     "stall": Converter(str, _displayable),
+    "machine_name": Converter(str, _displayable),
     "no_limits_reason": Converter(str, _displayable),
     float: Converter(float, _read_figure),
     tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),

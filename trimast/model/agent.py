@@ -186,11 +186,13 @@ class Incarnation(Value):
         id: A random string, or "" for an agent of release 1.0.
         machine: A hash of what identifies the machine across reboots.
         ancestors: The ids of the incarnations that have used this disk before, newest first.
+        machine_name: The host name that the machine claims to have.
     """
 
     id: str = ""
     machine: str = ""
     ancestors: tuple[str, ...] = ()
+    machine_name: str = ""
 
 
 NO_INCARNATION: Final = Incarnation()

@@ -43,6 +43,7 @@ class AgentDetails(TypedDict):
 class AgentRow(TypedDict):
     id: str
     state: str
+    name: NotRequired[str]
     hostname: str
     http: str
     resources: str

@@ -20,7 +20,7 @@ STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"accounts"},
-    "AgentRow": {"key", "no_limits_reason", "stall", "usage"},
+    "AgentRow": {"key", "name", "no_limits_reason", "stall", "usage"},
     "AgentSummary": {"copies", "successors", "without_limits"},
     "ClusterSummary": {"lost_results", "master_identities", "master_tokens"},
     "InstanceRow": {"agent_key"},

@@ -317,7 +317,7 @@ def candidate_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
         if not free.scalar_milli("cpus"):  # Every job needs some.
             index.mark_full(agent_id)
         elif is_enough(job, free) and agent_id in agents:
-            return job.accepts(agents[agent_id].info.attributes)
+            return agents[agent_id].satisfies(job)
         return False
 
     return index.search((job.run.template.resources, job.run.ports, job.policy.constraints), fits)
@@ -361,7 +361,7 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
     """Return the reason why the agent cannot run another instance, or None if it can."""
     agent = room.agent
     # Permanent reasons come first, so that a passing one never suggests that waiting helps.
-    if not job.accepts(agent.info.attributes):
+    if not agent.satisfies(job):
         return UnschedulableReason.CONSTRAINT
     if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
         return reason

@@ -34,5 +34,5 @@ def update_agent_index(cluster: Cluster) -> None:
                 capacity = Capacity(
                     usable_total(cluster, agent_id), link.can_bridge, link.volume_roots
                 )
-                cluster.jobs.agents.add(agent_id, capacity, agent.info.attributes)
+                cluster.jobs.agents.add(agent_id, capacity, agent.attributes)
         changed.clear()

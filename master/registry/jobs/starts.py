@@ -135,7 +135,7 @@ def _spare_slots(state: RegistryState, job: JobInfo, agent_id: AgentId) -> int:
     agent = state.agents.get(agent_id)
     if agent is None or not agent.rules.accepts_tasks:
         return -1
-    if not job.accepts(agent.info.attributes):
+    if not agent.satisfies(job):
         return -1
     if job.policy.max_per_agent is None:
         return job.count

@@ -91,7 +91,7 @@ def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: 
             (current(registry, tasks, job) <= job.policy.max_parallel, "max_parallel"),
             (len(of_job(on_agent, job)) <= (job.policy.max_per_agent or 999), "max_per_agent"),
             (
-                all(each.accepts(agent.info.attributes) for each in job.policy.constraints),
+                all(each.accepts(agent.attributes) for each in job.policy.constraints),
                 "constraints",
             ),
             (agent.info.resources.covers(used), "the agent's resources"),
@@ -125,7 +125,7 @@ def room_on(
     state: LeaderState, job: JobInfo, agent_id: AgentId, free: Resources, running: int
 ) -> int:
     """Return how many more instances an agent allows beside those that are running there."""
-    attributes = state.registry.agents[agent_id].info.attributes
+    attributes = state.registry.agents[agent_id].attributes
     if not all(each.accepts(attributes) for each in job.policy.constraints):
         return 0
     link = state.agents.link_of[agent_id]

@@ -11,11 +11,13 @@ from tests.harness.registry.users import Cluster
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, RevokeIdentity
 from trimast.master.registry.outcome import Applied
+from trimast.master.registry.records import AgentRecord
 from trimast.master.registry.tasks import LaunchTask
-from trimast.model.agent import AgentInfo, AgentTraits, HeldVolume, VolumeRecord
-from trimast.model.attributes import Attribute
+from trimast.model.agent import AgentInfo, AgentTraits, HeldVolume, Incarnation, VolumeRecord
+from trimast.model.attributes import Attribute, attributes_from_text
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import Refused
 from trimast.model.resources import NOTHING, Resources
 
@@ -152,3 +154,37 @@ def test_only_the_oldest_unreachable_agents_without_work_or_data_are_forgotten(
         told.decide(MarkAgentUnreachable(AgentId(name)))
     assert set(state.agents) == {AGENT, "active", "reserved", "volume", "new"}
     assert "old" not in state.used
+
+
+def register_as(cluster: Cluster, machine_name: str, info: AgentInfo = HONEST) -> AgentRecord:
+    cluster.decide(AdmitAgent(ID, info, Incarnation("first", machine_name=machine_name)))
+    return cluster.state.agents[ID]
+
+
+def test_only_an_operator_changes_the_name_of_an_agent() -> None:
+    cluster = a_cluster()
+    cluster.state.rules_version = 2
+    assert register_as(cluster, "node1").name == "node1"
+    assert register_as(cluster, "node2").name == "node1"
+    cluster.decide(TrustAgent(ID, HONEST.traits))
+    assert cluster.state.agents[ID].name == "node2"
+
+
+@pytest.mark.parametrize(
+    ("rules_version", "attributes", "constraint", "is_met"),
+    [
+        (2, "", "hostname=node1", True),
+        (2, "", f"hostname={HONEST.hostname}", True),
+        (2, "", "hostname!=node1", False),
+        (2, "hostname:other", "hostname=node1", False),
+        (1, "", "hostname=node1", False),
+    ],
+)
+def test_the_host_name_is_a_constraint(
+    rules_version: int, attributes: str, constraint: str, is_met: bool
+) -> None:
+    cluster = a_cluster()
+    cluster.state.rules_version = rules_version
+    info = replace(HONEST, attributes=attributes_from_text(attributes))
+    job = job_from_fields({"name": "job", "command": ["true"], "constraints": [constraint]})
+    assert register_as(cluster, "node1", info).satisfies(job) is is_met

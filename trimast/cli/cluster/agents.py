@@ -16,7 +16,8 @@ from trimast.net.responses import AgentDetails, AgentRow, Brake, MachineUsage, T
 
 OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted", "stall", "usage", "no_limits_reason")
 COLUMNS = (
-    *("id", "state", "hostname", "http", "resources", "used", "tasks", "attributes", "version"),
+    *("id", "state", "name", "hostname", "http"),
+    *("resources", "used", "tasks", "attributes", "version"),
     *OPTIONAL_COLUMNS,
 )
 
@@ -52,6 +53,7 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
 def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
     # Masters of release 1.0 do not send these keys.
     cells: dict[str, object] = {"stall": "", "usage": None, "no_limits_reason": ""}
+    cells["name"] = row["hostname"]
     cells.update(row)
     usage = row.get("usage")
     if usage and not as_json:

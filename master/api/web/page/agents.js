@@ -11,7 +11,7 @@ export function agents(state) {
     loaded(state.responses.agents, ({ items }) => table([
       ["Agent", (agent) => link(short(agent.id), "agent", agent.id)],
       ["State", (agent) => [badge(agent.state), agent.broken_gpus ? [" ", badge("failed", "broken GPUs")] : null]],
-      ["Host", (agent) => agent.http || agent.hostname],
+      ["Host", (agent) => agent.name ?? agent.hostname],
       ["Requested cores", (agent) => usage("", "cpus", agent)],
       ["Requested memory", (agent) => usage("", "mem", agent)],
       ["Busy cores", (agent) => agent.usage ? usage("", "cpus", measured(agent)) : "unknown"],
@@ -53,7 +53,7 @@ export function agent(state, actions) {
       h("p", { class: "quiet" }, "Requested by its tasks"),
       bars(found),
       facts([
-        ["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)],
+        ["name", found.name], ["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)],
         ["limits of tasks", isolation(state.responses.isolation)], ["attributes", found.attributes], ["GPUs in use", found.gpus],
         ["stalled because", found.stall], ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
       ]),
