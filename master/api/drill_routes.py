@@ -174,7 +174,9 @@ class DrillRoutes:
             raise
         return self._describe(call.leader, None, None)
 
-    @route("POST", "/v1/leader/kill", Verb.OPERATE)
+    # Only the master that a user connects to can tell the Unix user, so it checks that first. On a
+    # follower, `audit` then passes the request on.
+    @route("POST", "/v1/leader/kill", Verb.OPERATE, is_local=True)
     async def kill_leader(self, call: Call) -> None:
         """Kill the leader of a cluster made by `trimast up`, and leave it down.
 

@@ -18,7 +18,7 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from trimast.auth.access_log import FailedAttempts
+from trimast.auth.access_log import FailedAttempts, current_peer
 from trimast.auth.authority import NoAuthority, authority_to_json
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import ANYBODY, acting_for
@@ -129,7 +129,7 @@ class JoinRoutes:
     @route("POST", JOIN_PATH, None)
     async def join(self, call: Call, body: JoinRequest) -> Enrollment:
         """Exchange a token for a certificate, as `trimast join` and `trimast login` do."""
-        with self._limit_failures(call.request.remote):
+        with self._limit_failures(current_peer()):
             signing = SigningRequest(body.request)
             kind, name = await self._enroll(call.leader, body, signing.key_digest)
             return self._certify(kind, name, signing)
@@ -137,7 +137,7 @@ class JoinRoutes:
     @route("POST", RENEW_PATH, None)
     async def renew(self, call: Call, body: RenewRequest) -> Enrollment:
         """Return a new certificate for a known key."""
-        with self._limit_failures(call.request.remote):
+        with self._limit_failures(current_peer()):
             signing = SigningRequest(body.request)
             known = self._access().names_of_keys.get(signing.key_digest)
             if known is None:

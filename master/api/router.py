@@ -26,6 +26,7 @@ from aiohttp import web
 from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.auth.principal import current_user
 from trimast.master.api.change_watch import ChangeWatch
+from trimast.master.api.forwarder import RequestForwarder
 from trimast.master.api.pages import Listing, PageRequest, encode_page
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
@@ -83,7 +84,7 @@ class ApiError(Exception):
 
 
 class NotLeader(Exception):
-    """The request needs the leader, so the client is redirected."""
+    """The request needs the leader, so it is passed on. It must have had no effect yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,11 +164,13 @@ def route(
     Args:
         permission: What the caller must be allowed to do; None for a public route. Commands about
             the work of other users are checked again when they are committed.
-        is_local: Every master serves the route from its own state. Otherwise followers redirect.
+        is_local: Every master serves the route from its own state. Otherwise followers forward it.
         is_read: The route changes nothing, although its method is not GET.
         content_type: The handler returns its own response, of this type.
         body_type: The handler reads the body itself, which has this content type.
     """
+
+    assert is_local or not body_type, "a body that the handler reads cannot be forwarded"
 
     def declare(handler: HandlerT) -> HandlerT:
         reads = is_read or method == "GET"
@@ -208,7 +211,7 @@ class Call:
 
     @property
     def leader(self) -> ActiveLeader:
-        """The leader. On a follower, the client is redirected, even if it accepts stale data."""
+        """The leader. On a follower, the request is forwarded, even if it accepts stale data."""
         if self._leader is None:
             raise NotLeader
         return self._leader
@@ -231,7 +234,7 @@ class Call:
 
 
 class Router:
-    """Serves declared routes: parses requests, redirects to the leader, pages, and blocks."""
+    """Serves declared routes: parses requests, forwards to the leader, pages, and blocks."""
 
     def __init__(
         self, leader_check: LeaderCheck, registry: RegistryState, requests: OperatorRequests
@@ -239,6 +242,7 @@ class Router:
         self._leader_check = leader_check
         self._registry = registry
         self._requests = requests
+        self._forwarder = RequestForwarder(leader_check)
         # One listing runs at a time, which bounds both their memory and each loop iteration.
         self._listing_turn = FairSlots("listings", 1)
         self._changes = ChangeWatch(lambda: leader_check.replicated_log.status().applied_index)
@@ -251,10 +255,13 @@ class Router:
 
     def _bind(self, owner: object, declared: Route) -> Callable[[web.Request], Awaitable[Any]]:
         async def handle(request: web.Request) -> web.StreamResponse:
+            data = b""
             try:
-                return await self._serve(owner, declared, request)
+                if "body" in declared.types:
+                    data = await _read_body(request)
+                return await self._serve(owner, declared, request, data)
             except NotLeader:
-                return _redirect_to_leader(self._leader_check, request)
+                return await self._forwarder.respond(request, data, is_read=declared.is_read)
             except ApiError as error:
                 response = json_error(error.status, str(error), error.code)
                 if error.retry_after_s:
@@ -269,7 +276,7 @@ class Router:
         return handle
 
     async def _serve(
-        self, owner: object, declared: Route, request: web.Request
+        self, owner: object, declared: Route, request: web.Request, data: bytes
     ) -> web.StreamResponse:
         arguments = _parse_query(declared, request)
         reading = _pop_options(declared, ReadOptions, arguments)
@@ -279,7 +286,7 @@ class Router:
         if needs_leader and self._leader_check.leadership.leader is None:
             raise NotLeader
         if "body" in declared.types:
-            arguments["body"] = await _parse_body(request, declared.types["body"])
+            arguments["body"] = await _parse_body(data, declared.types["body"])
         if needs_leader and declared.is_read and not await self._leader_check.is_confirmed():
             raise NotLeader
 
@@ -315,18 +322,6 @@ class Router:
     def _describe_masters(self) -> str:
         masters = self._leader_check.directory.masters
         return json.dumps({name: {"grpc": m.grpc, "http": m.http} for name, m in masters.items()})
-
-
-def _redirect_to_leader(leader_check: LeaderCheck, request: web.Request) -> web.Response:
-    """Redirect to the same path on the leader, or respond with 503 if none is known."""
-    status = leader_check.replicated_log.status()
-    leader = leader_check.directory.find(status.leader_id)
-    if leader is None or status.leader_id == leader_check.directory.own_id:
-        response = json_error(503, "no master leads; try again", ErrorCode.NO_LEADER)
-        response.headers["Retry-After"] = "1"
-        return response
-    location = leader_check.directory.master_at(leader.http).url(request.raw_path)
-    return web.Response(status=307, headers={"Location": str(location)})
 
 
 def _index_of(body: bytes) -> int:
@@ -383,11 +378,15 @@ def _pop_options(declared: Route, group: Any, arguments: dict[str, Any]) -> Any:
     return group(**{name: arguments.pop(name) for name in group.__slots__ if name in arguments})
 
 
-async def _parse_body(request: web.Request, kind: Any) -> Any:
-    """Decode the body. With `Annotated[str, Schema]`, the handler validates the JSON itself."""
+async def _read_body(request: web.Request) -> bytes:
     data = await request.app[BODIES].read(request)
     if len(data) > BODY_BYTES_MAX:
         raise ApiError(413, f"the body has more than {BODY_BYTES_MAX} bytes")
+    return data
+
+
+async def _parse_body(data: bytes, kind: Any) -> Any:
+    """Decode the body. With `Annotated[str, Schema]`, the handler validates the JSON itself."""
     try:
         if get_origin(kind) is Annotated and kind.__origin__ is str:
             return data.decode()

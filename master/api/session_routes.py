@@ -6,7 +6,7 @@ from typing import Annotated
 
 import msgspec
 
-from trimast.auth.http_guard import certificate_of
+from trimast.auth.http_guard import caller_certificate_of
 from trimast.auth.principal import ANYBODY, acting_for, current_user
 from trimast.master.api.router import ApiError, Body, Call, NotLeader, route
 from trimast.master.api.web.routes import SESSION_PAGE
@@ -62,7 +62,7 @@ class SessionRoutes:
     @route("POST", "/v1/links", Verb.VIEW)
     async def create_link(self, call: Call) -> Link:
         """Create a single-use link that gives a browser the permissions of the caller."""
-        certificate = certificate_of(call.request)
+        certificate = caller_certificate_of(call.request)
         if certificate is None:  # Otherwise a session could prolong itself.
             raise ApiError(403, "only a user with a certificate can create a link: trimast login")
         from trimast.auth.identification import key_in  # See `master/auth/guard.py`.

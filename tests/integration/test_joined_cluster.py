@@ -20,7 +20,9 @@ import pytest
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
 from trimast.auth.authority import new_key
+from trimast.auth.client_context import ClientCertificate
 from trimast.auth.enrollment import request_for
+from trimast.auth.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
 from trimast.auth.own_identity import OwnIdentity
 from trimast.local.processes import start_detached
 
@@ -76,6 +78,29 @@ def status_of(request: urllib.request.Request, context: ssl.SSLContext) -> int:
 def audit_of(machine: Path) -> list[tuple[int, str, str]]:
     lines = (machine / "master" / "data" / "audit.jsonl").read_text().splitlines()
     return [(each["index"], each["by"], each["action"]) for each in map(json.loads, lines)]
+
+
+@pytest.mark.long
+def test_every_master_answers_with_the_identity_of_the_caller(cluster: JoinedCluster) -> None:
+    cluster.log_in("fay", "viewer")
+    login = ClientCertificate(cluster.directory / "users" / "fay" / "prod")
+    admin_pem = (cluster.directory / "users" / "admin" / "prod" / "cert.pem").read_text()
+    forged = {CLIENT_CERTIFICATE: ssl.PEM_cert_to_DER_cert(admin_pem).hex()}
+
+    def ask(machine: Path, method: str, path: str, headers: dict[str, str]) -> int:
+        url = f"https://{cluster.address(machine)}:5050{path}"
+        context = login.client_context()
+        context.check_hostname = False
+        return status_of(urllib.request.Request(url, headers=headers, method=method), context)
+
+    masters = cluster.machines[:3]
+    assert eventually(lambda: all(ask(master, "GET", "/v1/jobs", {}) == 200 for master in masters))
+    for master in masters:
+        # urllib follows no redirect of a POST.
+        assert ask(master, "POST", "/v1/links", {}) == 200
+        assert ask(master, "POST", "/v1/links", forged) == 401
+        assert ask(master, "POST", "/v1/leader/transfer", {ON_BEHALF_OF: "admin"}) == 403
+    assert eventually(lambda: [by for _, by, _ in audit_of(masters[0])][-3:] == ["fay"] * 3)
 
 
 def test_a_task_runs_and_its_output_is_read(cluster: JoinedCluster) -> None:
@@ -180,9 +205,9 @@ def test_strangers_do_not_reach_the_audit_log_and_changes_of_it_show(
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     question = {"kind": "user", "name": "root", "secret": "00", "addresses": "x" * 60_000}
     body = json.dumps(question | {"request": request_for(new_key())}).encode()
-    for machine in cluster.machines[:3]:  # Other masters redirect to the leader.
+    for machine in cluster.machines[:3]:
         url = f"https://{cluster.address(machine)}:5050/identity/join"
-        assert status_of(urllib.request.Request(url, body), context) in {307, 400}
+        assert status_of(urllib.request.Request(url, body), context) == 400
     assert "enroll user root " not in cluster.run("audit", "--last", "0")
     assert eventually(lambda: "m1, m2, m3: the same" in cluster.run("audit", "--verify"))
     log = cluster.machines[1] / "master" / "data" / "audit.jsonl"

@@ -21,6 +21,7 @@ from trimast.auth.identity_directory import KEY_FILE, Addresses, write_private
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.identity import MASTER_HOST
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
+from trimast.net.errors import DO_NOT_FORWARD
 from trimast.net.responses import Enrollment
 
 TIMEOUT_S: Final = 10.0
@@ -266,6 +267,7 @@ async def _post(
             json=body,
             ssl=context,
             server_hostname=MASTER_HOST,
+            headers=DO_NOT_FORWARD,
             allow_redirects=False,
         ) as response,
     ):

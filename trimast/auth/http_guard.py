@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
@@ -10,7 +11,7 @@ from aiohttp import web
 
 from trimast.auth.access_log import current_peer, record_read, record_refused, set_forwarded_peer
 from trimast.auth.local_users import LocalUsers
-from trimast.auth.principal import Principal, Unidentified, acting_for
+from trimast.auth.principal import Principal, Unidentified, acting_for, current_principal
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
 from trimast.net.http_server import json_error
@@ -27,6 +28,8 @@ ON_BEHALF_OF: Final = "Trimast-On-Behalf-Of"
 """The header with the user whose request another master forwards."""
 ASKED_FROM: Final = "Trimast-Asked-From"
 """The header with the IP address of that user."""
+CLIENT_CERTIFICATE: Final = "Trimast-Client-Certificate"
+"""The header with the certificate that the user has presented to that master, as DER in hex."""
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -118,6 +121,9 @@ class HttpAccess:
                 raise request.match_info.http_exception from None  # There is no such route.
             return json_error(403, "no permission allows this path")
         if verb is None:
+            if ASKED_FROM in request.headers:
+                with suppress(Unidentified):
+                    self._principal(request)  # If it is a master, this notes its client's address.
             return await handler(request)
         try:
             principal = self._principal(request)
@@ -151,7 +157,10 @@ class HttpAccess:
             raise Unidentified(_UNKNOWN)
         principal = credential()
         is_master = certificate is not None and principal.kind is IdentityKind.MASTER
-        if is_master and ON_BEHALF_OF in request.headers:
+        names_certificate = CLIENT_CERTIFICATE in request.headers
+        if names_certificate and not is_master:
+            raise Unidentified(f"only masters may send the header {CLIENT_CERTIFICATE}")
+        if is_master and (names_certificate or ON_BEHALF_OF in request.headers):
             set_forwarded_peer(request.headers.get(ASKED_FROM, ""))
             credential = self._forwarded_credential(request, credential)
             principal = credential()
@@ -160,7 +169,11 @@ class HttpAccess:
 
     def _forwarded_credential(self, request: web.Request, master: Credential) -> Credential:
         """Return a credential that is outdated as soon as the master or its client is."""
-        client = self._find_credential(request)
+        certificate = caller_certificate_of(request)
+        if certificate is None:
+            client = self._find_credential(request)
+        else:
+            client = partial(self._identifier.principal, certificate)
         if client is None:
             name = request.headers[ON_BEHALF_OF]
             client = partial(self._identifier.principal_named, IdentityKind.USER, name)
@@ -187,6 +200,35 @@ def certificate_of(request: web.Request) -> bytes | None:
     connection = request.get_extra_info("ssl_object")
     certificate: bytes | None = connection and connection.getpeercert(binary_form=True)
     return certificate
+
+
+def caller_certificate_of(request: web.Request) -> bytes | None:
+    """Return the certificate of the original caller, even if a master has forwarded the request.
+
+    Do not use this on public routes, where nothing has checked who sent the headers.
+    """
+    presented = certificate_of(request)
+    if presented is not None and CLIENT_CERTIFICATE in request.headers:
+        return bytes.fromhex(request.headers[CLIENT_CERTIFICATE])
+    if ON_BEHALF_OF in request.headers:
+        return None
+    return presented
+
+
+def identity_headers(request: web.Request) -> dict[str, str]:
+    """Return the headers with which the leader authenticates the current caller again."""
+    principal = current_principal()
+    headers = on_behalf_of(principal.name if principal.is_enrolled else "")
+    if principal.kind is None:
+        return headers
+    certificate = caller_certificate_of(request)
+    if certificate is not None:
+        headers[CLIENT_CERTIFICATE] = certificate.hex()
+        if principal.kind is IdentityKind.MASTER:
+            del headers[ON_BEHALF_OF]  # A leader of 1.0.0 would look for a user.
+    elif "Authorization" in request.headers:
+        headers["Authorization"] = request.headers["Authorization"]
+    return headers
 
 
 def on_behalf_of(client: str) -> dict[str, str]:

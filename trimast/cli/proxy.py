@@ -22,7 +22,7 @@ from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
 from trimast.model.units import format_duration
-from trimast.net.errors import CannotListen, NotFound
+from trimast.net.errors import DO_NOT_FORWARD, CannotListen, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, json_error, new_application
 from trimast.net.origin_checks import CrossSiteGuard, HostNames, allow_cross_origin
@@ -311,6 +311,7 @@ class Forwarder:
         self, request: web.Request, master: HttpPeer, body: bytes
     ) -> aiohttp.ClientResponse:
         headers = _without(request.headers, _HOP_BY_HOP_HEADERS)
+        headers.update(DO_NOT_FORWARD)
         sent: list[str] = []
         try:
             pending = self._session.request(

@@ -16,6 +16,8 @@ from urllib.parse import quote, urlencode
 
 from trimast.model.identity import IdentityKind
 from trimast.net.errors import (
+    DO_NOT_FORWARD,
+    FORWARD_HEADER,
     INDEX_HEADER,
     NO_EFFECT,
     UNKNOWN_EFFECT,
@@ -314,7 +316,13 @@ class ApiClient:
         query: dict[str, Any],
         deadline_s: float,
     ) -> None:
-        """Handle a leader that only the masters can reach: read from a follower, or give up."""
+        """Handle a leader that only the masters can reach.
+
+        The follower is asked to forward. If it still redirects, as in 1.0.0, it serves only reads.
+        """
+        if not follower.forwards:
+            follower.forwards = True
+            return
         problem = (
             f"the leader at {leader} cannot be reached from here, although "
             f"{follower.health['id']} follows it"
@@ -341,7 +349,9 @@ class ApiClient:
         """Send one request. The connection is closed if there is no response."""
         deadline_s = max(deadline_s, time.monotonic() + RESPONSE_MIN_S) + wait_s
         try:
-            link.connection.send(method, target, data, timeout_s=deadline_s - time.monotonic())
+            headers = {FORWARD_HEADER: "yes"} if link.forwards else DO_NOT_FORWARD
+            timeout_s = deadline_s - time.monotonic()
+            link.connection.send(method, target, data, timeout_s=timeout_s, headers=headers)
             patience_s = wait_s + OVERDUE_S
             while not link.connection.is_readable(patience_s):
                 if self._is_deposed(link):
@@ -361,6 +371,8 @@ class ApiClient:
 
     def _is_deposed(self, link: MasterConnection) -> bool:
         """Return whether the other masters follow another leader, as if this one is frozen."""
+        if link.forwards:
+            return False  # This follower reports the failure of its leader itself.
         others = [address for address in self._locator.addresses if address != link.address]
         other = self._locator.connect(others)
         if other is None:

@@ -42,6 +42,9 @@ UNKNOWN_EFFECT: Final = "check whether the request took effect before you retry"
 
 INDEX_HEADER: Final = "Trimast-Index"
 """The response header for blocking queries."""
+FORWARD_HEADER: Final = "Trimast-Forward"
+DO_NOT_FORWARD: Final = {FORWARD_HEADER: "no"}
+"""The request header with which a follower redirects to the leader, instead of forwarding."""
 
 
 class ErrorCode(StrEnum):

@@ -54,12 +54,14 @@ class MasterConnection:
 
     Attributes:
         health: Its response to `GET /health` when the connection was opened.
+        forwards: This master is asked to forward requests, as the leader cannot be reached.
     """
 
     address: str
     connection: ShortConnection
     health: Mapping[str, Any]
     used_at_s: float = 0.0
+    forwards: bool = False
 
 
 class MasterLocator:

@@ -32,7 +32,7 @@ _ERROR: Final = {
     },
 }
 _REDIRECT: Final = {
-    "description": "This master is not the leader. `Location` has the same path on the leader.",
+    "description": "With `Trimast-Forward: no`, a follower names the leader in `Location`.",
     "headers": {"Location": {"schema": {"type": "string"}}},
 }
 _INDEX: Final = {"description": "For blocking queries: see `index`.", "schema": {"type": "integer"}}

@@ -20,7 +20,7 @@ from trimast.local.lifecycle import cluster_in, kill_member, start_one
 from trimast.local.processes import launchers_under, send
 from trimast.local.startup import wait_until_serving
 from trimast.model.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
-from trimast.net.errors import UNKNOWN_EFFECT, NoLeader
+from trimast.net.errors import DO_NOT_FORWARD, UNKNOWN_EFFECT, NoLeader
 from trimast.net.http_peer import detail_in
 from trimast.net.responses import DrillState
 
@@ -138,7 +138,9 @@ class LeaderFault:
         try:
             async with (
                 aiohttp.ClientSession(timeout=timeout) as session,
-                session.request(method, url, allow_redirects=False, **leader.options) as response,
+                session.request(
+                    method, url, headers=DO_NOT_FORWARD, allow_redirects=False, **leader.options
+                ) as response,
             ):
                 body = await response.read()
         except (aiohttp.ClientError, TimeoutError) as error:

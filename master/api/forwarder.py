@@ -1,0 +1,166 @@
+"""Passes requests of the HTTP API from a follower to the leader; see decision 94."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+import aiohttp
+from aiohttp import web
+
+from trimast.auth.allowed_users import name_of
+from trimast.auth.http_guard import identity_headers
+from trimast.auth.principal import current_principal
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.model.addresses import host_in, is_loopback
+from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER, ErrorCode
+from trimast.net.http_peer import HttpPeer
+from trimast.net.http_server import json_error
+
+CONNECT_TIMEOUT_S: Final = 2.0
+LEADER_POLL_S: Final = 0.25
+DEPOSED_GRACE_S: Final = 2.0
+"""How long a former leader may still respond, as it does to a request for a transfer."""
+IN_PROGRESS_MAX: Final = 500
+_HOP_BY_HOP_HEADERS: Final = frozenset({"connection", "keep-alive", "transfer-encoding"})
+
+
+class _NotHandled(Exception):
+    """The request has certainly had no effect."""
+
+
+class _ResponseLost(Exception):
+    """The leader may have received the request."""
+
+
+class RequestForwarder:
+    """Responds to the requests that need the leader while another master leads."""
+
+    def __init__(self, leader_check: LeaderCheck) -> None:
+        self._leader_check = leader_check
+        self._in_progress = 0
+
+    async def respond(
+        self, request: web.Request, body: bytes, *, is_read: bool
+    ) -> web.StreamResponse:
+        """Return the leader's response, a redirect, or an error that says whether to retry."""
+        directory = self._leader_check.directory
+        leader_id = self._leader_id()
+        addresses = directory.find(leader_id)
+        if addresses is None or leader_id == directory.own_id:
+            return _try_again("no master leads", ErrorCode.NO_LEADER)
+        leader = directory.master_at(addresses.http)
+        if _wants_redirect(request) or _would_change_user(leader):
+            return web.Response(status=307, headers={"Location": str(leader.url(request.raw_path))})
+        if self._in_progress >= IN_PROGRESS_MAX:
+            return _try_again("too many requests wait for the leader", ErrorCode.OVERLOADED)
+
+        response = web.StreamResponse()
+        self._in_progress += 1
+        try:
+            async with self._while_leading(leader_id):
+                await _relay(request, body, leader, response)
+        except _NotHandled as reason:
+            return _try_again(str(reason), ErrorCode.NO_LEADER)
+        except (_ResponseLost, aiohttp.ClientError, TimeoutError):
+            if not response.prepared:
+                return _report_lost_response(is_read=is_read)
+            if request.transport is not None:
+                request.transport.abort()  # A truncated stream must not look complete.
+        finally:
+            self._in_progress -= 1
+        return response
+
+    def _leader_id(self) -> str | None:
+        return self._leader_check.replicated_log.status().leader_id
+
+    @asynccontextmanager
+    async def _while_leading(self, leader_id: str | None) -> AsyncIterator[None]:
+        """Raise TimeoutError once this leader is deposed: a frozen one closes no connection."""
+        loop = asyncio.get_running_loop()
+
+        def extend_deadline() -> None:
+            nonlocal timer
+            if self._leader_id() == leader_id and not deadline.expired():
+                deadline.reschedule(loop.time() + DEPOSED_GRACE_S)
+            timer = loop.call_later(LEADER_POLL_S, extend_deadline)
+
+        async with asyncio.timeout(DEPOSED_GRACE_S) as deadline:
+            timer = loop.call_later(LEADER_POLL_S, extend_deadline)
+            try:
+                yield
+            finally:
+                timer.cancel()
+
+
+def _wants_redirect(request: web.Request) -> bool:
+    # The client of 1.0.0 would take a follower that keeps it waiting for a deposed leader. It is
+    # recognized by its headers, since it sends fewer than HTTP libraries and proxies do.
+    is_old_client = set(request.headers) - {"Authorization"} == {"Host", "Content-Length"}
+    return is_old_client or request.headers.get(FORWARD_HEADER) == "no"
+
+
+def _would_change_user(leader: HttpPeer) -> bool:
+    """Return whether the leader would mistake the caller for the Unix user of this master."""
+    principal = current_principal()
+    if leader.identity is not None or principal.has_password:
+        return False
+    return is_loopback(host_in(leader.address)) and principal.name != name_of(os.geteuid())
+
+
+async def _relay(
+    request: web.Request, body: bytes, leader: HttpPeer, response: web.StreamResponse
+) -> None:
+    """Send the request to the leader, and stream what it returns into `response`."""
+    # Connections are not reused: the leader closes them when their user's permissions change, and
+    # only the failure to open a new one proves that a request has not arrived.
+    session = aiohttp.ClientSession(
+        headers={**identity_headers(request), **DO_NOT_FORWARD},
+        timeout=aiohttp.ClientTimeout(total=None, connect=CONNECT_TIMEOUT_S),
+        auto_decompress=False,
+        skip_auto_headers=["Accept-Encoding"],
+        middlewares=[_send_once],
+    )
+    url = leader.url(request.rel_url.raw_path_qs)
+    async with (
+        session,
+        session.request(
+            request.method, url, data=body or None, allow_redirects=False, **leader.options
+        ) as upstream,
+    ):
+        if upstream.status == 307:
+            raise _NotHandled("the leader has changed")
+        response.set_status(upstream.status)
+        for name, value in upstream.headers.items():
+            if name.lower() not in _HOP_BY_HOP_HEADERS:
+                response.headers.add(name, value)
+        await response.prepare(request)
+        async for data in upstream.content.iter_any():
+            await response.write(data)
+
+
+async def _send_once(
+    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    """Classify failures before aiohttp sees them, because it would repeat a PUT or a DELETE."""
+    try:
+        return await send(request)
+    except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
+        raise _NotHandled("this master cannot reach the leader") from error
+    except (aiohttp.ClientError, OSError) as error:
+        raise _ResponseLost from error
+
+
+def _report_lost_response(*, is_read: bool) -> web.Response:
+    problem = "the leader failed during this request"
+    if is_read:
+        return _try_again(problem, ErrorCode.NO_LEADER)
+    return json_error(503, f"{problem}, so its outcome is unknown", ErrorCode.OUTCOME_UNKNOWN)
+
+
+def _try_again(problem: str, code: ErrorCode) -> web.Response:
+    status = 429 if code is ErrorCode.OVERLOADED else 503
+    response = json_error(status, f"{problem}; try again", code)
+    response.headers["Retry-After"] = "1"
+    return response
