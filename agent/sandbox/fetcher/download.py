@@ -3,13 +3,23 @@
 import asyncio
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from concurrent.futures import Executor
+from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
+from urllib.request import getproxies, proxy_bypass
 
-from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, TCPConnector
+from aiohttp import (
+    ClientError,
+    ClientHttpProxyError,
+    ClientResponse,
+    ClientResponseError,
+    ClientSession,
+    ClientTimeout,
+    TCPConnector,
+)
 from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.resolver import ThreadedResolver
 from yarl import URL
@@ -34,6 +44,7 @@ class Downloader:
     def __init__(self, rules: FetchRules, pool: Executor) -> None:
         self._rules = rules
         self._pool = pool
+        self._proxies = getproxies()
         self._tls: ssl.SSLContext | None = None
 
     async def download(self, source: str, writer: CheckedWriter, uid: int) -> None:
@@ -58,7 +69,10 @@ class Downloader:
         """Download a URL and return None, or return the target if the server redirects."""
         self._check(url)
         tls = await self._get_tls_context() if url.scheme == "https" else True
-        async with session.get(url, allow_redirects=False, ssl=tls) as response:
+        proxy = self._choose_proxy(url)
+        if proxy is not None or url.raw_host in self._proxy_hosts():
+            await self._check_name(url.raw_host or "")
+        async with session.get(url, allow_redirects=False, ssl=tls, proxy=proxy) as response:
             if response.status in _REDIRECTS:
                 return _redirect_target(url, response)
             if response.status != 200:
@@ -66,6 +80,28 @@ class Downloader:
             check_length(response.content_length or 0, self._rules.bytes_max)
             await self._receive(response, writer)
         return None
+
+    def _choose_proxy(self, url: URL) -> URL | None:
+        proxy = self._proxies.get(url.scheme)
+        if proxy is None or proxy_bypass(f"{url.raw_host}:{url.port}"):
+            return None
+        return _parse_proxy(proxy)
+
+    def _proxy_hosts(self) -> set[str | None]:
+        schemes = self._proxies.keys() & {"http", "https"}
+        return {_parse_proxy(self._proxies[scheme]).raw_host for scheme in schemes}
+
+    async def _check_name(self, host: str) -> None:
+        """Check a name that the resolver of the session does not check."""
+        resolver = GuardedResolver(allow_loopback=self._rules.allow_loopback)
+        try:
+            await resolver.resolve(host)
+        except AddressRefused as refused:
+            raise FetchFailed(str(refused)) from None
+        except socket.gaierror:
+            pass  # In many networks, only the proxy can resolve outside names.
+        finally:
+            await resolver.close()
 
     def _check(self, url: URL) -> None:
         if url.scheme not in {"http", "https"} or not url.host:
@@ -104,7 +140,9 @@ class Downloader:
         """Return a session for one download, so that its cookies reach no other download."""
         stall_s = self._rules.stall_ms / 1000
         connector = TCPConnector(
-            resolver=GuardedResolver(allow_loopback=self._rules.allow_loopback),
+            resolver=GuardedResolver(
+                allow_loopback=self._rules.allow_loopback, proxy_hosts=self._proxy_hosts()
+            ),
             use_dns_cache=False,
             force_close=True,
             socket_factory=partial(create_socket_as, uid),
@@ -114,8 +152,19 @@ class Downloader:
             timeout=ClientTimeout(total=None, sock_connect=stall_s, sock_read=stall_s),
             auto_decompress=False,
             headers=_HEADERS,
-            trust_env=False,
+            trust_env=False,  # It would lend the passwords in the agent's .netrc to tasks.
         )
+
+
+def _parse_proxy(text: str) -> URL:
+    """Parse the address of a proxy. Errors omit it, since it may have a password."""
+    if "://" not in text:
+        text = f"http://{text}"
+    with suppress(ValueError):
+        proxy = URL(text)
+        if proxy.host and proxy.scheme in {"http", "https"}:
+            return proxy
+    raise FetchFailed("the agent's http_proxy and https_proxy must be like http://HOST:PORT")
 
 
 def _redirect_target(url: URL, response: ClientResponse) -> URL:
@@ -137,6 +186,11 @@ def _describe_error(error: BaseException) -> str:
         seen = seen.__cause__
     if isinstance(error, asyncio.TimeoutError):
         return "timeout"
+    # The text of these errors has a URL, which may include the password of the proxy.
+    if isinstance(error, ClientHttpProxyError):
+        return f"the proxy returned HTTP {error.status} {error.message}"
+    if isinstance(error, ClientResponseError):
+        return f"the response is invalid: {error.message}"
     return str(error) or type(error).__name__
 
 
@@ -171,7 +225,8 @@ class AddressRefused(OSError):
 class GuardedResolver(AbstractResolver):
     """A resolver that refuses a host name if any of its addresses is forbidden."""
 
-    def __init__(self, *, allow_loopback: bool) -> None:
+    def __init__(self, *, allow_loopback: bool, proxy_hosts: Container[str | None] = ()) -> None:
+        self._proxy_hosts = proxy_hosts
         self._allow_loopback = allow_loopback
         self._resolver = ThreadedResolver()
 
@@ -180,6 +235,8 @@ class GuardedResolver(AbstractResolver):
     ) -> list[ResolveResult]:
         """Resolve a host name. Raises AddressRefused, or OSError if the name does not exist."""
         found = await self._resolver.resolve(host, port, family)
+        if host in self._proxy_hosts:  # The operator may run a proxy on this machine.
+            return found
         for result in found:
             check_address(result["host"], allow_loopback=self._allow_loopback)
         return found

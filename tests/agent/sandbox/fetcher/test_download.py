@@ -1,15 +1,23 @@
 import asyncio
+import os
 import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import psutil
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from trimast.agent.sandbox.fetcher.download import (
     AddressRefused,
+    Downloader,
     GuardedResolver,
     check_address,
     check_host,
 )
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.transfer import CheckedWriter
 
 
 @pytest.mark.parametrize(
@@ -78,3 +86,27 @@ def test_a_host_name_is_checked_by_its_addresses(name: str) -> None:
         await resolver.close()
 
     asyncio.run(main())
+
+
+def test_a_proxy_is_used_but_opens_no_forbidden_address(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def respond(request: web.BaseRequest) -> web.Response:
+        return web.Response(text=request.host)
+
+    async def download(writer: CheckedWriter, pool: ThreadPoolExecutor) -> None:
+        async with RawTestServer(respond) as proxy:
+            monkeypatch.setenv("http_proxy", f"localhost:{proxy.port}")
+            monkeypatch.setenv("no_proxy", "")
+            downloader = Downloader(FetchRules(), pool)
+            await downloader.download("http://203.0.113.7/file", writer, os.geteuid())
+            for exempt in ("", "localhost"):
+                monkeypatch.setenv("no_proxy", exempt)
+                with pytest.raises(FetchFailed, match="own machine"):
+                    await downloader.download(
+                        f"http://localhost:{proxy.port}", writer, os.geteuid()
+                    )
+
+    with (tmp_path / "file").open("wb") as file, ThreadPoolExecutor(1) as pool:
+        asyncio.run(download(CheckedWriter(file.fileno(), bytes_max=100, checksum=None), pool))
+    assert (tmp_path / "file").read_text() == "203.0.113.7"
