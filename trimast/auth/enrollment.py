@@ -19,9 +19,11 @@ from trimast.auth.certificates import key_digest
 from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import KEY_FILE, Addresses, write_private
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.model.addresses import address_in, is_loopback
 from trimast.model.identity import MASTER_HOST
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
 from trimast.net.errors import DO_NOT_FORWARD
+from trimast.net.listener import is_foreign_address
 from trimast.net.responses import Enrollment
 
 TIMEOUT_S: Final = 10.0
@@ -237,7 +239,9 @@ async def _request_certificate(
         try:
             status, text, _ = await _post(leader, path, body, context)
         except aiohttp.ClientConnectionError as error:
-            raise LeaderUnknown(f"the leader at {leader} cannot be reached: {error}") from None
+            raise LeaderUnknown(
+                f"the leader at {leader} cannot be reached: {_describe(error)}"
+            ) from None
     try:
         document = json.loads(text)
         if status != 200:
@@ -281,10 +285,26 @@ def _failed(failures: Mapping[str, Exception]) -> CannotEnroll:
         kind = LeaderUnknown
     elif any(map(_is_untrusted, failures.values())):
         kind = UnknownAuthority
-    texts = {address: str(error) or type(error).__name__ for address, error in failures.items()}
+    texts = {address: _describe(error) for address, error in failures.items()}
     if len(reasons := set(texts.values())) == 1:
         return kind(f"{', '.join(texts)}: {reasons.pop()}")
     return kind("; ".join(f"{address}: {reason}" for address, reason in sorted(texts.items())))
+
+
+def _describe(error: Exception) -> str:
+    """Describe a failure. The text of aiohttp's errors would show the TLS context."""
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        return str(error.certificate_error)
+    if isinstance(error, aiohttp.ClientConnectorError):
+        problem = f"cannot connect ({error.os_error})"
+        is_address = address_in(error.host) is not None
+        if is_address and not is_loopback(error.host) and not is_foreign_address(error.host):
+            problem += (
+                "; this machine has that address itself. If the master is another machine, run "
+                "`trimast join --address ADDRESS` there, and create a new token"
+            )
+        return problem
+    return str(error) or type(error).__name__
 
 
 def _is_untrusted(error: Exception) -> bool:

@@ -37,6 +37,8 @@ from trimast.process.service_account import acting_as, find_account
 
 MASTER_PORTS: Final = {"raft": 5053, "grpc": 5052, "http": 5050}
 AGENT_PORT: Final = 5051
+_GUEST_NAT_ADDRESS: Final = "10.0.2.15"
+"""VirtualBox and QEMU give this address to every guest, and no other machine can reach it."""
 _OWN_NAME_ON_DEBIAN: Final = "127.0.1.1"
 """Debian resolves the machine's own name to this address, unlike all other machines."""
 
@@ -290,9 +292,12 @@ def choose_endpoint(address: str | None, bind: str | None, towards: Sequence[str
 def _detect_address(towards: Sequence[str]) -> str:
     if found := find_address_towards(towards):
         return found
+    candidates = []
     for family in (socket.AF_INET, socket.AF_INET6):
         for entry in chain.from_iterable(psutil.net_if_addrs().values()):
             is_link_local = "%" in entry.address
             if entry.family is family and not is_link_local and not is_loopback(entry.address):
-                return entry.address
+                candidates.append(entry.address)
+    if candidates:
+        return min(candidates, key=lambda address: (":" in address, address == _GUEST_NAT_ADDRESS))
     raise InvalidUsage("cannot detect a reachable address for this machine; pass --address")

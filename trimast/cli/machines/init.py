@@ -147,7 +147,9 @@ def _require_no_master(here: Machine) -> None:
     if not is_unused:
         raise InvalidUsage(
             f"this machine has a master already; start it: {start_command(here)}. To let other "
-            "machines join, see: trimast token. To create or restore another cluster here, first "
+            "machines join, see: trimast token. To change its address, run `trimast join "
+            "--address ADDRESS` here with a token for masters. "
+            "To create or restore another cluster here, first "
             f"move {here.directory} away"
         )
     stop(here)
