@@ -23,6 +23,7 @@ from trimast.auth.authority import new_key
 from trimast.auth.client_context import ClientCertificate
 from trimast.auth.enrollment import request_for
 from trimast.auth.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
+from trimast.auth.identity_directory import MASTERS_FILE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.local.processes import start_detached
 
@@ -101,6 +102,18 @@ def test_every_master_answers_with_the_identity_of_the_caller(cluster: JoinedClu
         assert ask(master, "POST", "/v1/links", forged) == 401
         assert ask(master, "POST", "/v1/leader/transfer", {ON_BEHALF_OF: "admin"}) == 403
     assert eventually(lambda: [by for _, by, _ in audit_of(masters[0])][-3:] == ["fay"] * 3)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("port", [5050, 5052])
+def test_a_login_is_used_for_an_address_that_it_does_not_list(
+    cluster: JoinedCluster, port: int
+) -> None:
+    user = f"user{port}"
+    cluster.log_in(user, "viewer")
+    (cluster.directory / "users" / user / "prod" / MASTERS_FILE).unlink()
+    address = f"{cluster.address(cluster.machines[1])}:{port}"
+    assert "leading" in cluster.run("masters", "--master", address, user=user)
 
 
 def test_a_task_runs_and_its_output_is_read(cluster: JoinedCluster) -> None:

@@ -3,6 +3,7 @@
 import os
 import socket
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -23,7 +24,10 @@ from trimast.local.cluster_file import (
     load,
 )
 from trimast.model.addresses import split_host_port
+from trimast.model.identity import IdentityKind
 from trimast.net.compat.grpc_addresses import GRPC_ADDRESS_DEFAULT
+from trimast.net.http_peer import HttpPeer
+from trimast.net.master_locator import PROBE_TIMEOUT_S
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
 CLUSTER_VARIABLE: Final = "TRIMAST_CLUSTER"
@@ -89,11 +93,28 @@ def choose_cluster(
     if masters and not name:
         certificate = next(filter(None, map(directory_for, masters)), None)
         is_local = certificate is None and is_local_cluster(masters)
+        if certificate is None and not is_local:
+            certificate = _find_login_trusting(masters)
         return FoundCluster(masters, is_local, identity=certificate)
     found = _only_candidate(name or os.environ.get(CLUSTER_VARIABLE, ""))
     if masters:
         return replace(found, masters=masters)
     return found
+
+
+def _find_login_trusting(addresses: tuple[str, ...]) -> Path | None:
+    """Return the login whose authority has certified a master at one of these addresses.
+
+    The master may be newer than the login, or be reached through a load balancer.
+    """
+    for cluster in known_clusters():
+        from trimast.auth.client_context import ClientCertificate  # `ssl` is slow to import.
+
+        for address in addresses:
+            master = HttpPeer(address, ClientCertificate(cluster.directory), IdentityKind.MASTER)
+            with suppress(OSError, ValueError), master.connect(PROBE_TIMEOUT_S):
+                return cluster.directory
+    return None
 
 
 def _only_candidate(name: str) -> FoundCluster:
