@@ -1,6 +1,7 @@
 """`trimast proxy` and `trimast web`: a port on this machine that adds the user's certificate."""
 
 import asyncio
+import json
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -271,6 +272,18 @@ class Forwarder:
                 text = text.replace(address, local)
         return text
 
+    def _rewrite_message(self, text: str) -> str:
+        """Let the web UI connect to the masters through this proxy, but show their addresses."""
+        if '"masters"' not in text:
+            return text
+        message = json.loads(text)
+        if message.get("type") != "masters":
+            return text
+        for master in message["masters"]:
+            master["advertised"] = master["http"]
+            master["http"] = self._rewrite_addresses(master["http"])
+        return json.dumps(message)
+
     async def _forward(
         self, request: web.Request, master: HttpPeer, body: bytes
     ) -> web.StreamResponse:
@@ -347,7 +360,7 @@ class Forwarder:
             try:
                 await run_until_first_done(
                     _pump(downstream, upstream, str),
-                    _pump(upstream, downstream, self._rewrite_addresses),
+                    _pump(upstream, downstream, self._rewrite_message),
                 )
             finally:
                 await downstream.close()

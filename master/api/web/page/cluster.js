@@ -81,7 +81,7 @@ function card(master, newest, state, is_stream) {
     : [];
   return h("article", { class: `card ${state === "leading" ? "leads" : ""} ${state.startsWith("no ") ? "absent" : ""}`, key: master.id },
     h("h3", {}, master.id, badge(state)),
-    h("p", { class: "quiet" }, master.http, is_stream && " · serves this page"),
+    h("p", { class: "quiet" }, master.advertised ?? master.http, is_stream && " · serves this page"),
     state === "not reachable" && h("p", {}, "Other masters are connected to it, this browser is not. If masters ask for credentials, open its page once."),
     h("dl", {}, figures.map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))));
 }

@@ -4,6 +4,7 @@ import { prepareConnection, sessionHeaders, sessionProtocols } from "./session.j
 
 const RETRY_MS = 250;
 const RETRY_MAX_MS = 4000;
+const DISCOVER_MS = 1000;
 const IDLE_TIMEOUT_MS = 6000;
 const REQUEST_TIMEOUT_MS = 10000;
 const LOOPBACK = /^(localhost|127\.0\.0\.1|\[::1\])$/;
@@ -17,8 +18,28 @@ export class MasterConnections {
     this.receive = receive;
     this.cursor = cursor;
     this.byAddress = new Map();
-    this.open(location.host);
-    this.follow(location.host);
+    this.masters = [];
+    this.balanced = new Set();
+    // A reverse proxy may serve the page below a path, which is then part of the address.
+    this.home = location.host + location.pathname.slice(0, location.pathname.lastIndexOf("/"));
+    this.open(this.home);
+    this.follow(this.home);
+    setInterval(() => this.discover(), DISCOVER_MS);
+  }
+
+  isBehindProxy() {
+    return this.masters.every(({ http }) => toBrowserAddress(http) !== this.home);
+  }
+
+  /** Behind a load balancer, one more connection to the same address may reach a master that has none yet. */
+  discover() {
+    const isMissing = (id) => !this.connected().some((connection) => connection.id === id);
+    if (!this.isBehindProxy() || !this.masters.some(({ id }) => isMissing(id))) return;
+    const connection = new Connection(this.home, "only=status", (message) => {
+      if (message.type === "hello" && isMissing(message.id)) this.balanced.add(connection);
+      if (this.balanced.has(connection)) this.onStatus(connection, message);
+      else connection.socket.close();
+    }, () => this.balanced.delete(connection));
   }
 
   open(address, retry_ms = RETRY_MS) {
@@ -32,6 +53,7 @@ export class MasterConnections {
 
   onStatus(connection, message) {
     if (message.type === "masters") {
+      this.masters = message.masters;
       for (const { http } of message.masters) {
         const address = toBrowserAddress(http);
         if (address && !this.byAddress.has(address)) this.open(address);
@@ -56,13 +78,14 @@ export class MasterConnections {
     const connected = this.connected().filter((connection) => connection.address !== failed);
     const addresses = [...this.byAddress.keys()];
     const next = addresses[(addresses.indexOf(failed) + 1) % addresses.length];
-    return connected[0]?.address ?? next;
+    const is_home_open = this.isBehindProxy() && this.connected().length > 0;
+    return connected[0]?.address ?? (is_home_open ? this.home : next);
   }
 
   /** Open connections, the one to the leader first. A frozen leader has an older epoch than the next one. */
   connected() {
     const rank = ({ status }) => (status?.state === "leading" ? status.epoch : 0);
-    return [...this.byAddress.values()].filter((connection) => connection.isOpen).sort((a, b) => rank(b) - rank(a));
+    return [...this.byAddress.values(), ...this.balanced].filter((connection) => connection.isOpen).sort((a, b) => rank(b) - rank(a));
   }
 
   hasLeader() {
@@ -74,8 +97,9 @@ export class MasterConnections {
     const connected = this.connected();
     const leading = connected.find((connection) => connection.status?.state === "leading");
     const following = connected.find((connection) => connection.status?.state === "following");
+    const forwarding = this.isBehindProxy() ? following : undefined;
     // Followers know the same, and have less to do.
-    const connection = needs_leader ? leading : (following ?? connected[0]);
+    const connection = needs_leader ? (leading ?? forwarding) : (following ?? connected[0]);
     if (!connection) throw new Error(connected.length > 0 ? "no master leads at this moment" : "no master can be reached");
     const given = Object.entries({ ...query, ...(needs_leader || is_local ? {} : { stale: true }) }).filter(([, value]) => value !== "");
     const options = { method, headers: sessionHeaders(), body: body && JSON.stringify(body), credentials: "include", cache: "no-store", signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) };

@@ -18,7 +18,7 @@ export const sessionProtocols = () => (secret ? ["trimast-session", secret] : []
 
 /** Open or resume the session, if this is the page for sessions. Throws an error for the user. */
 export async function startSession(notify) {
-  if (location.pathname !== "/ui") return;
+  if (!location.pathname.endsWith("/ui")) return;
   if (hasLink()) {
     const link = location.hash.slice(LINK_PREFIX.length);
     history.replaceState(null, "", location.pathname);
@@ -43,7 +43,7 @@ async function exchange(link) {
   const chosen = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
   const body = JSON.stringify({ link, secret: chosen });
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
-    const response = await fetch("/v1/sessions", { method: "POST", body, signal: AbortSignal.timeout(CHECK_MS) }).catch(() => null);
+    const response = await fetch("v1/sessions", { method: "POST", body, signal: AbortSignal.timeout(CHECK_MS) }).catch(() => null);
     if (response?.ok) return chosen;
     if (response && response.status !== 503) throw new Error((await response.json()).error);
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
@@ -53,7 +53,7 @@ async function exchange(link) {
 
 /** A refused WebSocket does not say why, so the end of the session would look like an outage. */
 async function reportEnd(notify) {
-  const response = await fetch("/v1/permissions", { headers: sessionHeaders() }).catch(() => null);
+  const response = await fetch("v1/permissions", { headers: sessionHeaders() }).catch(() => null);
   if (response?.ok) notify("");
   if (response?.status === 401) notify((await response.json()).error);
 }
