@@ -419,7 +419,7 @@ def _build_servers(
     prometheus.register(QuorumCollector(replica.own_id, health.members))
     app = _new_guarded_application(config, replica, health)
     addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
-    uploads = FileRoutes(content, limits)
+    uploads = FileRoutes(content, limits, replica.leader_check.directory)
     _mount_api(app, config, replica, leader, health=health, addresses=addresses, uploads=uploads)
     _mount_web_ui(app, config, replica)
     _mount_mesos_api(app, replica, leader, limits)

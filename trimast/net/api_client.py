@@ -32,7 +32,7 @@ from trimast.net.master_locator import MasterConnection, MasterLocator
 from trimast.net.responses import MasterStatus, Membership
 from trimast.net.short_http import HttpResponse
 from trimast.net.time_budget import TimeBudget, time_left_s
-from trimast.net.uploads import store_on_majority
+from trimast.net.uploads import store_on_majority, store_through
 
 RETRY_S: Final = 0.02
 ELECTION_MAX_S: Final = 2.0
@@ -209,7 +209,24 @@ class ApiClient:
             raise NoLeader(f"{error}; {NO_EFFECT}") from None
         members = membership["members"]
         with self._budget.spend(self._timeout_s) as timeout_s:
-            return store_on_majority(self._locator, members, data, max(timeout_s, RESPONSE_MIN_S))
+            patience_s = max(timeout_s, RESPONSE_MIN_S)
+            if balancer := self._find_balancer([member["http"] for member in members]):
+                return store_through(self._locator, balancer, data, patience_s)
+            return store_on_majority(self._locator, members, data, patience_s)
+
+    def _find_balancer(self, members: Sequence[str]) -> str | None:
+        """Return the address in use, if no master can be reached at its own address."""
+        link = self._take_idle()
+        if link is None:
+            return None
+        self._keep(link)
+        if link.address in members:
+            return None
+        direct = self._locator.connect(members)
+        if direct is None:
+            return link.address
+        direct.connection.close()
+        return None
 
     def find_leader(self) -> str:
         """Return the HTTP address of the leader, for a request that this client cannot send."""

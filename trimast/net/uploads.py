@@ -12,6 +12,7 @@ from trimast.net.coroutine_thread import run_in_thread
 from trimast.net.errors import NO_EFFECT, ClusterError, Denied, error_from_response
 from trimast.net.master_locator import MasterLocator
 from trimast.net.responses import Member, UploadedFile
+from trimast.net.short_http import HttpResponse
 
 FILES_PATH: Final = "/v1/files"
 CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -69,20 +70,36 @@ def store_on_majority(
     raise ClusterError(f"{problem}; {NO_EFFECT}")
 
 
+def store_through(locator: MasterLocator, address: str, data: bytes, timeout_s: float) -> str:
+    """Like `store_on_majority`, but through one master, such as that behind a load balancer."""
+    response = _post(locator, address, f"{FILES_PATH}?replicate=true", data, timeout_s)
+    return f"trimast:#sha256={_digest_in(response)}"
+
+
 def _store(locator: MasterLocator, member: Member, data: bytes, timeout_s: float) -> str:
     """Store a file on one master, and return its SHA-256. Raises ClusterError."""
-    try:
-        with locator.peer(member["http"]).connect(timeout_s) as connection:
-            # A master that refuses the file may stop reading it. Its response has the reason.
-            with suppress(OSError):
-                connection.send("POST", FILES_PATH, data, timeout_s=timeout_s)
-            response = connection.receive()
-    except (OSError, ValueError) as error:
-        raise ClusterError(f"{member['http']} cannot be reached ({error})") from error
+    response = _post(locator, member["http"], FILES_PATH, data, timeout_s)
     if response.status == 404:
         from trimast.net.compat.grpc_transfers import put_file
 
         return run_in_thread(put_file(member["grpc"], locator.identity, data, timeout_s), timeout_s)
+    return _digest_in(response)
+
+
+def _post(
+    locator: MasterLocator, address: str, target: str, data: bytes, timeout_s: float
+) -> HttpResponse:
+    try:
+        with locator.peer(address).connect(timeout_s) as connection:
+            # A master that refuses the file may stop reading it. Its response has the reason.
+            with suppress(OSError):
+                connection.send("POST", target, data, timeout_s=timeout_s)
+            return connection.receive()
+    except (OSError, ValueError) as error:
+        raise ClusterError(f"{address} cannot be reached ({error})") from error
+
+
+def _digest_in(response: HttpResponse) -> str:
     if response.status != 200:
         raise error_from_response(response.status, response.body)
     uploaded: UploadedFile = json.loads(response.body)

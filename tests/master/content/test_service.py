@@ -67,7 +67,7 @@ def file_routes(store: ContentStore) -> FileRoutes:
     limits = CallLimits(
         "m1", agents_max=1, frameworks_max=1, operator_calls_max=1, registry=CollectorRegistry()
     )
-    return FileRoutes(store, limits)
+    return FileRoutes(store, limits, PeerDirectory(M2, {}, lambda: BLANK))
 
 
 def a_member(http: str, grpc_address: str = "") -> Member:
