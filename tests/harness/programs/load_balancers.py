@@ -110,6 +110,26 @@ def nginx(
         script = DEPLOY / "nginx" / "follow-service.sh"
         reload = f"NGINX_COMMAND={' '.join(command)}"
         follower = running(["env", reload, script, service, masters, upstream], directory / "logs")
+    _write_nginx_settings(site, directory)
+    with running(command, directory), follower:
+        yield port
+
+
+@contextmanager
+def nginx_for_masters(cluster: ClusterFile, directory: Path) -> Iterator[int]:
+    """Run nginx in front of all masters as docs/web-page.md shows, and yield its port."""
+    directory.mkdir()
+    [port] = free_ports(1, Random())
+    guide = (DEPLOY.parent / "docs" / "web-page.md").read_text(encoding="utf-8")
+    location = guide.partition("```nginx")[2].partition("```")[0].replace("https:", "http:")
+    servers = " ".join(f"server {master.http};" for master in cluster.masters)
+    site = f"upstream masters {{ {servers} }} server {{ listen 127.0.0.1:{port}; {location} }}"
+    _write_nginx_settings(site, directory)
+    with running(["nginx", "-p", directory, "-c", directory / "nginx.conf"], directory):
+        yield port
+
+
+def _write_nginx_settings(site: str, directory: Path) -> None:
     temporary = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     paths = " ".join(f"{each}_temp_path {directory}/{each};" for each in temporary)
     (directory / "nginx.conf").write_text(
@@ -117,5 +137,3 @@ def nginx(
         f"http {{ access_log off; {paths} include site.conf; }}"
     )
     (directory / "site.conf").write_text(site)
-    with running(command, directory), follower:
-        yield port
