@@ -416,7 +416,7 @@ def _build_servers(
     health = MasterHealth(
         replica.leader_check, replica.replicated_log.peers, replicator.validate_complete
     )
-    prometheus.register(QuorumCollector(replica.own_id, health.members))
+    prometheus.register(QuorumCollector(replica.own_id, health.members, health.availability))
     app = _new_guarded_application(config, replica, health)
     addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
     uploads = FileRoutes(content, limits, replica.leader_check.directory)

@@ -67,7 +67,10 @@ DASHBOARDS: Final[Mapping[str, tuple[Panel, ...]]] = {
         Panel(
             "Masters that may still fail",
             "none",
-            {"": "min(trimast_master_failure_tolerance)"},
+            {
+                "": "min(trimast_master_failure_tolerance) "
+                "or max(trimast_master_estimated_failure_tolerance)"
+            },
             "At 0, the next loss stops all changes. Running tasks continue.",
             kind="stat",
             width=6,

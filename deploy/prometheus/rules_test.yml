@@ -680,3 +680,48 @@ tests:
             exp_annotations:
               summary: "c was restored from a backup, and its work is still on hold."
               runbook_url: "docs/runbook.md#trimastrestoreonhold"
+  # The leader is hidden from minute 4 to 20. Only it knows of stalled agents.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="trimast", role="master", cluster="c", instance="h1"}', values: "1x3 0x15 1x5"}
+      - {series: 'trimast_master_leading{cluster="c", instance="h1"}', values: "1x3 stale _x15 1x5"}
+      - {series: 'trimast_master_agents_stalled{cluster="c", instance="h1"}', values: "2x3 stale _x15 0x5"}
+      - {series: 'trimast_master_registration_backlog{cluster="c", instance="h1"}', values: "9x3 stale"}
+      - {series: 'trimast_master_agents_stalled{cluster="c", instance="h2"}', values: "0x25"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="h2"}', values: "1x25"}
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: TrimastLeaderNotScraped
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c}
+            exp_annotations:
+              summary: "Prometheus cannot scrape the leader of c, so some alerts cannot fire or resolve."
+              runbook_url: "docs/runbook.md#trimastleadernotscraped"
+      - eval_time: 19m
+        alertname: TrimastAgentStalled
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "2 agents of c are connected, but cannot start tasks."
+              runbook_url: "docs/runbook.md#trimastagentstalled"
+      # This one was only pending.
+      - {eval_time: 19m, alertname: TrimastRegistrationBacklog}
+      - {eval_time: 22m, alertname: TrimastAgentStalled}
+      - {eval_time: 22m, alertname: TrimastLeaderNotScraped}
+  # A master with a problem cannot be scraped from minute 3 on. It is removed in minute 10, but stays a target.
+  - interval: 15s
+    input_series:
+      - {series: 'up{job="trimast", role="master", cluster="c", instance="h2"}', values: "1x11 0x40"}
+      - {series: 'trimast_master_open_files_short{cluster="c", instance="h2"}', values: "1x11 stale"}
+      - {series: 'trimast_master_info{cluster="c", instance="h2", master="m2"}', values: "1x11 stale"}
+      - {series: 'trimast_master_leading{cluster="c", instance="h1"}', values: "1x50"}
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m2"}', values: "1x39 stale"}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: TrimastOpenFilesShort
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, instance: h2, master: m2}
+            exp_annotations:
+              summary: "Master m2 is running out of file descriptors."
+              runbook_url: "docs/runbook.md#trimastopenfilesshort"
+      - {eval_time: 11m, alertname: TrimastOpenFilesShort}

@@ -186,11 +186,17 @@ class StateCollector:
 
 
 class QuorumCollector:
-    """A Prometheus collector for this master's id, and for the quorum as the leader sees it."""
+    """A Prometheus collector for this master's id, and for what it knows of the quorum."""
 
-    def __init__(self, own_id: str, members: Callable[[], Sequence[MemberHealth]]) -> None:
+    def __init__(
+        self,
+        own_id: str,
+        members: Callable[[], Sequence[MemberHealth]],
+        availability: Callable[[], Mapping[str, bool]],
+    ) -> None:
         self._own_id = own_id
         self._members = members
+        self._availability = availability
 
     def collect(self) -> Iterator[Metric]:
         yield InfoMetricFamily(
@@ -219,6 +225,24 @@ class QuorumCollector:
             count = sum(1 for member in members if not member.error)
             tolerance.add_metric([], failure_tolerance(count, len(members)))
         yield from (healthy, impaired, tolerance)
+        yield from self._estimates()
+
+    def _estimates(self) -> Iterator[Metric]:
+        """Yield the metrics on which alerts fall back if the leader cannot be scraped."""
+        availability = self._availability()
+        available = GaugeMetricFamily(
+            "trimast_master_member_available",
+            "1 while a master is connected to this one and not impaired. Every master reports it.",
+            labels=["master"],
+        )
+        for master_id, is_available in availability.items():
+            available.add_metric([master_id], is_available)
+        yield available
+        yield _gauge(
+            "trimast_master_estimated_failure_tolerance",
+            "The failure tolerance if all available masters keep up. Every master reports it.",
+            failure_tolerance(sum(availability.values()), len(availability)),
+        )
 
 
 def _log_metrics(status: LogStatus) -> Iterator[Metric]:

@@ -67,6 +67,21 @@ class MasterHealth:
             for name in sorted(membership.configuration.members or addresses)
         ]
 
+    def availability(self) -> dict[str, bool]:
+        """Return whether each member is connected to this master and reports no impairment.
+
+        Followers know this too. Unlike the leader, they cannot tell whether a member keeps up.
+        """
+        status = self.leader_check.replicated_log.status()
+        available = {peer.replica_id for peer in self.peers() if _is_available(peer)}
+        if status.health.impairment is None:
+            available.add(status.replica_id)
+        return {member.id: member.id in available for member in self.members()}
+
+
+def _is_available(peer: PeerStatus) -> bool:
+    return peer.connected and (peer.health is None or peer.health.impairment is None)
+
 
 def validate_follower(peer: PeerStatus, learners: Container[str]) -> str | None:
     """Return why the leader cannot rely on a follower, or None if it can."""

@@ -50,6 +50,16 @@ def test_every_alert_has_a_test_and_a_section_in_the_runbook() -> None:
     assert sorted(alerts) == sorted(explained)
 
 
+def test_every_alert_is_held_unless_it_reports_missing_data() -> None:
+    rules = (PROMETHEUS / "rules.yml").read_text("utf-8")
+    alerts = set(re.findall(r"- alert: (\w+)", rules))
+    held = alerts - {"TrimastNoLeader", "TrimastNoTargets", "TrimastLeaderNotScraped"}
+    assert set(re.findall(r"labels: \{alertname: (\w+)\}", rules)) == held
+    for name in held:
+        selector = f'{{alertname="{name}"}}'
+        assert f"{name}\n        expr: trimast:problem{selector} or trimast:held{selector}" in rules
+
+
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool")
 @pytest.mark.long
 def test_alerts_fire_when_they_should() -> None:

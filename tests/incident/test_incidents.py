@@ -333,6 +333,7 @@ def test_all_masters_and_their_disks_are_destroyed(site: Site) -> None:
     site.alerts.configure()
     site.alerts.reload()
     site.alerts.allow("TrimastScrapesFail")  # Until now, Prometheus knew only the lost masters.
+    site.alerts.allow("TrimastLeaderNotScraped")
     site.alerts.wait_for("TrimastRestoreOnHold")
     site.wait_for_problems("on hold")
     held = site.take_first_look("TrimastRestoreOnHold")

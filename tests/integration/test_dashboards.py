@@ -3,19 +3,11 @@
 This finds metrics and labels that were renamed, or that a failover makes disappear.
 """
 
-import json
 import re
 import shutil
 import subprocess
 import sys
-import urllib.error
-import urllib.parse
-import urllib.request
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from random import Random
-from typing import Any
 
 import pytest
 
@@ -23,8 +15,9 @@ from deploy.grafana.generate import of_one_cluster
 from deploy.grafana.panels import DASHBOARDS
 from tests.harness.cluster.joined_cluster import CERTIFICATE_EXPIRY
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.prometheus import prometheus
 from tests.harness.conditions import eventually
-from trimast.local.lifecycle import free_ports, kill_member
+from trimast.local.lifecycle import kill_member
 
 RULES = Path(__file__).parents[2] / "deploy" / "prometheus" / "rules.yml"
 CONFIGURATION = """
@@ -41,57 +34,6 @@ pytestmark = [
         shutil.which("prometheus") is None, reason="there is no prometheus (Debian: prometheus)"
     ),
 ]
-
-
-class Prometheus:
-    def __init__(self, address: str) -> None:
-        self._address = address
-
-    def get(self, path: str, **parameters: str) -> Any:
-        url = f"http://{self._address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
-        try:
-            with urllib.request.urlopen(url, timeout=5) as reply:
-                return json.load(reply)["data"]
-        except urllib.error.HTTPError as error:
-            pytest.fail(f"{parameters}: {error.read().decode()}")
-
-    def ask(self, expression: str) -> list[Any]:
-        found: list[Any] = self.get("query", query=expression)["result"]
-        return found
-
-    def is_ready(self) -> bool:
-        try:
-            with urllib.request.urlopen(f"http://{self._address}/-/ready", timeout=5):
-                return True
-        except OSError:
-            return False
-
-
-@contextmanager
-def prometheus(directory: Path, settings: str) -> Iterator[Prometheus]:
-    directory.mkdir()
-    configuration = directory / "prometheus.yml"
-    configuration.write_text(settings, encoding="utf-8")
-    [port] = free_ports(1, Random())
-    address = f"127.0.0.1:{port}"
-    with (directory / "log").open("w") as log:
-        process = subprocess.Popen(
-            [
-                "prometheus",
-                f"--config.file={configuration}",
-                f"--storage.tsdb.path={directory / 'data'}",
-                f"--web.listen-address={address}",
-            ],
-            stdout=log,
-            stderr=log,
-        )
-    try:
-        server = Prometheus(address)
-        assert eventually(server.is_ready)
-        yield server
-    finally:
-        process.terminate()
-        process.wait(10)
 
 
 def trimast(*arguments: str) -> str:

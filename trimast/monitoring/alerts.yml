@@ -1,24 +1,56 @@
 # Alerts. rules_test.yml shows when each one fires, docs/runbook.md what to do about it.
 #
 # page: needs an operator at once, also at night. ticket: can wait until the next working day.
+#
+# An alert never resolves because its data is missing. So each one has two rules: its condition is
+# recorded as trimast:problem, and trimast:held continues that series while nothing is known.
 groups:
   - name: trimast-masters
     rules:
+      # A new leader needs a moment to learn what its predecessor knew.
+      - record: trimast:leader:settled
+        expr: max by (cluster) (trimast_master_leading == 1 and min_over_time(trimast_master_leading[1m]) == 1)
+      # The leader's view of each master, or else that of its followers.
+      - record: trimast:member:healthy
+        expr: >
+          max by (cluster, master) (trimast_master_member_healthy)
+          or on (cluster) max by (cluster, master) (trimast_master_member_available
+          and on (cluster, instance) trimast_log_has_leader == 1)
+      # A cluster that has had no targets for a day counts as dismantled.
+      - record: trimast:cluster:known
+        expr: count by (cluster) (last_over_time(up{job="trimast", role="master"}[1d]))
+      # Each firing problem is held for one more evaluation, so that no scrape can fall between two rules.
+      # It stays held while its process cannot be scraped, unless that is a master that was removed.
+      # Without a process to scrape, it stays held until there is a leader to ask.
+      - record: trimast:held
+        expr: >
+          (trimast:problem
+          or (trimast:held and on (cluster, instance) min_over_time(up{job="trimast"}[30s]) == 0
+          unless (trimast:held{master!=""} unless on (cluster, master) trimast:member:healthy))
+          or (trimast:held unless on (cluster, instance) up{job="trimast"} == 1
+          unless on (cluster) trimast:leader:settled))
+          and ignoring (alertstate, severity) ALERTS{alertstate="firing"}
+          and on (cluster) trimast:cluster:known
       - alert: TrimastNoLeader
         # If Prometheus reaches no master, a registered agent proves that one leads.
         expr: >
           max by (cluster) (trimast_log_has_leader) == 0
           or max by (cluster) (up{job="trimast", role="master"}) == 0
           unless max by (cluster) (trimast_agent_link_up) == 1
+          or trimast:cluster:known and on (cluster) ALERTS{alertname="TrimastNoLeader", alertstate="firing"}
+          unless on (cluster) up{job="trimast", role="master"}
         for: 15s
         labels: {severity: page}
         annotations:
           summary: "No master of {{ $labels.cluster }} leads: nothing is launched. Running tasks continue."
           runbook_url: "docs/runbook.md#trimastnoleader"
-      - alert: TrimastCannotCommit
+      - record: trimast:problem
+        labels: {alertname: TrimastCannotCommit}
         expr: >
           max by (cluster) (trimast_log_can_commit) == 0
           and max by (cluster) (trimast_log_has_leader) == 1
+      - alert: TrimastCannotCommit
+        expr: trimast:problem{alertname="TrimastCannotCommit"} or trimast:held{alertname="TrimastCannotCommit"}
         for: 15s
         labels: {severity: page}
         annotations:
@@ -27,51 +59,74 @@ groups:
       - alert: TrimastNoTargets
         expr: >
           absent(up{job="trimast", role="master"})
-          or count by (cluster) (max_over_time(up{job="trimast", role="master"}[1h]))
-          unless count by (cluster) (up{job="trimast", role="master"})
+          or trimast:cluster:known unless count by (cluster) (up{job="trimast", role="master"})
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "Prometheus has discovered no master: all are down, or they refuse its certificate."
           runbook_url: "docs/runbook.md#trimastnotargets"
-      - alert: TrimastTwoLeaders
+      - alert: TrimastLeaderNotScraped
+        expr: >
+          max by (cluster) (trimast_log_has_leader or trimast_agent_link_up) == 1
+          unless on (cluster) trimast_master_leading == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "Prometheus cannot scrape the leader of {{ $labels.cluster }}, so some alerts cannot fire or resolve."
+          runbook_url: "docs/runbook.md#trimastleadernotscraped"
+      - record: trimast:problem
+        labels: {alertname: TrimastTwoLeaders}
         expr: sum by (cluster) (trimast_master_leading) > 1
+      - alert: TrimastTwoLeaders
+        expr: trimast:problem{alertname="TrimastTwoLeaders"} or trimast:held{alertname="TrimastTwoLeaders"}
         for: 15s
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} masters of {{ $labels.cluster }} claim to be the leader."
           runbook_url: "docs/runbook.md#trimasttwoleaders"
-      - alert: TrimastQuorumAtRisk
+      - record: trimast:problem
+        labels: {alertname: TrimastQuorumAtRisk}
         # A restart takes less than five minutes, so a rolling upgrade does not page.
         expr: >
-          min by (cluster) (trimast_master_failure_tolerance) == 0
+          (min by (cluster) (trimast_master_failure_tolerance)
+          or max by (cluster) (trimast_master_estimated_failure_tolerance
+          and on (cluster, instance) trimast_log_has_leader == 1)) == 0
           and max by (cluster) (trimast_log_members) > 1
+      - alert: TrimastQuorumAtRisk
+        expr: trimast:problem{alertname="TrimastQuorumAtRisk"} or trimast:held{alertname="TrimastQuorumAtRisk"}
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "If one more master of {{ $labels.cluster }} fails, quorum is lost."
           runbook_url: "docs/runbook.md#trimastquorumatrisk"
-      - alert: TrimastMasterDown
-        # This is the leader's view. Prometheus may still have masters that were replaced as targets.
+      - record: trimast:problem
+        labels: {alertname: TrimastMasterDown}
+        # This is the masters' view. Prometheus may still have masters that were replaced as targets.
         expr: >
-          max by (cluster, master) (trimast_master_member_healthy) == 0
+          trimast:member:healthy == 0
           unless max by (cluster, master) (trimast_master_member_impaired) == 1
+      - alert: TrimastMasterDown
+        expr: trimast:problem{alertname="TrimastMasterDown"} or trimast:held{alertname="TrimastMasterDown"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} of {{ $labels.cluster }} is down, or does not keep up."
           runbook_url: "docs/runbook.md#trimastmasterdown"
-      - alert: TrimastMasterImpaired
+      - record: trimast:problem
+        labels: {alertname: TrimastMasterImpaired}
         # A full disk has its own alert, which fires earlier.
         expr: max by (cluster, master, reason) (trimast_master_member_impaired{reason!="disk_full"}) == 1
+      - alert: TrimastMasterImpaired
+        expr: trimast:problem{alertname="TrimastMasterImpaired"} or trimast:held{alertname="TrimastMasterImpaired"}
         for: 30s
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} of {{ $labels.cluster }} runs, but is impaired: {{ $labels.reason }}."
           runbook_url: "docs/runbook.md#trimastmasterimpaired"
-      - alert: TrimastScrapesFail
+      - record: trimast:problem
+        labels: {alertname: TrimastScrapesFail}
         expr: >
-          label_replace(sum by (cluster) (max by (cluster, master) (trimast_master_member_healthy))
+          label_replace(sum by (cluster) (trimast:member:healthy)
           - count by (cluster) (trimast_master_info), "role", "master", "", "") > 0
           or label_replace(max by (cluster) (trimast_master_agents_connected)
           - sum by (cluster) (up{job="trimast", role="agent"}), "role", "agent", "", "") > 0
@@ -79,113 +134,151 @@ groups:
           unless count by (cluster) (up{job="trimast", role="agent"}), "role", "agent", "", "") > 0
           or count by (cluster, role) (up{job="trimast", role="master"})
           unless on (cluster) trimast_master_info and on (cluster) trimast_agent_link_up == 1
+      - alert: TrimastScrapesFail
+        expr: trimast:problem{alertname="TrimastScrapesFail"} or trimast:held{alertname="TrimastScrapesFail"}
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "Prometheus cannot scrape {{ $value }} {{ $labels.role }}s of {{ $labels.cluster }} that are running."
           runbook_url: "docs/runbook.md#trimastscrapesfail"
-      - alert: TrimastStateDiverged
+      - record: trimast:problem
+        labels: {alertname: TrimastStateDiverged}
         expr: max by (cluster, master) (trimast_log_state_is_wrong) == 1
+      - alert: TrimastStateDiverged
+        expr: trimast:problem{alertname="TrimastStateDiverged"} or trimast:held{alertname="TrimastStateDiverged"}
         labels: {severity: page}
         annotations:
           summary: "Master {{ $labels.master }} of {{ $labels.cluster }} has diverged from the majority."
           runbook_url: "docs/runbook.md#trimaststatediverged"
-      - alert: TrimastStateDisputed
+      - record: trimast:problem
+        labels: {alertname: TrimastStateDisputed}
         expr: >
           sum by (cluster) (increase(trimast_log_state_digests_mismatched_total[1h])) > 0
           unless max by (cluster) (max_over_time(trimast_log_state_is_wrong[70m])) == 1
+      - alert: TrimastStateDisputed
+        expr: trimast:problem{alertname="TrimastStateDisputed"} or trimast:held{alertname="TrimastStateDisputed"}
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "Two masters of {{ $labels.cluster }} have different states, and no majority can break the tie."
           runbook_url: "docs/runbook.md#trimaststatedisputed"
-      - alert: TrimastInternalErrors
+      - record: trimast:problem
+        labels: {alertname: TrimastInternalErrors}
         expr: >
           (sum by (cluster, instance) (increase(trimast_master_internal_errors_total[10m])) > 0)
           * on (cluster, instance) group_left (master) trimast_master_info
+      - alert: TrimastInternalErrors
+        expr: trimast:problem{alertname="TrimastInternalErrors"} or trimast:held{alertname="TrimastInternalErrors"}
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} hit an internal error {{ $value | printf \"%.0f\" }} times in ten minutes."
           runbook_url: "docs/runbook.md#trimastinternalerrors"
-      - alert: TrimastLeadershipFlaps
+      - record: trimast:problem
+        labels: {alertname: TrimastLeadershipFlaps}
         # Transfers and drills are planned.
         expr: >
           max by (cluster) (sum without (cause)
           (increase(trimast_master_leader_changes_total{cause=~"failure|impairment"}[30m]))) > 4
+      - alert: TrimastLeadershipFlaps
+        expr: trimast:problem{alertname="TrimastLeadershipFlaps"} or trimast:held{alertname="TrimastLeadershipFlaps"}
         labels: {severity: ticket}
         annotations:
           summary: "The leader of {{ $labels.cluster }} failed {{ $value | printf \"%.0f\" }} times in half an hour."
           runbook_url: "docs/runbook.md#trimastleadershipflaps"
-      - alert: TrimastFollowerBehind
+      - record: trimast:problem
+        labels: {alertname: TrimastFollowerBehind}
         expr: >
           (trimast_log_entries_behind > 1000)
           * on (cluster, instance) group_left (master) trimast_master_info
+      - alert: TrimastFollowerBehind
+        expr: trimast:problem{alertname="TrimastFollowerBehind"} or trimast:held{alertname="TrimastFollowerBehind"}
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} is {{ $value }} log entries behind."
           runbook_url: "docs/runbook.md#trimastfollowerbehind"
-      - alert: TrimastSlowDisk
+      - record: trimast:problem
+        labels: {alertname: TrimastSlowDisk}
         expr: >
           (histogram_quantile(0.99, sum by (le, cluster, instance)
           (rate(trimast_log_sync_duration_seconds_bucket[5m]))) > 0.1)
           * on (cluster, instance) group_left (master) trimast_master_info
+      - alert: TrimastSlowDisk
+        expr: trimast:problem{alertname="TrimastSlowDisk"} or trimast:held{alertname="TrimastSlowDisk"}
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} waits {{ $value | humanizeDuration }} for its disk."
           runbook_url: "docs/runbook.md#trimastslowdisk"
-      - alert: TrimastMasterDiskNearlyFull
+      - record: trimast:problem
+        labels: {alertname: TrimastMasterDiskNearlyFull}
         expr: >
           (trimast_log_disk_free_bytes < 512 * 1024 * 1024)
           * on (cluster, instance) group_left (master) trimast_master_info
+      - alert: TrimastMasterDiskNearlyFull
+        expr: trimast:problem{alertname="TrimastMasterDiskNearlyFull"} or trimast:held{alertname="TrimastMasterDiskNearlyFull"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} has {{ $value | humanize1024 }}B of disk left."
           runbook_url: "docs/runbook.md#trimastmasterdisknearlyfull"
-      - alert: TrimastOpenFilesShort
+      - record: trimast:problem
+        labels: {alertname: TrimastOpenFilesShort}
         expr: >
           (trimast_master_open_files_short == 1)
           * on (cluster, instance) group_left (master) trimast_master_info
+      - alert: TrimastOpenFilesShort
+        expr: trimast:problem{alertname="TrimastOpenFilesShort"} or trimast:held{alertname="TrimastOpenFilesShort"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} is running out of file descriptors."
           runbook_url: "docs/runbook.md#trimastopenfilesshort"
-      - alert: TrimastSnapshotsFail
+      - record: trimast:problem
+        labels: {alertname: TrimastSnapshotsFail}
         expr: >
           (increase(trimast_log_snapshots_failed_total[1h]) > 0)
           * on (cluster, instance) group_left (master) trimast_master_info
+      - alert: TrimastSnapshotsFail
+        expr: trimast:problem{alertname="TrimastSnapshotsFail"} or trimast:held{alertname="TrimastSnapshotsFail"}
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} cannot write snapshots, and its log grows."
           runbook_url: "docs/runbook.md#trimastsnapshotsfail"
-      - alert: TrimastUnknownPeers
+      - record: trimast:problem
+        labels: {alertname: TrimastUnknownPeers}
         # Masters that wait to be added, and removed ones, connect too.
         expr: >
           (sum by (cluster, instance) (increase(
           trimast_raft_link_frames_rejected_total{cause!~"not_a_member|refused_by_peer"}[10m])) > 5)
           * on (cluster, instance) group_left (master) trimast_master_info
+      - alert: TrimastUnknownPeers
+        expr: trimast:problem{alertname="TrimastUnknownPeers"} or trimast:held{alertname="TrimastUnknownPeers"}
         labels: {severity: ticket}
         annotations:
           summary: "A process that is not a master of this cluster connects to the Raft port of {{ $labels.master }}."
           runbook_url: "docs/runbook.md#trimastunknownpeers"
-      - alert: TrimastBackupTooOld
+      - record: trimast:problem
+        labels: {alertname: TrimastBackupTooOld}
         expr: >
           time() - max by (cluster) (max_over_time(trimast_master_last_backup_timestamp_seconds[7d]))
           > 2 * 86400
           and time() - min by (cluster) (process_start_time_seconds{job="trimast", role="master"})
           > 2 * 86400
+      - alert: TrimastBackupTooOld
+        expr: trimast:problem{alertname="TrimastBackupTooOld"} or trimast:held{alertname="TrimastBackupTooOld"}
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.cluster }} has had no backup for more than two days."
           runbook_url: "docs/runbook.md#trimastbackuptooold"
-      - alert: TrimastBackupsFail
+      - record: trimast:problem
+        labels: {alertname: TrimastBackupsFail}
         expr: >
           max by (cluster) (trimast_master_backup_failing
           and on (cluster, instance) trimast_log_has_leader == 1) == 1
+      - alert: TrimastBackupsFail
+        expr: trimast:problem{alertname="TrimastBackupsFail"} or trimast:held{alertname="TrimastBackupsFail"}
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -203,10 +296,13 @@ groups:
         annotations:
           summary: "The last backup of {{ $labels.cluster }} is only on the disk of a master."
           runbook_url: "docs/runbook.md#trimastbackupsonlylocal"
-      - alert: TrimastRestoreOnHold
+      - record: trimast:problem
+        labels: {alertname: TrimastRestoreOnHold}
         expr: >
           max by (cluster) (trimast_master_restore_hold
           and on (cluster, instance) trimast_log_has_leader == 1) == 1
+      - alert: TrimastRestoreOnHold
+        expr: trimast:problem{alertname="TrimastRestoreOnHold"} or trimast:held{alertname="TrimastRestoreOnHold"}
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -214,110 +310,149 @@ groups:
           runbook_url: "docs/runbook.md#trimastrestoreonhold"
   - name: trimast-agents
     rules:
-      - alert: TrimastAgentUnreachable
+      - record: trimast:problem
+        labels: {alertname: TrimastAgentUnreachable}
         # A master without a leader has an outdated registry.
         expr: >
           max by (cluster) (trimast_master_agents{state="unreachable"}
           and on (cluster, instance) trimast_log_has_leader == 1) > 0
+      - alert: TrimastAgentUnreachable
+        expr: trimast:problem{alertname="TrimastAgentUnreachable"} or trimast:held{alertname="TrimastAgentUnreachable"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are unreachable, and so are their tasks."
           runbook_url: "docs/runbook.md#trimastagentunreachable"
-      - alert: TrimastManyAgentsGone
+      - record: trimast:problem
+        labels: {alertname: TrimastManyAgentsGone}
         expr: >
           (max by (cluster) (trimast_master_agents{state="unreachable"}
           and on (cluster, instance) trimast_log_has_leader == 1) > 1)
           / sum by (cluster) (max by (cluster, state) (trimast_master_agents{state!="retired"})) > 0.1
+      - alert: TrimastManyAgentsGone
+        expr: trimast:problem{alertname="TrimastManyAgentsGone"} or trimast:held{alertname="TrimastManyAgentsGone"}
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the agents of {{ $labels.cluster }} are unreachable."
           runbook_url: "docs/runbook.md#trimastmanyagentsgone"
-      - alert: TrimastAgentStopped
+      - record: trimast:problem
+        labels: {alertname: TrimastAgentStopped}
         # A reboot takes less time.
         expr: >
           max by (cluster) (trimast_master_agents{state="stopped"}
           and on (cluster, instance) trimast_log_has_leader == 1) > 0
+      - alert: TrimastAgentStopped
+        expr: trimast:problem{alertname="TrimastAgentStopped"} or trimast:held{alertname="TrimastAgentStopped"}
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} were shut down, and have not returned."
           runbook_url: "docs/runbook.md#trimastagentstopped"
-      - alert: TrimastResultsLost
+      - record: trimast:problem
+        labels: {alertname: TrimastResultsLost}
         expr: max by (cluster) (trimast_master_jobs_with_lost_results) > 0
+      - alert: TrimastResultsLost
+        expr: trimast:problem{alertname="TrimastResultsLost"} or trimast:held{alertname="TrimastResultsLost"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} finished jobs of {{ $labels.cluster }} have lost results."
           runbook_url: "docs/runbook.md#trimastresultslost"
-      - alert: TrimastBrakeEngaged
+      - record: trimast:problem
+        labels: {alertname: TrimastBrakeEngaged}
         # The only agent of a cluster is left to TrimastAgentUnreachable.
         expr: >
           max by (cluster) (trimast_master_agents_unresponsive
           and on (cluster, instance) trimast_master_brake_engaged == 1) > 1
+      - alert: TrimastBrakeEngaged
+        expr: trimast:problem{alertname="TrimastBrakeEngaged"} or trimast:held{alertname="TrimastBrakeEngaged"}
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are unresponsive, and their tasks are not replaced."
           runbook_url: "docs/runbook.md#trimastbrakeengaged"
-      - alert: TrimastPoolPaused
+      - record: trimast:problem
+        labels: {alertname: TrimastPoolPaused}
         expr: max by (cluster, pool) (trimast_master_pool_paused) > 0
+      - alert: TrimastPoolPaused
+        expr: trimast:problem{alertname="TrimastPoolPaused"} or trimast:held{alertname="TrimastPoolPaused"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "Pool {{ $labels.pool }} of {{ $labels.cluster }} is paused, because its machines fail."
           runbook_url: "docs/runbook.md#trimastpoolpaused"
-      - alert: TrimastRegistrationBacklog
+      - record: trimast:problem
+        labels: {alertname: TrimastRegistrationBacklog}
         expr: max by (cluster) (trimast_master_registration_backlog) > 0
+      - alert: TrimastRegistrationBacklog
+        expr: trimast:problem{alertname="TrimastRegistrationBacklog"} or trimast:held{alertname="TrimastRegistrationBacklog"}
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} wait for the leader to register them."
           runbook_url: "docs/runbook.md#trimastregistrationbacklog"
-      - alert: TrimastLeaderOverloaded
+      - record: trimast:problem
+        labels: {alertname: TrimastLeaderOverloaded}
         expr: >
           max by (cluster) (rate(trimast_master_deadlines_paused_seconds_total[5m])
           and on (cluster, instance) trimast_master_leading == 1) > 0.5
+      - alert: TrimastLeaderOverloaded
+        expr: trimast:problem{alertname="TrimastLeaderOverloaded"} or trimast:held{alertname="TrimastLeaderOverloaded"}
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "The leader of {{ $labels.cluster }} is overloaded, and detects lost machines late."
           runbook_url: "docs/runbook.md#trimastleaderoverloaded"
-      - alert: TrimastAgentStalled
+      - record: trimast:problem
+        labels: {alertname: TrimastAgentStalled}
         expr: max by (cluster) (trimast_master_agents_stalled) > 0
+      - alert: TrimastAgentStalled
+        expr: trimast:problem{alertname="TrimastAgentStalled"} or trimast:held{alertname="TrimastAgentStalled"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are connected, but cannot start tasks."
           runbook_url: "docs/runbook.md#trimastagentstalled"
-      - alert: TrimastAgentCutOff
+      - record: trimast:problem
+        labels: {alertname: TrimastAgentCutOff}
         expr: >
           trimast_agent_link_up == 0 and on (cluster) trimast_master_leading == 1
           unless on (cluster) trimast_master_registration_backlog > 0
+      - alert: TrimastAgentCutOff
+        expr: trimast:problem{alertname="TrimastAgentCutOff"} or trimast:held{alertname="TrimastAgentCutOff"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "Agent {{ $labels.instance }} runs, but is not registered with a leader."
           runbook_url: "docs/runbook.md#trimastagentcutoff"
-      - alert: TrimastLauncherDown
+      - record: trimast:problem
+        labels: {alertname: TrimastLauncherDown}
         expr: trimast_agent_launcher_up == 0
+      - alert: TrimastLauncherDown
+        expr: trimast:problem{alertname="TrimastLauncherDown"} or trimast:held{alertname="TrimastLauncherDown"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "Agent {{ $labels.instance }} has no launcher, and starts no tasks."
           runbook_url: "docs/runbook.md#trimastlauncherdown"
-      - alert: TrimastGpuBroken
+      - record: trimast:problem
+        labels: {alertname: TrimastGpuBroken}
         expr: trimast_agent_gpu_broken == 1
+      - alert: TrimastGpuBroken
+        expr: trimast:problem{alertname="TrimastGpuBroken"} or trimast:held{alertname="TrimastGpuBroken"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "GPU {{ $labels.gpu }} of agent {{ $labels.instance }} takes no tasks. `trimast agents` says why."
           runbook_url: "docs/runbook.md#trimastgpubroken"
-      - alert: TrimastReportsStuck
+      - record: trimast:problem
+        labels: {alertname: TrimastReportsStuck}
         expr: >
           trimast_agent_reports_unacknowledged > 0
           and increase(trimast_agent_reports_taken_total[10m]) == 0
+      - alert: TrimastReportsStuck
+        expr: trimast:problem{alertname="TrimastReportsStuck"} or trimast:held{alertname="TrimastReportsStuck"}
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -330,110 +465,146 @@ groups:
         expr: >
           max by (cluster, instance, master) (trimast_master_info
           or on (cluster, instance) trimast_build_info)
-      - alert: TrimastTasksLost
+      - record: trimast:problem
+        labels: {alertname: TrimastTasksLost}
         expr: >
           sum by (cluster)
           (increase(trimast_master_tasks_ended_total{state=~"lost|gone|dropped"}[10m])) > 0
+      - alert: TrimastTasksLost
+        expr: trimast:problem{alertname="TrimastTasksLost"} or trimast:held{alertname="TrimastTasksLost"}
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.cluster }} lost {{ $value | printf \"%.0f\" }} tasks in ten minutes."
           runbook_url: "docs/runbook.md#trimasttaskslost"
-      - alert: TrimastJobsWaitTooLong
+      - record: trimast:problem
+        labels: {alertname: TrimastJobsWaitTooLong}
         expr: >
           max by (cluster) (trimast_master_job_wait_seconds
           and on (cluster, instance) trimast_log_has_leader == 1) > 3600
+      - alert: TrimastJobsWaitTooLong
+        expr: trimast:problem{alertname="TrimastJobsWaitTooLong"} or trimast:held{alertname="TrimastJobsWaitTooLong"}
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "A job of {{ $labels.cluster }} has been waiting for {{ $value | humanizeDuration }}."
           runbook_url: "docs/runbook.md#trimastjobswaittoolong"
-      - alert: TrimastServiceCrashLoops
+      - record: trimast:problem
+        labels: {alertname: TrimastServiceCrashLoops}
         # An instance that has recovered leaves its crash loop after five minutes.
         expr: >
           max by (cluster, name, owner) (trimast_master_job_failing{kind="crash_loop"}
           and on (cluster, instance) trimast_log_has_leader == 1)
+      - alert: TrimastServiceCrashLoops
+        expr: trimast:problem{alertname="TrimastServiceCrashLoops"} or trimast:held{alertname="TrimastServiceCrashLoops"}
         for: 6m
         labels: {severity: ticket}
         annotations:
           summary: "Service {{ $labels.name }} of {{ $labels.cluster }} keeps crashing."
           runbook_url: "docs/runbook.md#trimastservicecrashloops"
-      - alert: TrimastServiceUpdateFailed
+      - record: trimast:problem
+        labels: {alertname: TrimastServiceUpdateFailed}
         expr: >
           max by (cluster, name, owner) (trimast_master_job_failing{kind="update"}
           and on (cluster, instance) trimast_log_has_leader == 1)
+      - alert: TrimastServiceUpdateFailed
+        expr: trimast:problem{alertname="TrimastServiceUpdateFailed"} or trimast:held{alertname="TrimastServiceUpdateFailed"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "The rolling update of service {{ $labels.name }} of {{ $labels.cluster }} has failed."
           runbook_url: "docs/runbook.md#trimastserviceupdatefailed"
-      - alert: TrimastCronJobFails
+      - record: trimast:problem
+        labels: {alertname: TrimastCronJobFails}
         expr: >
           max by (cluster, name, owner) (trimast_master_job_failing{kind="cron"}
           and on (cluster, instance) trimast_log_has_leader == 1)
+      - alert: TrimastCronJobFails
+        expr: trimast:problem{alertname="TrimastCronJobFails"} or trimast:held{alertname="TrimastCronJobFails"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "The last run of cron job {{ $labels.name }} of {{ $labels.cluster }} has failed."
           runbook_url: "docs/runbook.md#trimastcronjobfails"
-      - alert: TrimastCertificateExpires
+      - record: trimast:problem
+        labels: {alertname: TrimastCertificateExpires}
         expr: >
           (trimast_certificate_expiry_timestamp_seconds{certificate="own"} - time() < 14 * 86400)
           * on (cluster, instance) group_left (master) trimast:process:info
           unless on (cluster) trimast_certificate_expiry_timestamp_seconds{certificate="authority"} - time() < 14 * 86400
+      - alert: TrimastCertificateExpires
+        expr: trimast:problem{alertname="TrimastCertificateExpires"} or trimast:held{alertname="TrimastCertificateExpires"}
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "The certificate of {{ $labels.role }} {{ or $labels.master $labels.instance }} expires in {{ $value | humanizeDuration }}."
           runbook_url: "docs/runbook.md#trimastcertificateexpires"
-      - alert: TrimastAuthorityExpires
+      - record: trimast:problem
+        labels: {alertname: TrimastAuthorityExpires}
         expr: >
           min by (cluster) (trimast_certificate_expiry_timestamp_seconds{certificate="authority"})
           - time() < 30 * 86400
+      - alert: TrimastAuthorityExpires
+        expr: trimast:problem{alertname="TrimastAuthorityExpires"} or trimast:held{alertname="TrimastAuthorityExpires"}
         labels: {severity: ticket}
         annotations:
           summary: "The certificate authority of {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}."
           runbook_url: "docs/runbook.md#trimastauthorityexpires"
-      - alert: TrimastScrapeCertificateExpires
+      - record: trimast:problem
+        labels: {alertname: TrimastScrapeCertificateExpires}
         expr: >
           min by (cluster) (trimast_certificate_expiry_timestamp_seconds{certificate="scraper"})
           - time() < 14 * 86400
           unless on (cluster) trimast_certificate_expiry_timestamp_seconds{certificate="authority"} - time() < 14 * 86400
+      - alert: TrimastScrapeCertificateExpires
+        expr: trimast:problem{alertname="TrimastScrapeCertificateExpires"} or trimast:held{alertname="TrimastScrapeCertificateExpires"}
         labels: {severity: ticket}
         annotations:
           summary: "The certificate with which Prometheus scrapes {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}."
           runbook_url: "docs/runbook.md#trimastscrapecertificateexpires"
-      - alert: TrimastDiskFillsUp
+      - record: trimast:problem
+        labels: {alertname: TrimastDiskFillsUp}
         expr: >
           (predict_linear(trimast_log_disk_free_bytes[1h], 4 * 3600) < 0
           or predict_linear(trimast_agent_disk_free_bytes[1h], 4 * 3600) < 0)
           * on (cluster, instance) group_left (master) trimast:process:info
+      - alert: TrimastDiskFillsUp
+        expr: trimast:problem{alertname="TrimastDiskFillsUp"} or trimast:held{alertname="TrimastDiskFillsUp"}
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "The disk of {{ $labels.role }} {{ or $labels.master $labels.instance }} will be full in less than four hours."
           runbook_url: "docs/runbook.md#trimastdiskfillsup"
-      - alert: TrimastEventLoopLate
+      - record: trimast:problem
+        labels: {alertname: TrimastEventLoopLate}
         expr: >
           (histogram_quantile(0.99, sum by (le, cluster, role, instance)
           (rate(trimast_event_loop_late_seconds_bucket[5m]))) > 0.25)
           * on (cluster, instance) group_left (master) trimast:process:info
+      - alert: TrimastEventLoopLate
+        expr: trimast:problem{alertname="TrimastEventLoopLate"} or trimast:held{alertname="TrimastEventLoopLate"}
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "The {{ $labels.role }} {{ or $labels.master $labels.instance }} reacts {{ $value | humanizeDuration }} late."
           runbook_url: "docs/runbook.md#trimasteventlooplate"
-      - alert: TrimastClockWrong
+      - record: trimast:problem
+        labels: {alertname: TrimastClockWrong}
         # The timestamp is that of Prometheus.
         expr: >
           (abs(trimast_clock_seconds - timestamp(trimast_clock_seconds)) > 30)
           * on (cluster, instance) group_left (master) trimast:process:info
+      - alert: TrimastClockWrong
+        expr: trimast:problem{alertname="TrimastClockWrong"} or trimast:held{alertname="TrimastClockWrong"}
         for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "The clock of {{ $labels.role }} {{ or $labels.master $labels.instance }} is wrong by {{ $value | humanizeDuration }}."
           runbook_url: "docs/runbook.md#trimastclockwrong"
-      - alert: TrimastMixedVersions
+      - record: trimast:problem
+        labels: {alertname: TrimastMixedVersions}
         expr: count by (cluster) (count by (cluster, version) (trimast_build_info)) > 1
+      - alert: TrimastMixedVersions
+        expr: trimast:problem{alertname="TrimastMixedVersions"} or trimast:held{alertname="TrimastMixedVersions"}
         for: 1h
         labels: {severity: ticket}
         annotations:
