@@ -146,7 +146,7 @@ test-unprivileged: compiled-tests
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
 test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready
-	@$(call install_tools,ip prometheus-alertmanager,iproute2 prometheus-alertmanager)
+	@$(call install_tools,ip prometheus-alertmanager vmagent,iproute2 prometheus-alertmanager victoria-metrics)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install,-e '.[engines$(comma)mpi]')
 	$(BIN)/pytest -q -n 2 --no-loadscope-reorder -m long

@@ -18,6 +18,7 @@ import aiohttp
 import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.cluster.prometheus import read_page, serve
 from tests.harness.conditions import eventually
 from trimast.auth.authority import new_key
 from trimast.auth.client_context import ClientCertificate
@@ -437,6 +438,15 @@ def test_the_authority_is_replaced_while_tasks_run(cluster: JoinedCluster) -> No
     assert json.loads(cluster.run("tasks", "--json")) == before
     assert cluster.run("run", "--", "echo", "still") == "still\n"
     cluster.run("job", "cancel", "kept")
+
+
+@pytest.mark.long
+def test_vmagent_scrapes_all_machines(cluster: JoinedCluster, tmp_path: Path) -> None:
+    assert "vmalert" in cluster.run("prometheus", "--vmagent", "--alertmanager", "a:1", code=2)
+    settings = cluster.run("prometheus", "--vmagent", "--output-dir", str(tmp_path), "--user", "vm")
+    options = ("-promscrape.config=settings.yml", "-remoteWrite.url=http://127.0.0.1:1")
+    with serve(tmp_path / "vmagent", settings, "vmagent", *options, "-httpListenAddr") as address:
+        assert eventually(lambda: read_page(address, "/api/v1/targets").count('"health":"up"') == 4)
 
 
 def test_secrets_are_in_no_log_page_or_file(cluster: JoinedCluster) -> None:

@@ -22,7 +22,7 @@ from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.auth.requests import grant_permissions, new_token, show_access
 from trimast.cli.cluster.status import examine
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
-from trimast.cli.errors import Failed, run_async
+from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.model.access import Level
 from trimast.model.identity import MEMBER_HOST, IdentityKind
 from trimast.model.join_token import JoinToken
@@ -62,18 +62,28 @@ RUNBOOK: Final = "docs/runbook.md"
     show_default=True,
     help="Name of the viewer that is created for Prometheus if you are an administrator.",
 )
+@click.option(
+    "--vmagent",
+    is_flag=True,
+    help="Print a configuration for vmagent of VictoriaMetrics, which only scrapes.",
+)
 def prometheus(
     target: Target,
     output_dir: Path | None,
     alertmanagers: tuple[str, ...],
     runbook_url: str,
     user: str,
+    vmagent: bool,
 ) -> None:
     """Print a Prometheus configuration that discovers and scrapes all masters and agents.
 
     Run this on the Prometheus host, as a viewer or an administrator. Prometheus gets a viewer's
     certificate, which is valid for as long as the cluster's certificate authority.
     """
+    if vmagent and alertmanagers:
+        raise InvalidUsage(
+            "vmagent sends no alerts; give the Alertmanager to vmalert -notifier.url"
+        )
     masters = resolve_masters(target)
     diagnosis = examine(masters)
     addresses = [row.http for row in diagnosis.masters]
@@ -91,6 +101,8 @@ def prometheus(
     write_private(output / RULES.name, rules.encode())
     _give_to_owner(output)
     settings = configuration(addresses, output, alertmanagers, has_certificate=caller is not None)
+    if vmagent:
+        _adapt_to_vmagent(settings)
     print(json.dumps(settings, indent=2))
 
 
@@ -124,6 +136,14 @@ def configuration(
         {"job_name": "trimast", "scheme": scheme, **tls, "http_sd_configs": discovery}
     ]
     return settings
+
+
+def _adapt_to_vmagent(settings: dict[str, Any]) -> None:
+    """Remove the fields that vmagent refuses."""
+    del settings["rule_files"]
+    del settings["global"]["evaluation_interval"]
+    for discovery in settings["scrape_configs"][0]["http_sd_configs"]:
+        del discovery["refresh_interval"]
 
 
 async def _write_certificate(
