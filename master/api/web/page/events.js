@@ -32,10 +32,12 @@ export function eventList(state, actions) {
 
 function line(row) {
   const { event, position } = row;
+  // A master that leads is healthy, but a list of elections must not look like good news.
+  const shown = event.state === "leading" ? "elected" : event.state;
   return h("li", { class: event.subject === "leader" ? "event heading" : "event", key: `${event.index} ${position}` },
     h("time", { title: `log index ${number(event.index)}` }, clock(event.at_ms)),
     h("span", { class: "subject" }, h("span", { class: "quiet" }, event.subject), " ", subjectLink(row)),
-    h("span", { class: "detail" }, badge(event.state), event.detail && h("span", {}, event.detail)));
+    h("span", { class: "detail" }, badge(shown, event.state), event.detail && h("span", {}, event.detail)));
 }
 
 function foldedLine({ event, group, count: total, tasks, job_state }, { route, responses }, actions) {
