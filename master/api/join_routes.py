@@ -135,8 +135,15 @@ class JoinRoutes:
             return self._certify(kind, name, signing)
 
     @route("POST", RENEW_PATH, None)
-    async def renew(self, call: Call, body: RenewRequest) -> Enrollment:
-        """Return a new certificate for a known key."""
+    async def renew(
+        self, call: Call, body: RenewRequest, *, next_authority: bool = False
+    ) -> Enrollment:
+        """Return a new certificate for a known key.
+
+        Args:
+            next_authority: After the first step of a rotation, let the new authority sign, so that
+                the certificate outlasts the rotation.
+        """
         with self._limit_failures(current_peer()):
             signing = SigningRequest(body.request)
             known = self._access().names_of_keys.get(signing.key_digest)
@@ -147,7 +154,7 @@ class JoinRoutes:
                     "login has expired, or it is newer than the backup from which the cluster was "
                     "restored",
                 )
-            return self._certify(*known, signing)
+            return self._certify(*known, signing, next_authority=next_authority)
 
     @contextmanager
     def _limit_failures(self, peer: str | None) -> Iterator[None]:
@@ -217,7 +224,14 @@ class JoinRoutes:
             return leader.state.new_agent_id()
         return self._access().new_master_id()
 
-    def _certify(self, kind: IdentityKind, name: str, signing: SigningRequest) -> Enrollment:
+    def _certify(
+        self,
+        kind: IdentityKind,
+        name: str,
+        signing: SigningRequest,
+        *,
+        next_authority: bool = False,
+    ) -> Enrollment:
         access = self._access()
         if self._signer is None or not access.has_authority:
             raise ApiError(409, "this master cannot sign certificates yet: try again later")
@@ -225,9 +239,12 @@ class JoinRoutes:
         ends_at_ms = access.login_expiries.get(signing.key_digest)
         if ends_at_ms is not None and self._now_ms() >= ends_at_ms:
             raise ApiError(403, f"the login of {name} has expired: ask for a new token")
+        issuer = access.authorities[0]
+        if next_authority and not access.has_retired_authority:
+            issuer = access.authorities[-1]
         try:
             certificate = self._signer.certify(
-                record=access.authorities[0],
+                record=issuer,
                 kind=kind,
                 name=name,
                 request=signing,

@@ -18,7 +18,7 @@ import aiohttp
 import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
-from tests.harness.cluster.prometheus import read_page, serve
+from tests.harness.cluster.prometheus import prometheus, read_page, serve
 from tests.harness.conditions import eventually
 from trimast.auth.authority import new_key
 from trimast.auth.client_context import ClientCertificate
@@ -423,14 +423,18 @@ def test_an_agent_whose_certificate_has_expired_returns_to_its_tasks(
 
 
 @pytest.mark.long
-def test_the_authority_is_replaced_while_tasks_run(cluster: JoinedCluster) -> None:
+def test_the_authority_is_replaced_while_tasks_run(cluster: JoinedCluster, tmp_path: Path) -> None:
     cluster.run("submit", "--name", "kept", "--", "sleep", "600")
     assert eventually(lambda: "running" in cluster.run("tasks", "--json"))
     before = json.loads(cluster.run("tasks", "--json"))
     certificate = cluster.machines[3] / "agent" / "identity" / "cert.pem"
-    for _ in range(2):
-        cluster.run("tls", "rotate")
-        cluster.restart_leader()
+    cluster.run("tls", "rotate")
+    cluster.restart_leader()
+    settings = cluster.run("prometheus", "--output-dir", str(tmp_path), "--user", "rotated")
+    with prometheus(tmp_path / "after-step-1", settings) as server:
+        assert eventually(lambda: len(server.ask("up == 1")) == 4, within_s=90)
+    cluster.run("tls", "rotate")
+    cluster.restart_leader()
     old = certificate.read_bytes()
     assert eventually(lambda: certificate.read_bytes() != old, within_s=90)
     cluster.run("tls", "rotate")
@@ -438,6 +442,8 @@ def test_the_authority_is_replaced_while_tasks_run(cluster: JoinedCluster) -> No
     assert json.loads(cluster.run("tasks", "--json")) == before
     assert cluster.run("run", "--", "echo", "still") == "still\n"
     cluster.run("job", "cancel", "kept")
+    with prometheus(tmp_path / "after-step-3", settings) as server:
+        assert eventually(lambda: len(server.ask("up == 1")) == 4)
 
 
 @pytest.mark.long

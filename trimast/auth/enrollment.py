@@ -137,12 +137,17 @@ async def _request_with_token(token: JoinToken, path: str, body: Mapping[str, An
 
 
 async def renew(
-    key: ec.EllipticCurvePrivateKey, authorities_pem: bytes, addresses: Iterable[str]
+    key: ec.EllipticCurvePrivateKey,
+    authorities_pem: bytes,
+    addresses: Iterable[str],
+    *,
+    next_authority: bool = False,
 ) -> Enrolled:
     """Get a new certificate for the same key, also if the old one has expired.
 
     Args:
         addresses: HTTPS addresses of masters.
+        next_authority: During a rotation, let the new authority sign. Release 1.0 refuses this.
 
     Raises:
         CannotEnroll
@@ -153,7 +158,10 @@ async def renew(
         await _get_authorities(address, context)
         return context
 
-    return await _request_from_any(addresses, connect, RENEW_PATH, {"request": request_for(key)})
+    path = RENEW_PATH
+    if next_authority:
+        path += "?next_authority=true"
+    return await _request_from_any(addresses, connect, path, {"request": request_for(key)})
 
 
 async def _request_from_any(

@@ -123,6 +123,10 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
         body = {"generate": generate, **dict(zip(("chain", "key"), texts, strict=False))}
         change_access(masters, "POST", "/v1/authority/rotate", body)
         done = "1 of 3: both authorities are trusted"
+        done += (
+            "\nPrometheus does not renew its certificate. Wait two minutes, then run `trimast "
+            "prometheus` again on its host, with the same options, and reload it before step 2."
+        )
     elif not is_switched:
         change_access(masters, "POST", "/v1/authority/switch")
         done = "2 of 3: the new authority signs certificates"
@@ -131,10 +135,6 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
         done = "3 of 3: certificates of the old authority are no longer accepted"
         done += "\nJoin tokens name the old authority. Replace those that you have stored."
     print(f"step {done}")
-    print(
-        "Prometheus does not renew its certificate. On its host, run `trimast prometheus` again "
-        "now, with the same options, and reload it."
-    )
 
 
 def _contains(chain_pem: bytes, certificate_pem: bytes) -> bool:
