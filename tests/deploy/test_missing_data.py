@@ -22,7 +22,7 @@ from trimast.local.lifecycle import kill_member
 
 __all__ = ["start_cluster"]
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 DEGRADED = {"TrimastQuorumAtRisk", "TrimastMasterDown"}
 QUORUM_METRICS = re.compile(

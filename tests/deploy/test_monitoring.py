@@ -62,6 +62,7 @@ def test_every_alert_is_held_unless_it_reports_missing_data() -> None:
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool")
 @pytest.mark.long
+@pytest.mark.timeout(400)
 def test_alerts_fire_when_they_should() -> None:
     command = ["promtool", "test", "rules", str(PROMETHEUS / "rules_test.yml")]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

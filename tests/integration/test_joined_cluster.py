@@ -423,6 +423,7 @@ def test_an_agent_whose_certificate_has_expired_returns_to_its_tasks(
 
 
 @pytest.mark.long
+@pytest.mark.timeout(400)
 def test_the_authority_is_replaced_while_tasks_run(cluster: JoinedCluster, tmp_path: Path) -> None:
     cluster.run("submit", "--name", "kept", "--", "sleep", "600")
     assert eventually(lambda: "running" in cluster.run("tasks", "--json"))

@@ -6,9 +6,11 @@ import sys
 import urllib.request
 from collections.abc import Iterator
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster, trimast
+from tests.harness.conditions import eventually
 from trimast.local.failover import leader_of
 
 OF_A_MASTER = {
@@ -75,3 +77,12 @@ def test_the_metrics_of_every_process_are_complete_and_can_be_parsed(
     assert {family for *_, family in samples} >= OF_AN_AGENT
     launches = [value for name, *_, value, _ in samples if name == "trimast_agent_launches_total"]
     assert launches == [3.0]
+
+
+@pytest.mark.long
+def test_the_events_give_the_cause_of_an_election(start_cluster: StartCluster) -> None:
+    cluster = start_cluster(masters=3, agents=0)
+    trimast(cluster, "master", "transfer").check_returncode()
+    assert eventually(
+        lambda: "was asked to transfer" in trimast(cluster, "events", "--no-follow").stdout
+    )
