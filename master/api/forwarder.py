@@ -11,12 +11,13 @@ from aiohttp import web
 
 from trimast.auth.allowed_users import name_of
 from trimast.auth.http_guard import identity_headers
-from trimast.auth.principal import current_principal
+from trimast.auth.principal import current_principal, current_user
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.addresses import host_in, is_loopback
 from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER, ErrorCode
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import json_error
+from trimast.process.fair_slots import FairSlots
 
 CONNECT_TIMEOUT_S: Final = 2.0
 LEADER_POLL_S: Final = 0.25
@@ -39,7 +40,7 @@ class RequestForwarder:
 
     def __init__(self, leader_check: LeaderCheck) -> None:
         self._leader_check = leader_check
-        self._in_progress = 0
+        self._slots = FairSlots("forwarded requests", IN_PROGRESS_MAX)
 
     async def respond(
         self, request: web.Request, body: bytes, *, is_read: bool
@@ -53,11 +54,12 @@ class RequestForwarder:
         leader = directory.master_at(addresses.http)
         if _wants_redirect(request) or _would_change_user(leader):
             return web.Response(status=307, headers={"Location": str(leader.url(request.raw_path))})
-        if self._in_progress >= IN_PROGRESS_MAX:
+        user = current_user()
+        if not self._slots.has_room(user):
             return _try_again("too many requests wait for the leader", ErrorCode.OVERLOADED)
 
         response = web.StreamResponse()
-        self._in_progress += 1
+        self._slots.acquire_nowait(user)
         try:
             async with self._while_leading(leader_id):
                 await _relay(request, body, leader, response)
@@ -69,7 +71,7 @@ class RequestForwarder:
             if request.transport is not None:
                 request.transport.abort()  # A truncated stream must not look complete.
         finally:
-            self._in_progress -= 1
+            self._slots.release(user)
         return response
 
     def _leader_id(self) -> str | None:
@@ -79,6 +81,7 @@ class RequestForwarder:
     async def _while_leading(self, leader_id: str | None) -> AsyncIterator[None]:
         """Raise TimeoutError once this leader is deposed: a frozen one closes no connection."""
         loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
 
         def extend_deadline() -> None:
             nonlocal timer

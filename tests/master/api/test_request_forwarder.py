@@ -48,6 +48,8 @@ class Masters:
                 await stream.write(body)
                 request.transport.close()
                 return stream
+            case _:
+                pass
         return web.Response(status=409, body=body)
 
     @asynccontextmanager
