@@ -63,6 +63,7 @@ class VerifiedBackup:
         incomplete_jobs: The unfinished jobs that need other files.
         registry_chunks: The number of chunks before the attachments.
         seal_key: The key that unseals the secrets of `state`, or b"" if the backup lacks it.
+        size_bytes: Its size as it is stored.
     """
 
     file: BackupFile
@@ -74,6 +75,7 @@ class VerifiedBackup:
     incomplete_jobs: list[JobName]
     registry_chunks: int
     seal_key: bytes
+    size_bytes: int
 
     def read_files(self) -> Iterator[FilePiece]:
         """Yield the pieces of the files of jobs."""
@@ -110,7 +112,7 @@ def open_backup(
                 plaintext = stack.enter_context(open(memfd_create("backup"), "wb"))
                 decrypt(path, key_file, plaintext, name=location)
                 file = BackupFile(Path(f"/proc/self/fd/{plaintext.fileno()}"), name=location)
-            backup = _verify(location, file, is_age=is_age)
+            backup = _verify(location, file, is_age=is_age, size_bytes=path.stat().st_size)
         except OSError as error:
             raise Failed(f"{location} cannot be read: {error.strerror}") from error
         except BackupRefused as error:
@@ -118,7 +120,7 @@ def open_backup(
         yield backup
 
 
-def _verify(location: str, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
+def _verify(location: str, file: BackupFile, *, is_age: bool, size_bytes: int) -> VerifiedBackup:
     info = file.check()
     decoder = SnapshotDecoder()
     registry_chunks = 0
@@ -154,6 +156,7 @@ def _verify(location: str, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
         incomplete_jobs=incomplete,
         registry_chunks=registry_chunks,
         seal_key=seal_key,
+        size_bytes=size_bytes,
     )
 
 

@@ -1,6 +1,5 @@
 """Describes a data directory or a backup, as JSON fields and as text."""
 
-from pathlib import Path
 from typing import Any, Final
 
 from trimast.master.recovery.backup import VerifiedBackup
@@ -144,7 +143,7 @@ def backup_fields(path: str, backup: VerifiedBackup) -> dict[str, Any]:
         expires = f"{backup.authorities[0].not_after:%Y-%m-%d}"
     return {
         "backup": path,
-        "size_bytes": Path(path).stat().st_size,
+        "size_bytes": backup.size_bytes,
         "is_encrypted": backup.is_encrypted,
         "authority_expires": expires,
         "files": len(backup.files),
