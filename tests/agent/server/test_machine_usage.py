@@ -1,4 +1,4 @@
-"""What a machine uses, and how that reaches the leader."""
+"""An agent measures the usage of its machine, and sends it to the leader."""
 
 import math
 from pathlib import Path
