@@ -208,7 +208,13 @@ def caller_certificate_of(request: web.Request) -> bytes | None:
     Do not use this on public routes, where nothing has checked who sent the headers.
     """
     presented = certificate_of(request)
-    if presented is not None and CLIENT_CERTIFICATE in request.headers:
+    if presented is None:
+        return None
+    from trimast.auth.identification import is_of_master  # It imports `cryptography`.
+
+    if not is_of_master(presented):
+        return presented  # A user must not hide a certificate that the leader knows as revoked.
+    if CLIENT_CERTIFICATE in request.headers:
         return bytes.fromhex(request.headers[CLIENT_CERTIFICATE])
     if ON_BEHALF_OF in request.headers:
         return None

@@ -111,6 +111,12 @@ def is_signed_by_any(certificate: bytes, authorities_pem: bytes) -> bool:
     return parsed.issuer_key in authorities
 
 
+def is_of_master(certificate: bytes) -> bool:
+    """Return whether a DER or PEM certificate names a master. This does not authenticate it."""
+    identity = _parse(certificate).identity
+    return identity is not None and identity.kind is IdentityKind.MASTER
+
+
 def key_in(certificate: bytes) -> bytes:
     """Return the SHA-256 of the public key in a DER or PEM certificate."""
     return _parse(certificate).key

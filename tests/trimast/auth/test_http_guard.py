@@ -18,10 +18,12 @@ from trimast.auth.access_log import NAME, AccessLog
 from trimast.auth.client_context import context_trusting
 from trimast.auth.http_guard import (
     ASKED_FROM,
+    CLIENT_CERTIFICATE,
     ON_BEHALF_OF,
     Credential,
     HttpAccess,
     Routes,
+    identity_headers,
     restrict_to_local_users,
 )
 from trimast.auth.identification import Identifier
@@ -67,6 +69,8 @@ def tell(tmp_path: Path, story: Story) -> None:
     async def page(request: web.Request) -> web.Response:
         if "wait" in request.query:
             await asyncio.Event().wait()
+        if "forward" in request.query:
+            return web.json_response(identity_headers(request))
         return web.Response(text=current_principal().name)
 
     async def main() -> None:
@@ -178,6 +182,16 @@ def test_a_master_forwards_requests_for_its_clients(tmp_path: Path) -> None:
     flush_writers()
     refused = map(json.loads, (tmp_path / NAME).read_text().splitlines())
     assert [each["from"] for each in refused] == ["10.0.0.7", "127.0.0.1"]
+
+
+def test_a_user_cannot_hide_the_certificate_from_the_leader(tmp_path: Path) -> None:
+    async def story(get: Get, known: Known, _access: HttpAccess) -> None:
+        vera = viewer(tmp_path, known, "vera")
+        claims = {ON_BEHALF_OF: "vera", "Authorization": "wrong"}
+        _, forwarded = await get("/jobs?forward", vera, headers=claims)
+        assert set(json.loads(forwarded)) == {ON_BEHALF_OF, ASKED_FROM, CLIENT_CERTIFICATE}
+
+    tell(tmp_path, story)
 
 
 async def wait_for_connections(access: HttpAccess, count: int) -> None:
