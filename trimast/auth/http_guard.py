@@ -30,6 +30,8 @@ ASKED_FROM: Final = "Trimast-Asked-From"
 """The header with the IP address of that user."""
 CLIENT_CERTIFICATE: Final = "Trimast-Client-Certificate"
 """The header with the certificate that the user has presented to that master, as DER in hex."""
+_CREDENTIAL_HEADERS: Final = ("Authorization", "Sec-WebSocket-Protocol")
+"""The headers that may have a password or a session, in any kind of request."""
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -232,8 +234,10 @@ def identity_headers(request: web.Request) -> dict[str, str]:
         headers[CLIENT_CERTIFICATE] = certificate.hex()
         if principal.kind is IdentityKind.MASTER:
             del headers[ON_BEHALF_OF]  # A leader of 1.0.0 would look for a user.
-    elif "Authorization" in request.headers:
-        headers["Authorization"] = request.headers["Authorization"]
+    else:
+        for name in _CREDENTIAL_HEADERS:
+            if name in request.headers:
+                headers[name] = request.headers[name]
     return headers
 
 

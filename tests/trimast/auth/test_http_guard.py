@@ -194,6 +194,15 @@ def test_a_user_cannot_hide_the_certificate_from_the_leader(tmp_path: Path) -> N
     tell(tmp_path, story)
 
 
+def test_the_leader_gets_every_header_that_may_have_a_session(tmp_path: Path) -> None:
+    async def story(get: Get, _known: Known, _access: HttpAccess) -> None:
+        proofs = {"Authorization": "right", "Sec-WebSocket-Protocol": "trimast-session, secret"}
+        _, forwarded = await get("/jobs?forward", headers=proofs)
+        assert proofs.items() <= json.loads(forwarded).items()
+
+    tell(tmp_path, story)
+
+
 async def wait_for_connections(access: HttpAccess, count: int) -> None:
     async with asyncio.timeout(10):
         while len(access._connections) < count:  # noqa: ASYNC110 - TLS takes some iterations.
