@@ -4,9 +4,11 @@ The location of a backup is a URL if it is in a store, and a path if it is on on
 that use a store block. See docs/decisions/0093-backups-in-stores.md.
 """
 
+import hashlib
 import os
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -21,6 +23,7 @@ from trimast.stores.result_store import CHUNK_BYTES, FILE_SCHEME, Bucket, StoreE
 log = structlog.get_logger()
 
 _SUFFIX: Final = ".backup"
+_MARKER_SUFFIX: Final = ".cluster"
 _DRAFT_SUFFIX: Final = ".partial"
 _TIME_AND_SUFFIX: Final = re.compile(r"\d{8}T\d{6}Z\.backup")
 _NETWORK_FILE_SYSTEMS: Final = frozenset(
@@ -84,24 +87,42 @@ def delete_oldest(store: BackupDirectory | Bucket, cluster: str, *, latest: str,
         store.delete(key)
 
 
-def upload_backup(path: Path, url: str, cluster: str, *, kept: int) -> str:
+def upload_backup(path: Path, url: str, cluster: str, *, recipient: str, kept: int) -> str:
     """Copy a backup to a store, delete the oldest there, and return the URL of the copy.
+
+    Args:
+        recipient: The public recovery key, which tells apart clusters that have the same name.
 
     Raises:
         BackupRefused: The store does not have the backup.
     """
+    marker = f"{cluster}-{hashlib.sha256(recipient.encode()).hexdigest()[:16]}{_MARKER_SUFFIX}"
     try:
         store = _open_store(url)
+        with suppress(StoreError):  # A bucket may forbid overwriting, and then deletion too.
+            store.write(marker, len(recipient), [recipient.encode()])
         store.write(path.name, path.stat().st_size, BackupDirectory(path.parent).read(path.name))
     except (StoreError, OSError) as error:
         raise BackupRefused(f"cannot upload to {url}: {error}") from error
     try:
+        _check_sole_user(store, cluster, marker)
         delete_drafts(store, cluster)
         delete_oldest(store, cluster, latest=path.name, kept=kept)
     except (StoreError, OSError) as error:
         # Buckets for backups often forbid deletion, and a retry would only add another backup.
         log.warning("old_backups_not_deleted", store=url, error=str(error))
     return f"{url}/{path.name}"
+
+
+def _check_sole_user(store: BackupDirectory | Bucket, cluster: str, marker: str) -> None:
+    """Raise StoreError if the oldest backups with this name may be the last of another cluster."""
+    for key in store.list_keys():
+        name, _, _ = key.rpartition("-")
+        if name == cluster and key.endswith(_MARKER_SUFFIX) and key != marker:
+            raise StoreError(
+                f"a cluster {cluster} with another recovery key has used it; choose another store, "
+                f"or delete {key} if those backups may expire"
+            )
 
 
 def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> str:

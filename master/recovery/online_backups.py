@@ -261,20 +261,26 @@ class BackupScheduler:
             # Keep the newest of these, but do not let them displace complete backups.
             path.replace(path.with_name(f"{header.cluster_id}-incomplete.backup"))
             raise BackupRefused(format_incomplete(writer.incomplete_jobs))
-        location = self._upload(path)
+        location = self._upload(path, writer.recipient)
         delete_oldest(
             directory, header.cluster_id, latest=path.name, kept=self._config.backups_kept
         )
         return location
 
-    def _upload(self, path: Path) -> str:
+    def _upload(self, path: Path, recipient: str) -> str:
         """Copy a backup to the store if there is one, and return its safest location."""
         config = self._config
         if not config.backup_url:
             return locate_file(path)
         fallback = path.with_name(f"{config.cluster}-not-uploaded.backup")
         try:
-            url = upload_backup(path, config.backup_url, config.cluster, kept=config.backups_kept)
+            url = upload_backup(
+                path,
+                config.backup_url,
+                config.cluster,
+                recipient=recipient,
+                kept=config.backups_kept,
+            )
         except BaseException:
             # A retry every minute would soon displace all older backups, or fill the disk.
             path.replace(fallback)

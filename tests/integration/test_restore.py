@@ -183,7 +183,7 @@ def test_a_cluster_is_restored_from_a_bucket(
         assert eventually(lambda: last_backup(cluster).startswith(store))
         assert "only on that master's disk" not in cluster.run("status")
         url = last_backup(cluster)
-        assert sorted(bucket.list_keys()) == [
+        assert sorted(key for key in bucket.list_keys() if not key.endswith(".cluster")) == [
             url.rpartition("/")[2],
             "test-20200101T000000Z.backup",
         ]

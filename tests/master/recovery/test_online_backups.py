@@ -26,6 +26,7 @@ from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested
 from trimast.master.recovery import online_backups as backups
 from trimast.master.recovery.archive import ArchiveWriter
+from trimast.master.recovery.backup_stores import upload_backup
 from trimast.master.recovery.online_backups import (
     BACKUPS_MAX,
     BackupScheduler,
@@ -303,7 +304,7 @@ def test_a_store_keeps_the_newest_backups_of_all_leaders_and_foreign_files(tmp_p
     for hours in range(3):
         tick(with_store(source, tmp_path / f"leader-{hours}", store), source, hours * HOUR_MS)
     newest = store / "prod-20270115T100000Z.backup"
-    assert sorted(path.name for path in store.iterdir()) == [
+    assert sorted(path.name for path in store.iterdir() if path.suffix != ".cluster") == [
         "prod-20270115T090000Z.backup",
         newest.name,
         "prod-eu-20200101T000000Z.backup",
@@ -356,3 +357,14 @@ def test_a_rotation_makes_one_backup_due(tmp_path: Path, has_failed_over: bool) 
     for after_ms in (1_000, 2 * backups.RETRY_MS):
         tick(leader, source, after_ms)
         assert source.registry.backups.made_at_ms == NOW_MS + 1_000
+
+
+def test_a_cluster_never_deletes_the_backups_of_its_namesake(tmp_path: Path) -> None:
+    store = tmp_path / "store"
+    store.mkdir()
+    for day, recipient in enumerate(["first", "first", "second", "second"], start=1):
+        backup = tmp_path / f"prod-2027010{day}T000000Z.backup"
+        backup.write_text(recipient)
+        upload_backup(backup, f"file://{store}", "prod", recipient=recipient, kept=1)
+    kept = sorted(path.read_text() for path in store.glob("*.backup"))
+    assert kept == ["first", "second", "second"]
