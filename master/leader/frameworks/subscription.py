@@ -39,7 +39,7 @@ from trimast.master.registry.frameworks import (
 )
 from trimast.master.registry.outcome import Outcome, refused
 from trimast.master.registry.retention import truncate_framework_info
-from trimast.model.agent_link import FrameworkChanged, KillTask, ShutDownExecutor
+from trimast.model.agent_link import FrameworkChanged, ShutDownExecutor
 from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE, FrameworkInfo
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -297,7 +297,7 @@ def on_tasks_retired(
         link = state.agents.active_link(task.agent_id)
         if link is None:
             continue  # The task will be killed when its agent reconnects.
-        effects.append(SendOrder(link.link_id, KillTask(framework_id, task_id, grace_ms=None)))
+        effects.append(SendOrder(link.link_id, link.order_kill(task)))
         if task.info.executor is not None:
             executor_id = task.info.executor.executor_id
             executors[SendOrder(link.link_id, ShutDownExecutor(framework_id, executor_id))] = None
