@@ -274,8 +274,8 @@ def _usable(state: LeaderState, accept: Accept) -> Resources:
     """Return what the framework could be offered now, including its still valid offers."""
     agent_id = accept.agent_id
     is_reserved = agent_id in state.jobs.reservations.by_agent
-    is_drained = state.registry.agents[agent_id].drain is not None
-    if is_reserved or is_drained or state.agents.refuses_tasks(agent_id):
+    accepts_tasks = state.registry.agents[agent_id].rules.accepts_tasks
+    if is_reserved or not accepts_tasks or state.agents.refuses_tasks(agent_id):
         return accept.left
     state.update_shares()
     allowed = state.allocator.allowed(accept.holder)
