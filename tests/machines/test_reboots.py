@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.machines.cluster import MachineCluster
+from tests.harness.machines.cluster import DEVELOPER, MachineCluster
 from tests.harness.machines.records import AWAIT_GATE, PRINT_OUTPUT, expected_outputs
 from trimast.jobs.errors import ResultsMissing
 
@@ -93,4 +93,23 @@ def test_lost_results_are_reported_or_recomputed(cluster: MachineCluster, tmp_pa
     assert finished.retry(lost=True)
     finished.wait(60)
     assert finished.outputs() == expected_outputs("finished", 3)
+    assert "--lost" not in cluster.status().output
+
+
+def test_results_that_have_reached_the_disk_are_not_called_lost(cluster: MachineCluster) -> None:
+    cluster.start()
+    machine = cluster.add_agent()
+    with cluster.acting_as(DEVELOPER):
+        small = cluster.submit("small", f"mkdir d; echo x > d/file; {PRINT_OUTPUT}", count=3)
+        large = cluster.submit("large", f"head -c 3M /dev/urandom > file; {PRINT_OUTPUT}", count=3)
+        small.wait(60)
+        large.wait(60)
+    machine.reboot()
+    cluster.wait_for_agent(machine)
+    machine.cut_power()
+    machine.boot()
+    cluster.submit("after", "true").wait(60)
+    with cluster.acting_as(DEVELOPER):
+        for job in (small, large):
+            assert job.outputs() == expected_outputs(job.name, 3)
     assert "--lost" not in cluster.status().output
