@@ -33,6 +33,7 @@ REVIEWED: Final = {
         sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
         sandbox/volumes:_read_fence sandbox/volumes:_make
         server/core_failure server/incarnation server/journal server/self_tests server/work_dir
+        server/machine_usage:_read_table server/starvation
     """,
     "It uses a sandbox or a volume itself, or a file beside it, in a directory of the agent.": """
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share
