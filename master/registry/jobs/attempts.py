@@ -57,7 +57,7 @@ class EndReason(StrEnum):
 
 
 class Blame(Enum):
-    """Who has ended an attempt. Only a failure of the task uses up a retry."""
+    """The cause of a termination. Only a task failure counts against the retries."""
 
     TASK = auto()
     PLATFORM = auto()

@@ -108,7 +108,7 @@ class SecretUse(Value):
 
 
 class JobRun(Value):
-    """What each instance of a job runs. Any change makes a new version of a service.
+    """The task definition of a job. Any change creates a new version of a service.
 
     Attributes:
         template: The task of each instance, without id and agent.

@@ -41,7 +41,7 @@ class LostAgents:
         since_ms: The time from which each agent counts as unresponsive.
         check_at_ms: When to check each agent again for instances to replace.
         given_up: The agents that have no wanted tasks left.
-        unsuspected: The agents whose silence is no evidence of a partition.
+        unsuspected: The unresponsive agents that do not count toward the brake.
     """
 
     since_ms: dict[AgentId, int] = field(default_factory=dict)
