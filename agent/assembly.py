@@ -49,7 +49,6 @@ from trimast.agent.server.core_failure import FailureHistory, restart_process
 from trimast.agent.server.disk_space import FREE_INODES_MIN, DiskSpaceMonitor
 from trimast.agent.server.effects import EffectPerformer
 from trimast.agent.server.journal import JournalUnusable, JournalWriter
-from trimast.agent.server.late_sigterm import hold_of_exit_s
 from trimast.agent.server.machine_usage import MachineMeter
 from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
@@ -143,6 +142,7 @@ class RunningAgent:
         self._config = config
         self._work_dir = work_dir
         self._is_closing = False
+        self._is_stop_expected = False
         self.ended: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._after_failure = after_failure
         self._failures = FailureHistory(work_dir.failures)
@@ -482,21 +482,27 @@ class RunningAgent:
         assert self._state.agent_id is not None
         return self._sandboxes.path(self._state.agent_id, task.key, task.fence)
 
+    def expect_stop(self) -> None:
+        """Warn the core of a stop before it sees another exit. Safe in a signal handler."""
+        self._is_stop_expected = True
+        self.ended.get_loop().call_soon_threadsafe(self._submit_stop_warning)
+
+    def _submit_stop_warning(self) -> None:
+        if self._is_stop_expected:
+            self._is_stop_expected = False
+            self.submit(ev.StopExpected())
+
     def _on_container_event(self, event: ev.AgentEvent) -> None:
-        task = None
-        if isinstance(event, ev.ProcessExited | ev.ProcessVanished):
+        self._submit_stop_warning()
+        if (
+            isinstance(event, ev.ProcessExited | ev.ProcessVanished)
+            and event.key.framework_id == JOBS
+        ):
             task = self._state.tasks.get(event.key)
-        if task is None or self._state.is_inherited(task.metadata):
-            self.submit(event)
-            return
-        if task.key.framework_id == JOBS:
-            sandbox = self._sandbox_of(task)
-            self._result_checker.record_soon(sandbox, is_service=task.metadata.is_service)
-        may_be_stop = self._config.on_sigterm == STOP_TASKS and task.kill is None
-        if may_be_stop and isinstance(event, ev.ProcessExited):
-            asyncio.get_running_loop().call_later(hold_of_exit_s(event), self.submit, event)
-        else:
-            self.submit(event)
+            if task is not None and not self._state.is_inherited(task.metadata):
+                sandbox = self._sandbox_of(task)
+                self._result_checker.record_soon(sandbox, is_service=task.metadata.is_service)
+        self.submit(event)
 
     def _on_link_event(self, event: LinkEvent) -> None:
         if not isinstance(event, ev.OrderReceived):
@@ -561,3 +567,6 @@ def _stop_on_signals(agent: RunningAgent, config: AgentConfig) -> None:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):
         loop.add_signal_handler(number, on_signal, number)
+    if config.on_sigterm == STOP_TASKS:
+        # A handler on the loop could run after the report of an exit that followed the signal.
+        signal.signal(signal.SIGCONT, lambda *_: agent.expect_stop())

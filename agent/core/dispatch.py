@@ -50,6 +50,7 @@ from trimast.agent.core.executors.shutdown import (
     shut_down,
     watch_idle_executors,
 )
+from trimast.agent.core.exit_hold import hold_exit, on_stop_expected, release_exits
 from trimast.agent.core.gpus import on_gpus_checked
 from trimast.agent.core.log_effects import OrderRefusal, RefuseOrder
 from trimast.agent.core.records import EpochSeen
@@ -136,7 +137,11 @@ class Agent:
     stamps: Stamps
 
     def handle(self, event: ev.AgentEvent, now_ms: int) -> list[AgentEffect]:
+        if hold_exit(self.state, event):
+            return []
         effects = self._react(event, now_ms)
+        for held_exit in release_exits(self.state):
+            effects += self._react(held_exit, now_ms)
         effects += kill_broken_groups(self.state, self.stamps, now_ms)
         effects += watch_idle_executors(self.state, now_ms)
         effects += resize_executors(self.state)
@@ -203,6 +208,9 @@ class Agent:
                 return on_link_opened(state, event, now_ms)
             case ev.LinkClosed():
                 return on_link_closed(state, event)
+            case ev.StopExpected():
+                on_stop_expected(state, now_ms)
+                return []
             case ev.StopRequested():
                 return on_stop_requested(state, event, stamps, now_ms)
             case ev.DeadlinePassed():
@@ -277,8 +285,8 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
                 assert isinstance(timer.key, ExecutorKey)
                 executor = state.executors[timer.key]
                 effects += shut_down(state, executor, now_ms, reports_killed=True)
-            case TimerKind.STOP:
-                pass  # `continue_stopping` checks the time after every event.
+            case TimerKind.STOP | TimerKind.EXIT_HOLD:
+                pass  # `continue_stopping` and `release_exits` run after every event.
             case _:
                 assert_never(timer.kind)
     effects += send_ready(state, slow_to_start, now_ms)

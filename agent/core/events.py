@@ -250,6 +250,10 @@ class VolumesLinked(Value):
     error: str | None = None
 
 
+class StopExpected(Value):
+    """A batch system may be about to send SIGTERM to the agent and to its tasks."""
+
+
 class StopRequested(Value):
     """An operator has asked the agent to stop.
 
@@ -335,6 +339,7 @@ AgentEvent = (
     | ExecutorReported
     | ExecutorMessageReceived
     | ProbeCompleted
+    | StopExpected
     | StopRequested
     | DeadlinePassed
 )

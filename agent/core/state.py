@@ -4,7 +4,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from trimast.agent.core.events import OrderReceived
+from trimast.agent.core.events import OrderReceived, ProcessExited, ProcessVanished
 from trimast.agent.core.executors.executor import Executor, ExecutorMetadata
 from trimast.agent.core.records import AgentConfigured, Record
 from trimast.agent.core.tasks.completed import Completed
@@ -145,6 +145,7 @@ class AgentState:
         described: The recorded resources and attributes.
         epoch_seen, epoch_written: The highest epoch received, and the highest epoch on disk.
         held_orders: Orders whose epoch is not on disk yet.
+        held_exits: Exits whose cause is not known yet; see `agent/core/exit_hold.py`.
         tasks: Live tasks, and finished tasks with unacknowledged reports, oldest first.
         executors: Each executor, from its first task until its process exits.
         frameworks: The frameworks that sent tasks since the agent started, newest last.
@@ -173,6 +174,7 @@ class AgentState:
     epoch_written: int = 0
     link: Link | None = None
     held_orders: deque[OrderReceived] = field(default_factory=deque)
+    held_exits: list[ProcessExited | ProcessVanished] = field(default_factory=list)
     tasks: dict[TaskKey, Task] = field(default_factory=dict)
     executors: dict[ExecutorKey, Executor] = field(default_factory=dict)
     frameworks: dict[FrameworkId, FrameworkInfo] = field(default_factory=dict, compare=False)

@@ -13,6 +13,7 @@ class TimerKind(StrEnum):
     RESEND = "resend"
     KILL = "kill"
     STOP = "stop"
+    EXIT_HOLD = "exit_hold"
     STARTING = "starting"
     HELD_REPORTS = "held_reports"
     DEFERRED = "deferred"

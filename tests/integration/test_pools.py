@@ -201,6 +201,30 @@ def test_an_allocation_that_reaches_its_time_limit_is_replaced_at_once(
         assert "its agent has stopped" in cluster.run("events", "--no-follow")
 
 
+@pytest.mark.parametrize("cause", ["scancel", "time_limit"])
+def test_slurm_warns_a_parent_before_it_terminates_the_child(shared: Path, cause: str) -> None:
+    """`agent/core/exit_hold.py` relies on this order."""
+    script = shared / "parent.py"
+    script.write_text(
+        f"#!{sys.executable}\n"
+        "import signal, subprocess\n"
+        "child = subprocess.Popen(['sleep', '600'])\n"
+        "signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCONT, signal.SIGTERM})\n"
+        "open('started', 'w').close()\n"
+        "child.wait()\n"
+        "open(f'warned-{signal.SIGCONT in signal.sigpending()}', 'w').close()\n"
+    )
+    with start_slurm(shared / "slurm", tracking="linuxproc") as slurm:
+        allocation = slurm.run("sbatch", "--parsable", f"--chdir={shared}", str(script)).strip()
+        assert eventually((shared / "started").exists)
+        if cause == "scancel":
+            slurm.run("scancel", allocation)
+        else:
+            slurm.run("scontrol", "update", f"JobId={allocation}", "EndTime=now+1")
+        assert eventually(lambda: any(shared.glob("warned-*")), within_s=90)
+        assert (shared / "warned-True").exists()
+
+
 def test_a_second_signal_from_slurm_does_not_end_the_grace_period(local: Run, shared: Path) -> None:
     with start_slurm(shared / "slurm", tracking="cgroup") as slurm:
         set_pool(local, shared, "slurm", "--max=1", f"--env=SLURM_CONF={slurm.configuration}")

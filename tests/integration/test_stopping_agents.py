@@ -5,7 +5,6 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -101,12 +100,11 @@ def test_tasks_that_get_sigterm_before_their_agent_neither_succeed_nor_fail(pods
     pods.start("a", "--isolation=process")
     job = InterruptedJob(pods.run, pods.directory / "job")
     descendants = pods.process("a").children(recursive=True)
-    # Durations are the input here: the longer a task has run, the later its agent's signal may be.
-    time.sleep(30)
-    for process in descendants:
-        if process.name() == "sh":
-            process.terminate()
-    time.sleep(0.2)
+    pods.process("a").send_signal(signal.SIGCONT)
+    shells = [process for process in descendants if process.name() == "sh"]
+    for shell in shells:
+        shell.terminate()
+    assert eventually(lambda: not any(shell.is_running() for shell in shells), within_s=20)
     for process in reversed(descendants):
         with suppress(psutil.NoSuchProcess):
             process.terminate()
