@@ -39,7 +39,14 @@ class MasterHealth:
         """Return why this master does not count towards the quorum yet, or None if it does."""
         replicated_log = self.leader_check.replicated_log
         is_voter = replicated_log.membership().is_voter
-        return validate_ready(replicated_log.status(), is_voter=is_voter) or self.validate_files()
+        status = replicated_log.status()
+        voters = replicated_log.membership().configuration.members
+        peers = [peer for peer in self.peers() if peer.replica_id in voters]
+        return (
+            validate_ready(status, is_voter=is_voter)
+            or validate_links(status.leader_id, peers)
+            or self.validate_files()
+        )
 
     def members(self) -> list[MemberHealth]:
         """Return the members of the quorum. Only a leader knows their health."""
@@ -79,6 +86,20 @@ class MasterHealth:
         return {member.id: member.id in available for member in self.members()}
 
 
+def validate_links(leader_id: str | None, peers: Sequence[PeerStatus]) -> str | None:
+    """Return which running voter a follower is not connected to, or None if there is none.
+
+    Without that link, the two could not elect a successor when the leader is restarted next.
+    """
+    leader_report = next((peer.health for peer in peers if peer.replica_id == leader_id), None)
+    if leader_report is None:
+        return None
+    for peer in peers:
+        if not peer.connected and peer.replica_id not in leader_report.unreachable:
+            return f"this master is not connected to {peer.replica_id}, but the leader is"
+    return None
+
+
 def _is_available(peer: PeerStatus) -> bool:
     return peer.connected and (peer.health is None or peer.health.impairment is None)
 
@@ -107,7 +128,8 @@ def add_health_routes(
 
     `/ready` returns 503 until this master votes and has all state, including the files of jobs.
     A rolling update that did not wait for it would stop the second of three masters while the first
-    is still catching up. It also returns 503 while this master is impaired, or no write can commit.
+    is still catching up. It also returns 503 while this master is impaired, lacks a link to a
+    running master, or no write can commit.
     """
     leader_check = master_health.leader_check
 

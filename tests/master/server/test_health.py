@@ -2,7 +2,7 @@
 
 import pytest
 
-from trimast.master.server.health import validate_ready
+from trimast.master.server.health import validate_links, validate_ready
 from trimast.replication.replicated_log import LogStatus
 
 
@@ -27,3 +27,13 @@ def test_a_master_is_ready_once_it_counts_for_the_quorum(
     seen: LogStatus, is_voter: bool, why: str | None
 ) -> None:
     assert validate_ready(seen, is_voter=is_voter) == why
+
+
+def test_a_follower_is_ready_only_with_a_link_to_each_master_that_the_leader_reaches() -> None:
+    def validate(*, is_connected: bool, unreachable: tuple[str, ...]) -> str | None:
+        leader = PeerStatus("m3", connected=True, health=HealthReport(unreachable=unreachable))
+        return validate_links("m3", [PeerStatus("m1", is_connected), leader])
+
+    assert "not connected to m1" in str(validate(is_connected=False, unreachable=()))
+    assert validate(is_connected=False, unreachable=("m1",)) is None
+    assert validate(is_connected=True, unreachable=()) is None
