@@ -1,7 +1,8 @@
 """The Raft link: dials and accepts connections, and keeps one session with each peer.
 
-Of two replicas, the one with the lower id dials. While it does not, the other one announces its
-address, since it may have moved.
+Either replica of a pair may dial, since the other one may have moved, or its name may not resolve
+yet. But only the one with the lower id says hello, and on one connection at a time, so the two
+always agree on their session. The other one begins its connections by announcing its address.
 """
 
 import asyncio
@@ -79,7 +80,7 @@ class Network:
         self._tls = tls
         self._link_listener = link_listener
         self._observer = observer
-        self._sessions_dialed = 0
+        self._hellos_sent = 0
         self._open: dict[str, Session] = {}
         self._handshakes: dict[Session, asyncio.TimerHandle] = {}
         self._sessions: set[Session] = set()
@@ -177,22 +178,11 @@ class Network:
             else:
                 self._refuse(session, refusal, TlsFailure.WRONG_IDENTITY)
         elif self._is_announcing(session):
-            frame = pb.RaftFrame(announcement=info_to_proto(self._link_listener.info))
+            announcement = info_to_proto(self._link_listener.info)
+            frame = pb.RaftFrame(announcement=announcement, awaits_hello=True)
             session.send(frame.SerializeToString())
-            session.close()
         elif session.dialed is not None:
-            self._sessions_dialed += 1
-            info = self._link_listener.info
-            hello = pb.RaftHello(
-                protocol_version=PROTOCOL_VERSION,
-                cluster_id=self._config.cluster_id,
-                replica_id=self._config.replica_id,
-                to_replica_id=session.dialed,
-                incarnation=info.incarnation,
-                session=self._sessions_dialed,
-                info=info_to_proto(info),
-            )
-            session.send(pb.RaftFrame(hello=hello).SerializeToString())
+            self._greet(session, session.dialed)
 
     def frame_received(self, session: Session, frame: bytes) -> None:
         try:
@@ -221,7 +211,7 @@ class Network:
         if handle is not None:
             handle.cancel()
         peer = session.peer
-        if self._is_announcing(session):
+        if peer is None and self._is_announcing(session):
             return
         if peer is None and session.dialed is not None and session.closed_by_peer:
             what = "before the TLS handshake" if self._tls is not None else "before the handshake"
@@ -234,30 +224,59 @@ class Network:
 
     # The handshake.
 
+    def _greet(self, session: Session, peer: str) -> None:
+        """Send a hello, or close the connection if another one to this peer is ahead of it."""
+        if peer in self._open or any(other.greeted == peer for other in self._handshakes):
+            session.close()
+            return
+        session.greeted = peer
+        self._hellos_sent += 1
+        info = self._link_listener.info
+        hello = pb.RaftHello(
+            protocol_version=PROTOCOL_VERSION,
+            cluster_id=self._config.cluster_id,
+            replica_id=self._config.replica_id,
+            to_replica_id=peer,
+            incarnation=info.incarnation,
+            session=self._hellos_sent,
+            info=info_to_proto(info),
+        )
+        session.send(pb.RaftFrame(hello=hello).SerializeToString())
+
     def _handle_handshake(self, session: Session, frame: pb.RaftFrame) -> None:
+        is_first_frame = session.dialed is None and session.greeted is None
         match frame.WhichOneof("content"):
-            case "hello" if session.dialed is None:
+            case "hello" if is_first_frame:
                 self._handle_hello(session, frame.hello)
-            case "announcement" if session.dialed is None and session.peer_identity is not None:
-                self._learn_address(session.peer_identity.name, info_from_proto(frame.announcement))
-                session.close()
-            case "welcome" if session.dialed is not None:
-                if frame.welcome.replica_id != session.dialed:
-                    raise MalformedFrame(f"{frame.welcome.replica_id!r} is not {session.dialed!r}")
+            case "hello" if self._is_announcing(session):
+                if not self._reject_other_user(session):
+                    self._handle_hello(session, frame.hello)
+            case "announcement" if is_first_frame and session.peer_identity is not None:
+                self._handle_announcement(session, session.peer_identity.name, frame)
+            case "welcome" if session.greeted is not None:
+                if frame.welcome.replica_id != session.greeted:
+                    raise MalformedFrame(f"{frame.welcome.replica_id!r} is not {session.greeted!r}")
                 # Another user may have taken the port of a dead replica. The kernel knows the owner
                 # of a connection only after the other side has accepted it, so check now.
                 if self._reject_other_user(session):
                     return
-                self._opened(session, session.dialed, info_from_proto(frame.welcome.info))
-            case "refusal" if session.dialed is not None:
+                self._opened(session, session.greeted, info_from_proto(frame.welcome.info))
+            case "refusal" if session.greeted is not None:
                 cause = pb.RaftRefusal.Cause.Name(frame.refusal.cause)
                 if frame.refusal.cause != pb.RaftRefusal.NOT_ADDED:
-                    self._log_refusal(session.dialed, f"{cause}: {frame.refusal.detail}")
+                    self._log_refusal(session.greeted, f"{cause}: {frame.refusal.detail}")
                 session.abort()
             case "refusal" if session.peer_identity is not None:
                 self._reject(session, "refused_by_peer", detail=repr(frame.refusal.detail))
             case other:
                 raise MalformedFrame(f"{other} instead of a handshake")
+
+    def _handle_announcement(self, session: Session, peer: str, frame: pb.RaftFrame) -> None:
+        self._learn_address(peer, info_from_proto(frame.announcement))
+        if frame.awaits_hello and peer in self._contacts and self._config.replica_id < peer:
+            self._greet(session, peer)
+        else:
+            session.close()
 
     def _handle_hello(self, session: Session, hello: pb.RaftHello) -> None:
         certified = session.peer_identity
@@ -447,7 +466,7 @@ class Network:
 
 
 _CONNECT_TIMEOUT_S: Final = 1.0
-_ANNOUNCE_EVERY_S: Final = 0.5
+_ANNOUNCE_EVERY_S: Final = 0.25
 
 
 class SessionFactory(Protocol):
@@ -502,7 +521,7 @@ class Dialer:
     async def _dial_forever(self, peer: str, address: PeerAddress) -> None:
         attempt = 0
         for where in self._cycle_addresses(peer, address):
-            if await self._dial(peer, where):
+            if not self._sessions.is_connected(peer) and await self._dial(peer, where):
                 attempt = 0
             delay_ms = exponential_delay_ms(
                 attempt,

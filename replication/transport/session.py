@@ -46,6 +46,8 @@ class Session(asyncio.Protocol):
 
     Attributes:
         peer: The peer's id, which the owner sets after the handshake.
+        dialed: The id of the peer that was dialed, or None if the connection was accepted.
+        greeted: The id of the peer to which a hello was sent, or None.
         closed_by_peer: Whether the peer or its kernel closed the connection.
         ended: Set when the connection is closed.
     """
@@ -62,6 +64,7 @@ class Session(asyncio.Protocol):
         self._is_aborted = False
         self.peer: str | None = None
         self.dialed: str | None = None
+        self.greeted: str | None = None
         self.closed_by_peer = False
         self.ended = asyncio.Event()
 

@@ -33,6 +33,11 @@ class RaftFrame(_message.Message):
     STALE_DISK_FIELD_NUMBER: _builtins.int
     ANNOUNCEMENT_FIELD_NUMBER: _builtins.int
     HEALTH_REPORT_FIELD_NUMBER: _builtins.int
+    AWAITS_HELLO_FIELD_NUMBER: _builtins.int
+    awaits_hello: _builtins.bool
+    """With an announcement: the sender keeps the connection open, so a hello may follow on it.
+    Release 1.0 neither sets nor reads it.
+    """
     @_builtins.property
     def hello(self) -> Global___RaftHello: ...
     @_builtins.property
@@ -47,7 +52,7 @@ class RaftFrame(_message.Message):
     def stale_disk(self) -> Global___RaftStaleDisk: ...
     @_builtins.property
     def announcement(self) -> Global___RaftReplicaInfo:
-        """The only frame on a connection to a replica with a lower id. It tells that replica where to
+        """The first frame on a connection to a replica with a lower id. It tells that replica where to
         connect to the sender, whom the certificate identifies.
         """
 
@@ -64,10 +69,11 @@ class RaftFrame(_message.Message):
         stale_disk: Global___RaftStaleDisk | None = ...,
         announcement: Global___RaftReplicaInfo | None = ...,
         health_report: Global___RaftHealthReport | None = ...,
+        awaits_hello: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "content", b"content", "envelope", b"envelope", "health_report", b"health_report", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "content", b"content", "envelope", b"envelope", "health_report", b"health_report", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "awaits_hello", b"awaits_hello", "content", b"content", "envelope", b"envelope", "health_report", b"health_report", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "newer_configuration", "stale_disk", "announcement", "health_report"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
@@ -258,7 +264,7 @@ Global___RaftStaleDisk: _TypeAlias = RaftStaleDisk  # noqa: Y015
 
 @_typing.final
 class RaftHello(_message.Message):
-    """The first frame of the connecting replica."""
+    """The first frame of the replica with the lower id."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import itertools
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
@@ -138,9 +138,11 @@ def run(story: Story, **settings: Any) -> None:
 
 
 @asynccontextmanager
-async def link(name: str, ports: dict[str, int], tls: LinkTls | None) -> AsyncIterator[User]:
+async def link(
+    name: str, ports: dict[str, int], tls: LinkTls | None, settings: Mapping[str, Any] = {}
+) -> AsyncIterator[User]:
     user = User()
-    net = Network(config(name, ports), user, random=Random(), observer=user, tls=tls)
+    net = Network(config(name, ports, **settings), user, random=Random(), observer=user, tls=tls)
     net.start()
     try:
         yield user

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import ssl
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -386,3 +387,26 @@ def test_three_replicas_over_tls_survive_a_failover(tmp_path: Path) -> None:
             assert recorder.applied == [b"one", b"two"]
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("misinformed", ["a", "b", "nobody"])
+def test_one_working_direction_gives_one_lasting_session(tmp_path: Path, misinformed: str) -> None:
+    port_a, port_b, stale_port = free_ports(3)
+    ports = {"a": port_a, "b": port_b}
+
+    def start(name: str, peer: str) -> AbstractAsyncContextManager[User]:
+        known = {**ports, peer: stale_port} if name == misinformed else ports
+        settings = {"announces": True, "tls": files(tmp_path / name, issued(master(name)))}
+        return link(name, known, good_tls(tmp_path, name), settings)
+
+    async def story() -> None:
+        async with start("a", "b") as first:
+            for restart in range(1, 3):
+                async with start("b", "a") as second:
+                    await until(lambda: first.events[-1:] == [("opened", "b")])
+                    assert second.events == [("opened", "a")]
+                    assert first.rejected == second.rejected == []
+                await until(lambda: first.events[-1][0] == "closed")
+                assert len(first.events) == 2 * restart
+
+    asyncio.run(story())
