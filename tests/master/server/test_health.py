@@ -3,7 +3,8 @@
 import pytest
 
 from trimast.master.server.health import validate_links, validate_ready
-from trimast.replication.replicated_log import LogStatus
+from trimast.replication.health import HealthReport
+from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 
 def status(*, leader: str | None = "m2", reported: int = 5_000, applied: int = 5_000) -> LogStatus:
