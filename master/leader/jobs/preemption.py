@@ -196,12 +196,30 @@ class _Losses:
         self._cluster = cluster
         self._by_role: dict[str, Resources] = {}
         self._jobs: set[JobName] = set()
+        self._leaving: dict[str, Resources] = {}
 
     def copy(self) -> "_Losses":
         other = _Losses(self._cluster)
         other._by_role = dict(self._by_role)
         other._jobs = set(self._jobs)
+        other._leaving = dict(self._leaving)
         return other
+
+    def add_stopping(self, task: TaskRecord) -> None:
+        """Record a task that is being killed, but still counts as usage of its role."""
+        leaving = self._leaving.get(task.role, NOTHING)
+        self._leaving[task.role] = leaving + task.info.resources.amounts
+
+    def can_spare(self, task: TaskRecord, claimant_role: str) -> bool:
+        """Return whether the task's role and its ancestors keep their guarantees without it."""
+        released = {jobs_of(role): amounts for role, amounts in self._leaving.items()}
+        # The losses of other roles count against the ancestors that they share with this one.
+        for role, loss in self._by_role.items():
+            if role != task.role:
+                released[jobs_of(role)] = self._leaving.get(role, NOTHING) + loss
+        order = self._cluster.allocator.order
+        with order.assuming(released=released):
+            return order.can_spare(task.role, self.total_with(task), claimant_role)
 
     def add(self, task: TaskRecord) -> None:
         self._by_role[task.role] = self.total_with(task)
@@ -276,6 +294,7 @@ class _Plan:
                 # A task that is being killed frees its resources anyway.
                 if task.kill is not None:
                     self.snapshot.release(task)
+                    self._losses.add_stopping(task)
             self._candidates[agent_id] = sorted(filter(self._may_stop, tasks), key=self._rank)
         found = (task for tasks in self._candidates.values() for task in tasks)
         self._own_role = sorted(
@@ -359,16 +378,14 @@ class _Plan:
         self, tasks: list[TaskRecord], priority: int | None, losses: _Losses
     ) -> Iterator[TaskRecord]:
         """Yield the tasks that may still be stopped. Every other role keeps its guarantee."""
-        order = self.snapshot.cluster.allocator.order
         role = self.snapshot.job.policy.role
         for task in tasks:
             if priority is None or self._priority_of(task) > priority:
                 return
             if id(task) in self._victim_ids:
                 continue
-            role_loss = losses.total_with(task)
             is_owed = self.agents.total() < self._owed
-            if task.role == role or (is_owed and order.can_spare(task.role, role_loss, role)):
+            if task.role == role or (is_owed and losses.can_spare(task, role)):
                 yield task
 
     def _without_needless(

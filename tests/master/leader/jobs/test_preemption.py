@@ -197,3 +197,24 @@ def test_a_preemption_is_stored_only_under_the_new_rules(
     cluster.skip_wait(JOB, PREEMPT_AFTER_MS)
     commands = cluster.step(preempt_instances)
     assert (RecordPreemption(JOB, ((AgentId("a1"), 1),)) in commands) is is_stored
+
+
+def test_sibling_roles_together_keep_the_guarantee_of_their_parent() -> None:
+    cluster = with_agents(4, preempt=True)
+    cluster.submit(name="left", role="safe/left", count=2)
+    cluster.submit(name="right", role="safe/right", count=2)
+    cluster.set_role("safe", guarantee="cpus:3")
+    cluster.set_role("owed", guarantee="cpus:2")
+    cluster.submit(role="owed", count=2)
+    assert len(find_victims(cluster, OWED_AFTER_MS)) == 1
+
+
+def test_a_role_cannot_spare_what_it_is_already_losing() -> None:
+    cluster = with_agents(3, preempt=True)
+    cluster.submit(name="low", role="safe", count=3)
+    cluster.set_role("safe", guarantee="cpus:2")
+    cluster.set_role("owed", guarantee="cpus:2")
+    cluster.submit(name="first", role="owed")
+    cluster.submit(name="second", role="owed")
+    cluster.wait(OWED_AFTER_MS + 4_000)
+    assert len(cluster.killed) == 1
