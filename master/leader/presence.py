@@ -139,7 +139,7 @@ class AgentPresence:
         past_brake, confirmed_lost, next_give_up_ms: The state of `brake.py`.
         braking_since_ms: The listening time at which the brake engaged, or None.
         is_brake_reported: Whether operators are told that the brake is engaged.
-        to_exclude: Unreachable agents whose tasks still count in the fair shares.
+        to_exclude: Lost agents whose tasks must stop counting in the fair shares.
         marking: Agents with a pending `MarkAgentUnreachable` proposal.
         stalled: The connected agents that cannot start tasks, each with the reason.
         announced_stalls: The reasons that operators were last told. They survive a reconnection.

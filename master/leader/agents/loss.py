@@ -190,13 +190,16 @@ def on_agent_marked_unreachable(
 
 
 def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
-    """Exclude the tasks of an unreachable agent from their roles' shares and quotas.
+    """Exclude the tasks of a lost agent from their roles' shares and quotas.
 
-    Otherwise a role at its limit could not start replacements.
+    Otherwise a role at its limit could not start replacements. Jobs may need those before the
+    agent is marked unreachable.
     """
     state.agents.to_exclude.pop(agent_id, None)
     agent = state.registry.agents.get(agent_id)
-    if agent is not None and not agent.is_reachable:
+    if agent is None or state.ledger.accounts[agent_id].lost is not None:
+        return
+    if not agent.is_reachable or agent_id in state.jobs.lost.since_ms:
         state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
 
 

@@ -44,6 +44,10 @@ def follow_stall(
     if not reason:
         state.agents.forget_absence(agent_id)
         state.jobs.lost.forget(agent_id)
+        account = state.ledger.accounts.get(agent_id)
+        is_excluded = account is not None and account.lost is not None
+        if is_excluded and not state.is_marked_unreachable(agent_id):
+            state.ledger.mark_reachable(agent_id)  # No admission follows that would do it.
         offer_resources_of(state, agent_id, now_ms)
         return effects
     state.agents.stalled[agent_id] = reason

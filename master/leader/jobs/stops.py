@@ -212,17 +212,27 @@ def stop_attempts(
 
 
 def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostAgents) -> None:
-    """Record the unresponsive agents that have no wanted tasks left, or need no brake."""
+    """Record the unresponsive agents that have no wanted tasks, block quotas or need no brake."""
     for agent_id in lost.take_unexamined(EXAMINED_MAX):
         if agent_id not in registry.agents and agent_id not in agents.link_of:
             lost.forget(agent_id)
             agents.forget_absence(agent_id)
         elif agent_id in lost.since_ms and agent_id not in lost.given_up:
-            tasks = registry.tasks_of_agent(agent_id)
+            tasks = list(registry.tasks_of_agent(agent_id))
+            if any(_awaits_replacement(registry, task) for task in tasks):
+                agents.to_exclude[agent_id] = None
             if not any(is_awaited(registry, task) for task in tasks):
                 lost.given_up.add(agent_id)
             if not brake.is_suspect(registry, agent_id):
                 lost.unsuspected.add(agent_id)
+
+
+def _awaits_replacement(registry: RegistryState, task: TaskRecord) -> bool:
+    """Return whether an attempt was given up, and its instance does not run elsewhere yet."""
+    if task.framework_id != JOBS or task.kill is None or not task.holds_resources:
+        return False
+    instance = registry.jobs.instance(task.instance_id.job, task.instance_id.number)
+    return instance is not None and not instance.is_running
 
 
 def _overdue(

@@ -151,3 +151,20 @@ def test_an_idle_lost_agent_is_given_up_and_a_removed_one_forgotten() -> None:
     lost.since_ms[AgentId("removed")] = 0
     cluster.step(stops.replace_lost_instances)
     assert lost.given_up == set(lost.since_ms) == {DEAD}
+
+
+def test_a_lost_attempt_does_not_hold_the_quota_that_its_replacement_needs() -> None:
+    cluster = with_a_dead_machine(service=True, role="eng")
+    cluster.set_role("eng", limit="cpus:1")
+    cluster.wait(LOST_MS // 2)
+    assert cluster.registry.agents[DEAD].is_reachable
+    assert alive(cluster) == ["job.0.1"]
+
+    # After its agent has returned, the attempt counts again until it has stopped.
+    cluster.connect(DEAD, an_agent(cpus=1))
+    cluster.set_role("eng", limit="cpus:2")
+    cluster.submit(name="next", role="eng")
+    cluster.wait(2_000)
+    assert "next.0.0" not in cluster.all_running
+    cluster.end("job.0.0", state=TaskState.KILLED, wait_ms=2_000)
+    assert "next.0.0" in cluster.all_running
