@@ -47,11 +47,13 @@ class JoinedCluster:
     Attributes:
         variables: Additions to the environment of all commands.
         agent_settings: The settings with which further agents join.
+        master_settings: The settings with which further masters start.
     """
 
     def __init__(self, directory: Path, *, separates_users: bool = False) -> None:
         self.variables: dict[str, str] = {}
         self.agent_settings: dict[str, str | int | list[str]] = {}
+        self.master_settings: dict[str, str | int | list[str]] = {}
         if not separates_users:
             self.agent_settings["task_users"] = ["*"]
         self.directory = directory
@@ -130,6 +132,9 @@ class JoinedCluster:
         if any(parse_token(token).kind == "agent" for token in filter(TOKEN.match, arguments)):
             (machine / "agent").mkdir(parents=True, exist_ok=True)
             directories.machine(machine, "agent").write_settings(self.agent_settings)
+        elif self.master_settings:
+            (machine / "master").mkdir(parents=True, exist_ok=True)
+            directories.machine(machine, "master").write_settings(self.master_settings)
         where = ("--dir", str(machine), "--address", self.address(machine))
         return self.run(command, *arguments, *where)
 

@@ -1,0 +1,88 @@
+"""A full cluster with certificates and quotas loses an agent together with its leader."""
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.harness.cluster import joined_cluster
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
+from tests.harness.faults.dead_machine import kill_tasks_under
+
+REPLACED_MAX_S = 27.0
+"""Less than the time after which the agent is marked unreachable."""
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
+    """Three masters, and two users who each have a role."""
+    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.93")
+    cluster = JoinedCluster(tmp_path)
+    cluster.master_settings["preempt"] = True
+    try:
+        master_token = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))[0]
+        for _ in range(2):
+            cluster.set_up("join", master_token)
+        for user in ("alice", "bob"):
+            cluster.log_in(user, "developer")
+            cluster.run("grant", user, "developer", "--roles", user)
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def add_agent(cluster: JoinedCluster, cpus: int) -> Path:
+    cluster.agent_settings["resources"] = f"cpus:{cpus};mem:4096"
+    cluster.set_up("join", cluster.token("agent"))
+    return cluster.machines[-1]
+
+
+def submit(cluster: JoinedCluster, user: str, name: str, *options: str) -> None:
+    """Submit a job whose attempts record their start and never end."""
+    record = cluster.directory / f"{name}.starts"
+    record.touch()
+    script = f"echo started >> {record}; exec sleep 600"
+    common = ("--name", name, "--role", user, "--cpus", "1")
+    cluster.run("submit", *common, *options, "--", "sh", "-c", script, user=user)
+
+
+def count_starts(cluster: JoinedCluster, name: str) -> int:
+    return len((cluster.directory / f"{name}.starts").read_text().splitlines())
+
+
+def test_a_service_at_its_quota_limit_is_replaced(cluster: JoinedCluster) -> None:
+    doomed = add_agent(cluster, cpus=2)
+    cluster.run("role", "set", "bob", "--limit", "cpus:2", "--guarantee", "cpus:2")
+    submit(cluster, "bob", "web", "--service")
+    submit(cluster, "bob", "once", "--at-most-once")
+    assert eventually(lambda: count_starts(cluster, "web") == count_starts(cluster, "once") == 1)
+    add_agent(cluster, cpus=3)
+    cluster.run("role", "set", "alice", "--limit", "cpus:3", "--guarantee", "cpus:1")
+    submit(cluster, "alice", "array", "--count", "100", "--retries", "0")
+    assert eventually(lambda: count_starts(cluster, "array") == 3)
+
+    leader = cluster.leader()
+    cluster.kill(leader)
+    cluster.kill(doomed, "agent")
+    kill_tasks_under(doomed / "agent")
+    killed_s = time.monotonic()
+    assert eventually(lambda: count_starts(cluster, "web") == 2, within_s=60)
+    assert time.monotonic() - killed_s < REPLACED_MAX_S
+    assert eventually(
+        lambda: "1 unreachable" in cluster.run("explain", "once", user="bob"), within_s=60
+    )
+    assert "1 of 1 instance running" in cluster.run("explain", "web", user="bob")
+    assert "2 of 100 instances running" in cluster.run("explain", "array", user="alice")
+
+    cluster.run("start", "master", "--dir", str(leader))
+    cluster.run("start", "agent", "--dir", str(doomed))
+    assert eventually(lambda: count_starts(cluster, "array") == 4, within_s=40)
+    assert eventually(lambda: "1 failed" in cluster.run("explain", "once", user="bob"))
+    assert "uses 3 of 3 cpus" in cluster.run("explain", "array", user="alice")
+    assert "instances: 4 running, 97 waiting" in cluster.run("status")
+    assert count_starts(cluster, "once") == 1
+    assert count_starts(cluster, "web") == 2
