@@ -74,6 +74,18 @@ def charged(registry: RegistryState, tasks: Iterable[TaskRecord]) -> list[tuple[
     return [(task.role, task.info.resources) for task in tasks if task.agent_id in reachable]
 
 
+def given_up_agents(registry: RegistryState) -> set[AgentId]:
+    """Return the absent agents with an abandoned attempt. Quotas need not count their tasks."""
+    agents: set[AgentId] = set()
+    for task in holding(registry):
+        if task.framework_id != JOBS or registry.agents[task.agent_id].absence is None:
+            continue
+        job = registry.jobs.records.get(task.instance_id.job)
+        if job is None or not current(registry, [task], job.info):
+            agents.add(task.agent_id)
+    return agents
+
+
 def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: int = 0) -> None:
     """Check tasks that a command has just started or prefetched.
 
@@ -86,7 +98,9 @@ def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: 
         agent = registry.agents[task.agent_id]
         on_agent = [each for each in tasks if each.agent_id == task.agent_id]
         used = total_of(each.info.resources for each in on_agent)
-        recent = charged(registry, (each for each in tasks if each.fence > since))
+        given_up = given_up_agents(registry)
+        counted = (other for other in tasks if other.agent_id not in given_up)
+        recent = charged(registry, (other for other in counted if other.fence > since))
         for holds, limit in (
             (current(registry, tasks, job) <= job.policy.max_parallel, "max_parallel"),
             (len(of_job(on_agent, job)) <= (job.policy.max_per_agent or 999), "max_per_agent"),

@@ -46,6 +46,7 @@ class RegistryMonitor:
     def check(self, registry: RegistryState, index: int) -> None:
         """Call this after every command, whatever its kind, with its log index."""
         lost = {a for a, agent in registry.agents.items() if agent.state is not AgentState.ACTIVE}
+        lost |= invariants.given_up_agents(registry)
         if self._unreachable - lost:
             self._returned_at = index
         self._unreachable = set(lost)
