@@ -4,12 +4,12 @@ The location of a backup is a URL if it is in a store, and a path if it is on on
 that use a store block. See docs/decisions/0093-backups-in-stores.md.
 """
 
-import hashlib
 import os
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from dataclasses import dataclass
 from datetime import UTC, datetime
+from operator import attrgetter
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -23,12 +23,30 @@ from trimast.stores.result_store import CHUNK_BYTES, FILE_SCHEME, Bucket, StoreE
 log = structlog.get_logger()
 
 _SUFFIX: Final = ".backup"
-_MARKER_SUFFIX: Final = ".cluster"
 _DRAFT_SUFFIX: Final = ".partial"
-_TIME_AND_SUFFIX: Final = re.compile(r"\d{8}T\d{6}Z\.backup")
+_DISK_CHARS: Final = 12
+_TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
+_NAME_END: Final = re.compile(r"-(\d{8}T\d{6}Z)(?:\.(\d{1,20})\.([\w-]{1,12}))?\.backup\Z")
 _NETWORK_FILE_SYSTEMS: Final = frozenset(
     {"beegfs", "ceph", "cifs", "fuse.glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3"}
 )
+
+
+@dataclass(frozen=True, slots=True)
+class _BackupName:
+    """The parts of the name of a scheduled backup.
+
+    Attributes:
+        made_at: The time by the clock of its master, as text that sorts.
+        index: The index of its last log entry; 0 in a name from release 1.0.
+        disk: The start of the disk id of its master; "" in a name from release 1.0.
+    """
+
+    key: str
+    cluster: str
+    made_at: str
+    index: int
+    disk: str
 
 
 class BackupDirectory:
@@ -56,7 +74,20 @@ class BackupDirectory:
 def name_backup(header: BackupHeader) -> str:
     """Return the name of a scheduled backup. The names of one cluster sort by time."""
     made_at = datetime.fromtimestamp(header.made_at_ms / 1000, UTC)
-    return f"{header.cluster_id}-{made_at:%Y%m%dT%H%M%SZ}{_SUFFIX}"
+    disk = _disks_of(header)[header.made_by]
+    return f"{header.cluster_id}-{made_at:{_TIME_FORMAT}}.{header.index}.{disk}{_SUFFIX}"
+
+
+def name_failed_backup(header: BackupHeader, reason: str) -> str:
+    """Return the name under which a master keeps its last backup that failed for this reason."""
+    disk = _disks_of(header)[header.made_by]
+    return f"{header.cluster_id}-{reason}.{disk}{_SUFFIX}"
+
+
+def _disks_of(header: BackupHeader) -> dict[str, str]:
+    """Return the short disk id of each master. These are random, unlike the cluster's name."""
+    members = {**header.configuration.departed, **header.configuration.members}
+    return {name: member.disk_id[:_DISK_CHARS] for name, member in members.items()}
 
 
 def locate_file(path: Path) -> str:
@@ -68,61 +99,50 @@ def locate_file(path: Path) -> str:
     return str(path)
 
 
-def delete_drafts(store: BackupDirectory | Bucket, cluster: str) -> None:
+def delete_drafts(store: BackupDirectory | Bucket, header: BackupHeader) -> None:
     """Delete what interrupted backups of this cluster have left. Raises OSError or StoreError."""
-    for key in store.list_keys():
-        if key.endswith(_DRAFT_SUFFIX) and _cluster_of(key.removesuffix(_DRAFT_SUFFIX)) == cluster:
-            store.delete(key)
+    drafts = (key for key in store.list_keys() if key.endswith(_DRAFT_SUFFIX))
+    for name in _select_own((key.removesuffix(_DRAFT_SUFFIX) for key in drafts), header):
+        store.delete(name.key + _DRAFT_SUFFIX)
 
 
-def delete_oldest(store: BackupDirectory | Bucket, cluster: str, *, latest: str, kept: int) -> None:
+def delete_oldest(store: BackupDirectory | Bucket, latest: BackupHeader, *, kept: int) -> None:
     """Delete all but `kept` scheduled backups of a cluster. Raises OSError or StoreError.
 
     Args:
-        latest: The backup that was just written. It stays even if a wrong clock has named others.
+        latest: The header of the backup that was just written, which always stays.
     """
-    others = [key for key in store.list_keys() if _cluster_of(key) == cluster and key != latest]
-    others.sort(reverse=True)
-    for key in others[kept - 1 :]:
-        store.delete(key)
+    others = _select_own(set(store.list_keys()) - {name_backup(latest)}, latest)
+    others.sort(key=attrgetter("made_at"), reverse=True)
+    for name in others[kept - 1 :]:
+        store.delete(name.key)
 
 
-def upload_backup(path: Path, url: str, cluster: str, *, recipient: str, kept: int) -> str:
+def _select_own(keys: Iterable[str], header: BackupHeader) -> list[_BackupName]:
+    """Return the backups that the masters in this header have written."""
+    disks = _disks_of(header).values()
+    names = filter(None, map(_parse_name, keys))
+    return [name for name in names if name.cluster == header.cluster_id and name.disk in disks]
+
+
+def upload_backup(path: Path, url: str, header: BackupHeader, *, kept: int) -> str:
     """Copy a backup to a store, delete the oldest there, and return the URL of the copy.
-
-    Args:
-        recipient: The public recovery key, which tells apart clusters that have the same name.
 
     Raises:
         BackupRefused: The store does not have the backup.
     """
-    marker = f"{cluster}-{hashlib.sha256(recipient.encode()).hexdigest()[:16]}{_MARKER_SUFFIX}"
     try:
         store = _open_store(url)
-        with suppress(StoreError):  # A bucket may forbid overwriting, and then deletion too.
-            store.write(marker, len(recipient), [recipient.encode()])
         store.write(path.name, path.stat().st_size, BackupDirectory(path.parent).read(path.name))
     except (StoreError, OSError) as error:
         raise BackupRefused(f"cannot upload to {url}: {error}") from error
     try:
-        _check_sole_user(store, cluster, marker)
-        delete_drafts(store, cluster)
-        delete_oldest(store, cluster, latest=path.name, kept=kept)
+        delete_drafts(store, header)
+        delete_oldest(store, header, kept=kept)
     except (StoreError, OSError) as error:
         # Buckets for backups often forbid deletion, and a retry would only add another backup.
         log.warning("old_backups_not_deleted", store=url, error=str(error))
     return f"{url}/{path.name}"
-
-
-def _check_sole_user(store: BackupDirectory | Bucket, cluster: str, marker: str) -> None:
-    """Raise StoreError if the oldest backups with this name may be the last of another cluster."""
-    for key in store.list_keys():
-        name, _, _ = key.rpartition("-")
-        if name == cluster and key.endswith(_MARKER_SUFFIX) and key != marker:
-            raise StoreError(
-                f"a cluster {cluster} with another recovery key has used it; choose another store, "
-                f"or delete {key} if those backups may expire"
-            )
 
 
 def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> str:
@@ -156,8 +176,8 @@ def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> str:
 def _find_newest(url: str, wanted: str | None) -> str:
     newest: dict[str, str] = {}
     for key in sorted(_open_store(url).list_keys()):
-        if cluster := _cluster_of(key):
-            newest[cluster] = key
+        if name := _parse_name(key):
+            newest[name.cluster] = key
     if not newest:
         raise BackupRefused(f"{url} has no scheduled backups; name the masters' backup_store")
     if wanted is None and len(newest) == 1:
@@ -168,12 +188,18 @@ def _find_newest(url: str, wanted: str | None) -> str:
     return newest[wanted]
 
 
-def _cluster_of(key: str) -> str | None:
-    """Return the cluster in the name of a scheduled backup, or None for any other name."""
-    cluster, _, rest = key.rpartition("-")
-    if not _TIME_AND_SUFFIX.fullmatch(rest):
+def _parse_name(key: str) -> _BackupName | None:
+    """Return None unless this is the name of a scheduled backup."""
+    match = _NAME_END.search(key)
+    if match is None:
         return None
-    return cluster
+    return _BackupName(
+        key=key,
+        cluster=key[: match.start()],
+        made_at=match[1],
+        index=int(match[2] or 0),
+        disk=match[3] or "",
+    )
 
 
 def _open_store(url: str) -> BackupDirectory | Bucket:

@@ -20,6 +20,7 @@ from trimast.master.recovery.backup_stores import (
     delete_oldest,
     locate_file,
     name_backup,
+    name_failed_backup,
     upload_backup,
 )
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure
@@ -254,33 +255,25 @@ class BackupScheduler:
         """Write the backup, delete the oldest ones, and return its location. This blocks."""
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory = BackupDirectory(self._directory)
-        delete_drafts(directory, header.cluster_id)
+        delete_drafts(directory, header)
         path = self._directory / name_backup(header)
         write_backup(path, writer.parts(), overwrite=True, on_progress=self._check_progress)
         if writer.incomplete_jobs:
             # Keep the newest of these, but do not let them displace complete backups.
-            path.replace(path.with_name(f"{header.cluster_id}-incomplete.backup"))
+            path.replace(path.with_name(name_failed_backup(header, "incomplete")))
             raise BackupRefused(format_incomplete(writer.incomplete_jobs))
-        location = self._upload(path, writer.recipient)
-        delete_oldest(
-            directory, header.cluster_id, latest=path.name, kept=self._config.backups_kept
-        )
+        location = self._upload(path, header)
+        delete_oldest(directory, header, kept=self._config.backups_kept)
         return location
 
-    def _upload(self, path: Path, recipient: str) -> str:
+    def _upload(self, path: Path, header: BackupHeader) -> str:
         """Copy a backup to the store if there is one, and return its safest location."""
         config = self._config
         if not config.backup_url:
             return locate_file(path)
-        fallback = path.with_name(f"{config.cluster}-not-uploaded.backup")
+        fallback = path.with_name(name_failed_backup(header, "not-uploaded"))
         try:
-            url = upload_backup(
-                path,
-                config.backup_url,
-                config.cluster,
-                recipient=recipient,
-                kept=config.backups_kept,
-            )
+            url = upload_backup(path, config.backup_url, header, kept=config.backups_kept)
         except BaseException:
             # A retry every minute would soon displace all older backups, or fill the disk.
             path.replace(fallback)

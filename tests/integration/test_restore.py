@@ -176,6 +176,8 @@ def test_a_cluster_is_restored_from_a_bucket(
         wait_for_backup(cluster, lost / "master/backups")
         assert "only on that master's disk" in cluster.run("status")
 
+        expiring = min((lost / "master/backups").glob("prod-2*.backup"))
+        bucket.write(expiring.name, 3, [b"old"])
         with (lost / "master/settings.toml").open("a") as settings:
             settings.write(f'\nbackup_store = "{store}"\nbackups_kept = 1\n')
         cluster.restart(lost)
@@ -183,7 +185,8 @@ def test_a_cluster_is_restored_from_a_bucket(
         assert eventually(lambda: last_backup(cluster).startswith(store))
         assert "only on that master's disk" not in cluster.run("status")
         url = last_backup(cluster)
-        assert sorted(key for key in bucket.list_keys() if not key.endswith(".cluster")) == [
+        assert sorted(bucket.list_keys()) == [
+            "prod-20200101T000000Z.backup",
             url.rpartition("/")[2],
             "test-20200101T000000Z.backup",
         ]

@@ -26,7 +26,6 @@ from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested
 from trimast.master.recovery import online_backups as backups
 from trimast.master.recovery.archive import ArchiveWriter
-from trimast.master.recovery.backup_stores import upload_backup
 from trimast.master.recovery.online_backups import (
     BACKUPS_MAX,
     BackupScheduler,
@@ -224,12 +223,12 @@ def test_a_backup_is_due_when_the_master_with_the_last_one_is_removed(tmp_path: 
 def test_leaders_share_one_schedule_and_keep_the_newest_backups(tmp_path: Path) -> None:
     source = a_source(RegistryState())
     (tmp_path / "prod-mine.backup").touch()
-    (tmp_path / "prod-20200101T000000Z.backup.partial").touch()
+    (tmp_path / "prod-20200101T000000Z.9.disk-m1.backup.partial").touch()
     for minutes in range(0, 150, 30):
         tick(BackupScheduler(source, tmp_path), source, minutes * 60_000)  # Each is a new leader.
     assert sorted(path.name for path in tmp_path.iterdir()) == [
-        "prod-20270115T090000Z.backup",
-        "prod-20270115T100000Z.backup",
+        "prod-20270115T090000Z.9.disk-m1.backup",
+        "prod-20270115T100000Z.9.disk-m1.backup",
         "prod-mine.backup",
     ]
     assert source.registry.backups.made_at_ms == NOW_MS + 2 * HOUR_MS
@@ -300,14 +299,14 @@ def test_a_store_keeps_the_newest_backups_of_all_leaders_and_foreign_files(tmp_p
     source = a_source(RegistryState())
     store = tmp_path / "store"
     store.mkdir()
-    (store / "prod-eu-20200101T000000Z.backup").touch()
+    (store / "prod-eu-20200101T000000Z.9.disk-m1.backup").touch()
     for hours in range(3):
         tick(with_store(source, tmp_path / f"leader-{hours}", store), source, hours * HOUR_MS)
-    newest = store / "prod-20270115T100000Z.backup"
-    assert sorted(path.name for path in store.iterdir() if path.suffix != ".cluster") == [
-        "prod-20270115T090000Z.backup",
+    newest = store / "prod-20270115T100000Z.9.disk-m1.backup"
+    assert sorted(path.name for path in store.iterdir()) == [
+        "prod-20270115T090000Z.9.disk-m1.backup",
         newest.name,
-        "prod-eu-20200101T000000Z.backup",
+        "prod-eu-20200101T000000Z.9.disk-m1.backup",
     ]
     assert source.registry.backups.path == f"file://{newest}"
     BackupFile(newest).check()
@@ -323,11 +322,11 @@ def test_failed_uploads_are_reported_and_displace_no_backup(tmp_path: Path) -> N
         tick(scheduler, source, attempt * backups.RETRY_MS)
     assert f"cannot upload to file://{store}" in source.registry.backups.error
     names = sorted(path.name for path in directory.iterdir())
-    assert names == ["prod-20270115T080000Z.backup", "prod-not-uploaded.backup"]
+    assert names == ["prod-20270115T080000Z.9.disk-m1.backup", "prod-not-uploaded.disk-m1.backup"]
     store.mkdir()
     tick(scheduler, source, 4 * backups.RETRY_MS)
     assert not source.registry.backups.error
-    assert not (directory / "prod-not-uploaded.backup").exists()
+    assert not (directory / "prod-not-uploaded.disk-m1.backup").exists()
 
 
 def test_a_network_file_system_counts_as_a_store(
@@ -359,12 +358,22 @@ def test_a_rotation_makes_one_backup_due(tmp_path: Path, has_failed_over: bool) 
         assert source.registry.backups.made_at_ms == NOW_MS + 1_000
 
 
-def test_a_cluster_never_deletes_the_backups_of_its_namesake(tmp_path: Path) -> None:
+def test_a_cluster_deletes_only_the_backups_of_its_own_masters(tmp_path: Path) -> None:
+    foreign = {
+        "prod-20200101T000000Z.backup",
+        "prod-20200101T000000Z.1.namesake.backup",
+        "prod-20200102T000000Z.2.namesake.backup.partial",
+        "prod-not-uploaded.namesake.backup",
+    }
+    directory = tmp_path / "local"
     store = tmp_path / "store"
-    store.mkdir()
-    for day, recipient in enumerate(["first", "first", "second", "second"], start=1):
-        backup = tmp_path / f"prod-2027010{day}T000000Z.backup"
-        backup.write_text(recipient)
-        upload_backup(backup, f"file://{store}", "prod", recipient=recipient, kept=1)
-    kept = sorted(path.read_text() for path in store.glob("*.backup"))
-    assert kept == ["first", "second", "second"]
+    for place in (directory, store):
+        place.mkdir()
+        for name in (*foreign, "prod-20200101T000000Z.1.disk-m2.backup"):
+            (place / name).touch()
+    source = a_source(RegistryState())
+    for hours in range(2):
+        tick(with_store(source, directory, store), source, hours * HOUR_MS)
+    written = {"prod-20270115T080000Z.9.disk-m1.backup", "prod-20270115T090000Z.9.disk-m1.backup"}
+    for place in (directory, store):
+        assert {path.name for path in place.iterdir()} == foreign | written
