@@ -176,7 +176,7 @@ tests:
               runbook_url: "docs/runbook.md#trimastunknownpeers"
   - interval: 1m
     input_series:
-      - {series: 'trimast_master_last_backup_timestamp_seconds{cluster="c", instance="m1"}', values: "-171000x60"}
+      - {series: 'trimast_master_last_backup_timestamp_seconds{cluster="c", instance="m1"}', values: "9000000 -171000x59"}  # A clock was wrong at first.
       - {series: 'process_start_time_seconds{job="trimast", role="master", cluster="c", instance="m1"}', values: "-200000x60"}
     alert_rule_test:
       - {eval_time: 34m, alertname: TrimastBackupTooOld}

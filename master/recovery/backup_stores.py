@@ -27,6 +27,8 @@ _DRAFT_SUFFIX: Final = ".partial"
 _DISK_CHARS: Final = 12
 _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 _NAME_END: Final = re.compile(r"-(\d{8}T\d{6}Z)(?:\.(\d{1,20})\.([\w-]{1,12}))?\.backup\Z")
+_LOG_ORDER: Final = attrgetter("index", "made_at")
+"""Orders the backups of one cluster even if a clock was wrong. A restore raises the index too."""
 _NETWORK_FILE_SYSTEMS: Final = frozenset(
     {"beegfs", "ceph", "cifs", "fuse.glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3"}
 )
@@ -113,7 +115,7 @@ def delete_oldest(store: BackupDirectory | Bucket, latest: BackupHeader, *, kept
         latest: The header of the backup that was just written, which always stays.
     """
     others = _select_own(set(store.list_keys()) - {name_backup(latest)}, latest)
-    others.sort(key=attrgetter("made_at"), reverse=True)
+    others.sort(key=_LOG_ORDER, reverse=True)
     for name in others[kept - 1 :]:
         store.delete(name.key)
 
@@ -174,18 +176,37 @@ def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> str:
 
 
 def _find_newest(url: str, wanted: str | None) -> str:
-    newest: dict[str, str] = {}
+    clusters: dict[str, list[_BackupName]] = {}
     for key in sorted(_open_store(url).list_keys()):
         if name := _parse_name(key):
-            newest[name.cluster] = key
-    if not newest:
+            clusters.setdefault(name.cluster, []).append(name)
+    if not clusters:
         raise BackupRefused(f"{url} has no scheduled backups; name the masters' backup_store")
-    if wanted is None and len(newest) == 1:
-        [wanted] = newest
-    if wanted is None or wanted not in newest:
-        choices = ", ".join(f"{url}/{key}" for key in newest.values())
-        raise BackupRefused(f"{url} has backups of {', '.join(newest)}; name one: {choices}")
-    return newest[wanted]
+    if wanted is None and len(clusters) == 1:
+        [wanted] = clusters
+    if wanted is None or wanted not in clusters:
+        newest = (max(names, key=_LOG_ORDER) for names in clusters.values())
+        choices = ", ".join(f"{url}/{backup.key}" for backup in newest)
+        raise BackupRefused(f"{url} has backups of {', '.join(clusters)}; name one: {choices}")
+    return _choose_newest(url, clusters[wanted])
+
+
+def _choose_newest(url: str, names: list[_BackupName]) -> str:
+    """Return the key with the highest index, or raise BackupRefused if another may be newer."""
+    newest = max(names, key=_LOG_ORDER)
+    now = datetime.now(UTC).strftime(_TIME_FORMAT)
+    # Another disk may belong to another cluster, whose indexes cannot be compared with these.
+    rivals = [
+        name.key
+        for name in names
+        if name.disk != newest.disk and newest.made_at < name.made_at <= now
+    ]
+    if rivals:
+        raise BackupRefused(
+            f"the latest backup in {url} does not have the highest log index, so a clock was wrong "
+            f"or two clusters have this name; name one: {url}/{newest.key}, {url}/{max(rivals)}"
+        )
+    return newest.key
 
 
 def _parse_name(key: str) -> _BackupName | None:

@@ -51,6 +51,8 @@ UNCONFIRMED: Final = "no quorum confirms that this master leads; try again, or u
 CHECK_EVERY_S: Final = 1.0
 RETRY_MS: Final = 60_000
 """The longest delay after a scheduled backup has failed."""
+_CLOCK_SKEW_MS: Final = 60_000
+"""How far the clock of the previous leader may be ahead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,7 +251,9 @@ class BackupScheduler:
         if store and backups.path and not backups.path.startswith(f"{store}/"):
             return False  # The operator should learn at once whether a new store works.
         # A last backup in the future was recorded by a master whose clock was wrong.
-        return abs(calendar_ms - backups.scheduled_at_ms) < self._config.backup_interval_ms
+        age_ms = calendar_ms - backups.scheduled_at_ms
+        interval_ms = self._config.backup_interval_ms
+        return -min(interval_ms, _CLOCK_SKEW_MS) < age_ms < interval_ms
 
     def _write(self, header: BackupHeader, writer: ArchiveWriter) -> str:
         """Write the backup, delete the oldest ones, and return its location. This blocks."""

@@ -261,7 +261,7 @@ groups:
       - record: trimast:problem
         labels: {alertname: TrimastBackupTooOld}
         expr: >
-          time() - max by (cluster) (max_over_time(trimast_master_last_backup_timestamp_seconds[7d]))
+          min by (cluster) (abs(time() - last_over_time(trimast_master_last_backup_timestamp_seconds[7d])))
           > 2 * 86400
           and time() - min by (cluster) (process_start_time_seconds{job="trimast", role="master"})
           > 2 * 86400

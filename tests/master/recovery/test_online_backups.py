@@ -377,3 +377,16 @@ def test_a_cluster_deletes_only_the_backups_of_its_own_masters(tmp_path: Path) -
     written = {"prod-20270115T080000Z.9.disk-m1.backup", "prod-20270115T090000Z.9.disk-m1.backup"}
     for place in (directory, store):
         assert {path.name for path in place.iterdir()} == foreign | written
+
+
+@pytest.mark.parametrize("ahead_ms", [HOUR_MS // 2, 1_000 * HOUR_MS])
+def test_a_backup_from_the_future_delays_none_and_expires(tmp_path: Path, ahead_ms: int) -> None:
+    source = a_source(RegistryState())
+    earlier = dataclasses.replace(source, position=lambda: LogPosition(8, 1, THREE))
+    tick(BackupScheduler(earlier, tmp_path), earlier, ahead_ms)
+    for hours in range(2):
+        tick(BackupScheduler(source, tmp_path), source, hours * HOUR_MS)
+    assert sorted(path.name for path in tmp_path.iterdir()) == [
+        "prod-20270115T080000Z.9.disk-m1.backup",
+        "prod-20270115T090000Z.9.disk-m1.backup",
+    ]
