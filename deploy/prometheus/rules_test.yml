@@ -118,7 +118,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: h1, master: m1}
             exp_annotations:
-              summary: "Master m1 is 2000 log entries behind."
+              summary: "Master m1 is more than 1000 log entries behind."
               runbook_url: "docs/runbook.md#trimastfollowerbehind"
   - interval: 1m
     input_series:

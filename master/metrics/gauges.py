@@ -1,5 +1,6 @@
 """Gauges of a master that are computed when Prometheus scrapes."""
 
+import math
 from collections import Counter as Tally
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
@@ -21,6 +22,7 @@ from trimast.model.impairment import Impairment
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING
 from trimast.model.status import MemberHealth, failure_tolerance
+from trimast.model.strings import is_countable_lag
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import wall_ms
 from trimast.replication.replicated_log import LogStatus, PeerStatus
@@ -135,7 +137,7 @@ class StateCollector:
             if peer.contact_ago_ms is not None:
                 contacts.add_metric([peer.replica_id], peer.contact_ago_ms / 1000)
             if peer.lag_entries is not None:
-                lags.add_metric([peer.replica_id], peer.lag_entries)
+                lags.add_metric([peer.replica_id], _export_lag(peer.lag_entries))
             if peer.round_trip_ms is not None:
                 trips.add_metric([peer.replica_id], peer.round_trip_ms / 1000)
         yield from (links, contacts, lags, trips)
@@ -245,8 +247,15 @@ class QuorumCollector:
         )
 
 
+def _export_lag(entries: int) -> float:
+    """Return infinity for a lag across a restore: thresholds notice it, and charts leave it out."""
+    if not is_countable_lag(entries):
+        return math.inf
+    return max(0, entries)
+
+
 def _log_metrics(status: LogStatus) -> Iterator[Metric]:
-    behind = max(0, status.leader_commit_index - status.applied_index)
+    behind = _export_lag(status.leader_commit_index - status.applied_index)
     for name, description, value in (
         ("term", "Current Raft term.", status.term),
         ("has_leader", "1 while this master knows a leader.", status.leader_id is not None),

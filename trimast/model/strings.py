@@ -45,8 +45,13 @@ def validate_argument(text: str) -> str | None:
     return None
 
 
+def is_countable_lag(entries: int) -> bool:
+    """Return whether a difference of log indexes is a number of entries that exist."""
+    return entries <= _LOG_ENTRIES_MAX
+
+
 def describe_lag(entries: int) -> str:
     """Return how far a master is behind the leader, to follow the word "is"."""
-    if entries > _LOG_ENTRIES_MAX:
+    if not is_countable_lag(entries):
         return "waiting for a snapshot"
     return f"{entries} log entries behind"

@@ -195,7 +195,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Master {{ $labels.master }} is {{ $value }} log entries behind."
+          summary: "Master {{ $labels.master }} is more than 1000 log entries behind."
           runbook_url: "docs/runbook.md#trimastfollowerbehind"
       - record: trimast:problem
         labels: {alertname: TrimastSlowDisk}

@@ -1,7 +1,9 @@
 """Metrics of the log and of the registry."""
 
+import math
 from typing import NoReturn
 
+import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
@@ -185,15 +187,16 @@ def test_only_roles_that_operators_have_set_up_have_metrics() -> None:
     assert value("trimast_master_role_cpus", {"name": "eng", "of": "limit"}) is None
 
 
-def test_a_follower_shows_how_much_it_lacks_and_whom_it_reaches() -> None:
+@pytest.mark.parametrize(("lag", "exported"), [(70, 70), (17_983_316_627_771, math.inf)])
+def test_a_follower_shows_how_much_it_lacks_and_whom_it_reaches(lag: int, exported: float) -> None:
     registry = CollectorRegistry()
     registry.register(
         StateCollector(
             log_status=lambda: LogStatus(
-                "m1", "m2", False, 3, 40, 30, 50, 0, 0, leader_commit_index=100
+                "m1", "m2", False, 3, 40, 30, 50, 0, 0, leader_commit_index=30 + lag
             ),
             peers=lambda: [
-                PeerStatus("m2", True, contact_ago_ms=20, lag_entries=7, round_trip_ms=2.5),
+                PeerStatus("m2", True, contact_ago_ms=20, lag_entries=lag, round_trip_ms=2.5),
                 PeerStatus("m3", connected=False),
             ],
             registry=RegistryState(),
@@ -201,13 +204,13 @@ def test_a_follower_shows_how_much_it_lacks_and_whom_it_reaches() -> None:
         )
     )
     value = registry.get_sample_value
-    assert value("trimast_log_entries_behind") == 70
+    assert value("trimast_log_entries_behind") == exported
     assert value("trimast_log_has_leader") == 1
     assert value("trimast_raft_link_up", {"peer": "m2"}) == 1
     assert value("trimast_raft_link_up", {"peer": "m3"}) == 0
     assert value("trimast_raft_link_last_contact_seconds", {"peer": "m2"}) == 0.02
     assert value("trimast_raft_link_last_contact_seconds", {"peer": "m3"}) is None
-    assert value("trimast_log_peer_lag_entries", {"peer": "m2"}) == 7
+    assert value("trimast_log_peer_lag_entries", {"peer": "m2"}) == exported
     assert value("trimast_log_peer_lag_entries", {"peer": "m3"}) is None
     assert value("trimast_raft_link_round_trip_seconds", {"peer": "m2"}) == 0.0025
 

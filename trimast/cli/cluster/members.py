@@ -12,6 +12,7 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import cli_errors
 from trimast.cli.machines.promotion import admit_waiting
 from trimast.cli.output import Row, json_option, print_rows
+from trimast.model.strings import is_countable_lag
 from trimast.net.responses import Membership
 
 COLUMNS: Final = ("id", "state", "votes", "lacks", "raft", "grpc", "http", "disk_id")
@@ -138,6 +139,9 @@ def _rows(masters: Masters) -> list[Row]:
         row["id"] = name
         row["state"] = states.get(name, "unreachable")
         row["votes"] = name not in lags
-        row["lacks"] = lags.get(name)
+        lag = lags.get(name)
+        row["lacks"] = None
+        if lag is not None and is_countable_lag(lag):
+            row["lacks"] = lag
         rows.append(row)
     return rows

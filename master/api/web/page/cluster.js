@@ -67,6 +67,14 @@ function stateOf(state, master, leading) {
   return master.state === "leading" && master !== leading ? "unresponsive" : master.state;
 }
 
+/** More entries than any log holds. A larger lag counts the indexes that a restore has skipped. */
+const LOG_ENTRIES_MAX = 1e9;
+
+function describeLag(entries) {
+  if (entries > LOG_ENTRIES_MAX) return "needs a snapshot";
+  return entries ? count(entries, "entry", "entries") : "no";
+}
+
 function card(master, newest, state, is_stream) {
   const behind = newest - (master.applied_index ?? 0);
   const figures = master.connected
@@ -74,7 +82,7 @@ function card(master, newest, state, is_stream) {
         ["term", number(master.term)],
         ["epoch", number(master.epoch)],
         ["log index", number(master.commit_index)],
-        ["behind", behind ? count(behind, "entry", "entries") : "no"],
+        ["behind", describeLag(behind)],
         ["vote", master.votes ? "yes" : "not yet"],
         ["health", IMPAIRMENTS[master.impairment] ?? (master.short_of_space ? IMPAIRMENTS.disk_full : "ok")],
       ]

@@ -38,6 +38,7 @@ class Members:
     def __init__(self, master: FakeMaster) -> None:
         self.addresses = {"m1": "a:1/b:2/c:3", "m2": "a:4/b:5/c:6"}
         self.changes_to_lose = 0
+        self.lags = {"m2": 12}
         self._master = master
         self._configuration = 1
         master.api.responses |= {
@@ -49,7 +50,7 @@ class Members:
     def _show(self, _request: Received) -> dict[str, Any]:
         at = {"raft": "a:1", "grpc": self._master.address, "http": self._master.http}
         members = [{"id": name, "disk_id": "1234567890", **at} for name in self.addresses]
-        return {"configuration": self._configuration, "members": members, "learners": {"m2": 12}}
+        return {"configuration": self._configuration, "members": members, "learners": self.lags}
 
     def _change(self, request: Received) -> Any:
         if self.changes_to_lose:
@@ -145,15 +146,16 @@ def test_an_invalid_address_is_refused_before_any_call(text: str) -> None:
     run(story())
 
 
-def test_the_list_shows_voting_and_catching_up_masters() -> None:
+@pytest.mark.parametrize(("lag", "shown"), [(12, 12), (17_983_316_627_771, None)])
+def test_the_list_shows_voting_and_catching_up_masters(lag: int, shown: int | None) -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            Members(master)
+            Members(master).lags["m2"] = lag
             result = await trimast("master", "list", "--json", "--master", master.address)
         rows = json.loads(result.out)
         assert [(r["id"], r["state"], r["votes"], r["lacks"]) for r in rows] == [
             ("m1", "leading", True, None),
-            ("m2", "catching up", False, 12),
+            ("m2", "catching up", False, shown),
         ]
 
     run(story())
