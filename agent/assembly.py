@@ -388,12 +388,18 @@ class RunningAgent:
             start_critical_task(self._gpus.keep_checking()),
             start_critical_task(self._gpus.keep_measuring()),
             start_critical_task(self._meter.keep_measuring()),
-            start_critical_task(self._starvation.keep_examining(lambda: self._meter.usage)),
+            start_critical_task(
+                self._starvation.keep_examining(
+                    lambda: self._meter.usage, self._containerizer.find_main_pids
+                )
+            ),
             start_critical_task(self._collector.keep_collecting(held)),
             start_critical_task(self._logs.keep_rotating()),
             start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
             start_critical_task(
-                self._sampler.keep_measuring(self._containerizer.usage, self._has_cgroups)
+                self._sampler.keep_measuring(
+                    self._containerizer.usage, self._has_cgroups, self._containerizer.find_main_pids
+                )
             ),
         ]
         if self._access.identity is not None:

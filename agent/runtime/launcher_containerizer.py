@@ -5,7 +5,7 @@ Where there are no cgroups, tasks have only process groups, and no limits.
 
 import asyncio
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -269,6 +269,10 @@ class LauncherContainerizer:
 
     def in_container(self, key: TaskKey, fence: int) -> bool:
         return self._containers.has(LaunchId(key, fence))
+
+    async def find_main_pids(self, launched: Mapping[LaunchId, int]) -> dict[LaunchId, int]:
+        """Implement `FindMainPids`."""
+        return await self._containers.find_main_pids(launched)
 
     async def usage(self) -> dict[LaunchId, TaskUsage]:
         """Return the resource usage of each task with a cgroup, or {} if the launcher times out."""

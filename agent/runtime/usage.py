@@ -1,7 +1,7 @@
 """Queries the launcher for the resource usage of tasks."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import asdict, dataclass
 from typing import Final
 
@@ -49,3 +49,7 @@ class UsageQuery:
                     for name, usage in report.launches
                 }
             )
+
+
+FindMainPids = Callable[[Mapping[LaunchId, int]], Awaitable[dict[LaunchId, int]]]
+"""Given the launched process of each task, returns the one from which its work descends."""

@@ -10,6 +10,7 @@ from typing import Final
 
 from trimast.agent.core.state import AgentState
 from trimast.agent.launcher.proc_stat import PARENT
+from trimast.agent.runtime.usage import FindMainPids
 from trimast.model.agent import MachineUsage
 from trimast.model.agent_link import STARVED_JOBS_MAX, StarvedJob
 from trimast.model.ids import JobName, LaunchId
@@ -43,13 +44,15 @@ class StarvationMonitor:
         """The jobs that have most recently had a starved task, including finished ones."""
         return tuple(self._jobs.values())
 
-    async def keep_examining(self, usage: Callable[[], MachineUsage | None]) -> None:
+    async def keep_examining(
+        self, usage: Callable[[], MachineUsage | None], find_main_pids: FindMainPids
+    ) -> None:
         while True:
             await asyncio.sleep(PAUSE_S)
             machine = usage()
             if machine is not None and machine.cpu_wait_ratio >= MACHINE_WAIT_RATIO_MIN:
                 with suppress(OSError):  # The agent may be out of files for a while.
-                    await self._examine()
+                    await self.examine(find_main_pids)
             else:
                 self.starved = set()
 
@@ -69,7 +72,8 @@ class StarvationMonitor:
         if len(self._jobs) > STARVED_JOBS_MAX:
             del self._jobs[next(iter(self._jobs))]
 
-    async def _examine(self) -> None:
+    async def examine(self, find_main_pids: FindMainPids) -> None:
+        """Watch the tasks for `WINDOW_S`, and record which are starved. Raises OSError."""
         pids = {
             LaunchId(task.key, task.fence): task.pid
             for task in self._state.tasks.values()
@@ -78,6 +82,7 @@ class StarvationMonitor:
         if not pids:
             self.starved = set()
             return
+        pids = await find_main_pids(pids)
         before = await asyncio.to_thread(read_waits, pids)
         started_s = time.monotonic()
         await asyncio.sleep(WINDOW_S)

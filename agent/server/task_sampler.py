@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Final
 
 from trimast.agent.core.state import AgentState
-from trimast.agent.runtime.usage import TaskUsage
+from trimast.agent.runtime.usage import FindMainPids, TaskUsage
 from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.agent_link import TaskSample
@@ -47,6 +47,7 @@ class TaskSampler:
         self,
         usage: Callable[[], Awaitable[Mapping[LaunchId, TaskUsage]]],
         has_cgroups: Callable[[], bool],
+        find_main_pids: FindMainPids,
     ) -> None:
         while True:
             await asyncio.sleep(INTERVAL_S)
@@ -64,6 +65,7 @@ class TaskSampler:
                     if launch in pids
                 }
             elif pids:
+                pids = await find_main_pids(pids)
                 cpu_s = await asyncio.to_thread(_read_process_trees, pids)
             else:
                 cpu_s = {}

@@ -8,7 +8,7 @@ import asyncio
 import dataclasses
 import os
 import signal
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -106,6 +106,12 @@ class Containers:
     def has(self, run: LaunchId) -> bool:
         """Return whether the task runs in a container."""
         return run in self._containers
+
+    async def find_main_pids(self, launched: Mapping[LaunchId, int]) -> dict[LaunchId, int]:
+        """Replace the pid of each `podman run` by that of its container, which is not its child."""
+        records = [self._containers[run].record for run in launched if self.has(run)]
+        inside = await asyncio.to_thread(self._records.read_pids, records)
+        return {**launched, **inside}
 
     def keep(self, run: LaunchId) -> None:
         """Mark a task as still known to the agent after a restart."""

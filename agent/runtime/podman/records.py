@@ -7,6 +7,7 @@ import contextlib
 import hashlib
 import os
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -107,6 +108,14 @@ class ContainerRecords:
         with contextlib.suppress(FileNotFoundError):
             return self.pid_file(name).stat().st_size > 0
         return False
+
+    def read_pids(self, records: Iterable[ContainerRecord]) -> dict[LaunchId, int]:
+        """Return the host's pid of the first process of each container that has started."""
+        pids: dict[LaunchId, int] = {}
+        for record in records:
+            with contextlib.suppress(OSError, ValueError):  # It may be starting, or gone.
+                pids[record.launch] = int(self.pid_file(record.name).read_bytes())
+        return pids
 
     def add(self, record: ContainerRecord, environment: str) -> None:
         """Write the record and the environment file of a container.
