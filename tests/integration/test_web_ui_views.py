@@ -1,16 +1,18 @@
 """Views of the web page in a real browser: one task and its files, a framework, an agent."""
 
 import asyncio
+import dataclasses
 import math
 import os
 import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import urlsplit
 from urllib.request import urlopen
 
 import pytest
-from playwright.sync_api import Page
+from playwright.sync_api import Page, Route, expect
 
 from tests.bench.scale.masters import Masters, start_masters
 from tests.harness.cluster.local_cluster import StartCluster
@@ -20,6 +22,7 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down
 from trimast.local.processes import send
+from trimast.model.agent import MachineUsage
 
 LOG_BYTES = 256 * 1024**2
 PIECE_CHARS_MAX = 64 * 1024
@@ -212,3 +215,35 @@ def test_ten_thousand_tasks_are_searched_as_the_user_types(tmp_path: Path) -> No
     finally:
         bring_down(masters.cluster.directory)
     assert min(took_ms) < KEYSTROKE_MS_MAX, took_ms
+
+
+def test_agents_show_what_their_machines_use(shared_cluster: ClusterFile) -> None:
+    overloaded = MachineUsage(
+        cpus=4,
+        cpus_used=3.5,
+        cpu_wait_ratio=0.87,
+        memory_bytes=8 << 30,
+        memory_used_bytes=512 << 20,
+        disk_bytes=100 << 30,
+        disk_used_bytes=25 << 30,
+        gpus_used=None,
+    )
+
+    def report_overload(route: Route) -> None:
+        response = route.fetch()
+        listing = response.json()
+        [agent, *_] = listing["items"]
+        listing["items"] = [
+            agent | {"usage": dataclasses.asdict(overloaded)},
+            agent | {"id": "unmeasured", "usage": None},
+        ]
+        route.fulfill(response=response, json=listing)
+
+    columns = {"Busy cores": "3.5 of 4", "Used memory": "512 MiB of 8 GiB", "CPU wait": "87%"}
+    with a_page(shared_cluster.masters[0].http) as page:
+        page.route(lambda url: urlsplit(url).path == "/v1/agents", report_overload)
+        open_view(page, "Agents")
+        page.get_by_role("cell", name="87%").wait_for()
+        for title, text in columns.items():
+            expect(page.locator(f'td[data-label="{title}"]')).to_have_text([text, "unknown"])
+        page.unroute_all(behavior="ignoreErrors")
