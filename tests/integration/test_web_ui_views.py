@@ -247,3 +247,12 @@ def test_agents_show_what_their_machines_use(shared_cluster: ClusterFile) -> Non
         for title, text in columns.items():
             expect(page.locator(f'td[data-label="{title}"]')).to_have_text([text, "unknown"])
         page.unroute_all(behavior="ignoreErrors")
+
+
+@pytest.mark.long
+def test_an_election_does_not_look_like_good_news(start_cluster: StartCluster) -> None:
+    cluster = start_cluster(masters=1, agents=0)
+    with a_page(cluster.masters[0].http) as page:
+        open_view(page, "Events")
+        badge = page.locator(".event.heading .badge", has_text="leading").first
+        assert badge.get_attribute("class") == "badge busy"
