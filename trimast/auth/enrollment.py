@@ -27,6 +27,8 @@ from trimast.net.listener import is_foreign_address
 from trimast.net.responses import Enrollment
 
 TIMEOUT_S: Final = 10.0
+LEADER_CONNECT_S: Final = 3.0
+"""After this time, a firewall is assumed to drop the connection, and a follower has to forward."""
 RETRY_S: Final = 0.25
 ELECTION_RETRIES: Final = 12
 _X509_DATE_ERRORS: Final = frozenset({9, 10})
@@ -242,14 +244,7 @@ async def _fetch_authority(address: str, token: JoinToken) -> bytes:
 async def _request_certificate(
     address: str, path: str, body: Mapping[str, Any], context: ssl.SSLContext
 ) -> Enrolled:
-    status, text, leader = await _post(address, path, body, context)
-    if status == 307:
-        try:
-            status, text, _ = await _post(leader, path, body, context)
-        except aiohttp.ClientConnectionError as error:
-            raise LeaderUnknown(
-                f"the leader at {leader} cannot be reached: {_describe(error)}"
-            ) from None
+    status, text = await _post_to_leader(address, path, body, context)
     try:
         document = json.loads(text)
         if status != 200:
@@ -268,18 +263,45 @@ async def _request_certificate(
         raise CannotEnroll(f"answered {status}: {text[:200]}") from None
 
 
-async def _post(
+async def _post_to_leader(
     address: str, path: str, body: Mapping[str, Any], context: ssl.SSLContext
+) -> tuple[int, str]:
+    """Return the leader's status and body. Enrollments are idempotent, so one may be sent twice."""
+    # The direct way comes first: a leader of 1.0.0 counts the failed attempts of all clients of a
+    # follower together, so one of them could lock out the others.
+    status, text, leader = await _post(address, path, body, context)
+    if status != 307:
+        return status, text
+    try:
+        status, text, _ = await _post(leader, path, body, context, connect_s=LEADER_CONNECT_S)
+    except aiohttp.ClientConnectionError as error:
+        status, text, _ = await _post(address, path, body, context, may_forward=True)
+        if status == 307:  # A follower of 1.0.0 cannot forward.
+            raise LeaderUnknown(
+                f"the leader at {leader} cannot be reached: {_describe(error)}"
+            ) from None
+    return status, text
+
+
+async def _post(
+    address: str,
+    path: str,
+    body: Mapping[str, Any],
+    context: ssl.SSLContext,
+    *,
+    connect_s: float | None = None,
+    may_forward: bool = False,
 ) -> tuple[int, str, str]:
     """Return the status, the body, and the leader's address if the response is a redirect."""
+    timeout = aiohttp.ClientTimeout(TIMEOUT_S, connect=connect_s)
     async with (
-        aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session,
+        aiohttp.ClientSession(timeout=timeout) as session,
         session.post(
             f"https://{address}{path}",
             json=body,
             ssl=context,
             server_hostname=MASTER_HOST,
-            headers=DO_NOT_FORWARD,
+            headers=None if may_forward else DO_NOT_FORWARD,
             allow_redirects=False,
         ) as response,
     ):

@@ -56,15 +56,30 @@ def write_masters(directory: Path, masters: Addresses) -> None:
 
 def former_masters_in(directory: Path) -> list[str]:
     """Return the addresses that masters of this cluster once had, newest first."""
+    return _read_addresses(directory, FORMER_MASTERS_FILE)
+
+
+def _read_addresses(directory: Path, name: str) -> list[str]:
     try:
         # `write_masters` copies this content into a file that the directory's owner can read. If
         # root followed a symbolic link here, the owner could read any file that way.
         with open_account_directory(directory) as parent:
-            descriptor = os.open(FORMER_MASTERS_FILE, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=parent)
+            descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=parent)
         with open(descriptor, encoding="utf-8") as file:
             return file.read().split()
     except (OSError, ValueError):
         return []
+
+
+def write_balancer(directory: Path, address: str) -> None:
+    """Store the address of a load balancer in front of the masters, or "". Raises OSError."""
+    if address != balancer_in(directory):
+        write_private(directory / BALANCER_FILE, address.encode())
+
+
+def balancer_in(directory: Path) -> str:
+    """Return the HTTP address of the load balancer through which a user has logged in, or ""."""
+    return next(iter(_read_addresses(directory, BALANCER_FILE)), "")
 
 
 def write_private(path: Path, content: bytes) -> None:
@@ -158,6 +173,8 @@ MASTERS_FILE: Final = "masters.json"
 FORMER_MASTERS_FILE: Final = "former-masters"
 """Addresses that masters no longer have. Frameworks and scripts may still use them."""
 FORMER_MASTERS_MAX: Final = 128
+BALANCER_FILE: Final = "balancer"
+"""The address to use if the masters cannot be reached at their own."""
 SEAL_FILE: Final = "registry.key"
 """Decrypts the key of the authority, which is in the registry. Only masters have it."""
 FOUNDING_FILE: Final = "founding"

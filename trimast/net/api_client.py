@@ -240,6 +240,24 @@ class ApiClient:
                 link.connection.close()
             return link.address
 
+    def find_route_to_leader(self) -> str:
+        """Like `find_leader`, but return a master that forwards if the leader is out of reach."""
+        with self._budget.spend(self._timeout_s) as timeout_s:
+            deadline_s = time.monotonic() + timeout_s
+            link = self._locator.connect_to_any(deadline_s)
+            if link is not None:
+                link.connection.close()
+                if link.health["leading"] or (link.forwards and link.health["leader"]):
+                    return link.address
+            # Until an election is over, a follower would forward to the leader that has failed.
+            election_end_s = min(time.monotonic() + ELECTION_MAX_S, deadline_s)
+            try:
+                link = self._locator.search(election_end_s, accepts_follower=False)
+            except NoLeader:
+                link = self._locator.search(deadline_s, accepts_follower=True)
+            link.connection.close()
+            return link.address
+
     def poll_masters(self, *, is_patient: bool = False) -> dict[str, MasterStatus]:
         """Return the `MasterStatus` of each master that responds, by its HTTP address.
 

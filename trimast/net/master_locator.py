@@ -20,6 +20,7 @@ from trimast.auth.identity_directory import (
     AUTHORITIES_HEADER,
     MASTERS_HEADER,
     are_fresh,
+    balancer_in,
     has_authorities,
     masters_in,
 )
@@ -83,6 +84,9 @@ class MasterLocator:
         stored = {} if identity is None else masters_in(identity)
         # The user's addresses are never forgotten: a DNS name may outlive all of today's masters.
         self._seeds = translate_stored(addresses, stored)
+        self._balancer = "" if identity is None else balancer_in(identity)
+        if self._balancer:
+            self._seeds.append(self._balancer)
         self._members = [master["http"] for master in stored.values()]
         self._outcomes: dict[str, str] = {}
         # These ports have accepted a connection, but have not responded in HTTP.
@@ -175,7 +179,7 @@ class MasterLocator:
         if health is None:
             connection.close()
             return None
-        return MasterConnection(address, connection, health)
+        return MasterConnection(address, connection, health, forwards=address == self._balancer)
 
     def _open(
         self, address: str, path: str, timeout_s: float
@@ -344,7 +348,7 @@ class MasterLocator:
         """
         timeout_s = max(time_left_s(deadline_s), PROBE_TIMEOUT_S)
         rejecting = self._rejecting.copy()
-        if rejecting.intersection(self._members):
+        if rejecting.intersection([*self._members, self._balancer]):
             self._renew_certificate(timeout_s)
         elif rejecting:
             lookup = fetch_http_addresses(rejecting, self.identity, min(timeout_s, POLL_TIMEOUT_S))

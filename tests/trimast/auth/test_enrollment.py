@@ -18,6 +18,7 @@ from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
+from trimast.net.errors import FORWARD_HEADER
 from trimast.net.http_server import HttpServer, json_error, new_application
 
 
@@ -34,6 +35,7 @@ class Masters:
         )
         self.asked: list[dict[str, Any]] = []
         self.respond: Callable[[], web.Response] = lambda: json_error(403, "the token is used up")
+        self.leader = ""
         app = new_application()
         app.router.add_get(AUTHORITY_PATH, self._authority)
         app.router.add_post(JOIN_PATH, self._join)
@@ -44,6 +46,8 @@ class Masters:
         return web.Response(body=authority("blue").certificate_pem)
 
     async def _join(self, request: web.Request) -> web.Response:
+        if self.leader and request.headers.get(FORWARD_HEADER) == "no":
+            return web.Response(status=307, headers={"Location": f"https://{self.leader}/"})
         self.asked.append(await request.json())
         return self.respond()
 
@@ -100,3 +104,11 @@ def test_the_key_of_the_first_try_is_kept(tmp_path: Path) -> None:
     assert (directory / KEY_FILE).stat().st_mode & 0o77 == 0
     (directory / KEY_FILE).write_text("not a key")
     assert key_to_pem(load_or_create_key(directory)) != first
+
+
+def test_a_follower_forwards_if_the_leader_is_out_of_reach(tmp_path: Path) -> None:
+    masters = Masters(tmp_path)
+    masters.leader = "127.0.0.1:1"
+    document = {"certificate": "c", "authorities": "a", "masters": {}}
+    masters.respond = lambda: web.json_response(document)
+    assert join_with(masters, "blue").certificate_pem == b"c"

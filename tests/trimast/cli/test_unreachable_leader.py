@@ -1,9 +1,12 @@
 """The leader cannot be reached from this machine, but from other masters."""
 
+import asyncio
+
 import pytest
 
 from tests.harness.clients.command import trimast
 from tests.harness.clients.fake_master import FakeMaster, run
+from trimast.net.api_client import ApiClient
 from trimast.net.errors import NO_EFFECT
 
 NOWHERE = "127.0.0.1:1"
@@ -50,5 +53,15 @@ def test_other_commands_say_where_they_searched_for_the_leader(
             3,
             f"trimast: {problem}; {NO_EFFECT}; for the cause, see: trimast status\n",
         )
+
+    run(story())
+
+
+def test_backups_and_drills_are_sent_to_a_follower() -> None:
+    async def story() -> None:
+        async with FakeMaster("m2", leads=False) as two:
+            two.peers = [out_of_reach()]
+            api = ApiClient([two.http], 0)
+            assert await asyncio.to_thread(api.find_route_to_leader) == two.http
 
     run(story())

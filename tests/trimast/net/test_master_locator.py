@@ -8,7 +8,7 @@ import pytest
 
 from tests.harness.clients.fake_master import FakeMaster, run
 from tests.harness.clients.fake_quorum import told
-from trimast.auth.identity_directory import write_masters
+from trimast.auth.identity_directory import write_balancer, write_masters
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import NoLeader
 from trimast.net.master_locator import MasterLocator
@@ -47,3 +47,9 @@ def test_a_frozen_master_is_reported_as_unresponsive() -> None:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         with pytest.raises(NoLeader, match=f"{address} does not respond in time"):
             MasterLocator([address], None, {}).search(0, accepts_follower=False)
+
+
+def test_the_balancer_of_a_login_is_tried_after_the_masters(tmp_path: Path) -> None:
+    write_masters(tmp_path, {"m1": {"grpc": "a:5052", "http": "a:5050"}})
+    write_balancer(tmp_path, "front:443")
+    assert MasterLocator(["a:5050"], tmp_path, {}).addresses == ["a:5050", "front:443"]

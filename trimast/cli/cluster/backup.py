@@ -175,10 +175,10 @@ async def _fetch(masters: Masters, address: str, out: Path, *, any_master: bool)
 
 
 def _choose_master(masters: Masters, *, any_master: bool) -> str:
-    """Return the address of the leader, or of the master with the highest applied index."""
+    """Return an address that leads to the leader, or that of the most recent replica."""
     with cli_errors(), masters.api() as api:
         if not any_master:
-            return api.find_leader()
+            return api.find_route_to_leader()
         reports = api.poll_masters(is_patient=masters.is_patient)
     if not reports:
         raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
@@ -209,7 +209,9 @@ async def _download(
                 async for reply in read_backup(master, identity, any_master=any_master):
                     yield reply
             elif response.status == 307:
-                raise Failed("the leader has changed, so no backup was written; try again")
+                raise Failed(
+                    "the leader has changed or is out of reach, so no backup was written; try again"
+                )
             else:
                 raise error_from_response(response.status, await response.read())
     except aiohttp.ClientError as error:

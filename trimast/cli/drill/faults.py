@@ -20,7 +20,7 @@ from trimast.local.lifecycle import cluster_in, kill_member, start_one
 from trimast.local.processes import launchers_under, send
 from trimast.local.startup import wait_until_serving
 from trimast.model.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
-from trimast.net.errors import DO_NOT_FORWARD, UNKNOWN_EFFECT, NoLeader
+from trimast.net.errors import UNKNOWN_EFFECT, NoLeader
 from trimast.net.http_peer import detail_in
 from trimast.net.responses import DrillState
 
@@ -129,7 +129,7 @@ class LeaderFault:
     async def _request(self, method: str, canary: str, **more: str) -> DrillState:
         """Send a request to the leader. Raises Failed, NoLeader or _NoResponse."""
         masters = self._masters
-        leader = masters.master_at(await asyncio.to_thread(masters.api().find_leader))
+        leader = masters.master_at(await asyncio.to_thread(masters.api().find_route_to_leader))
         query = {"canary": canary, **more}
         if self._fault is not None:
             query[self._fault] = str(self._duration_s)
@@ -138,16 +138,14 @@ class LeaderFault:
         try:
             async with (
                 aiohttp.ClientSession(timeout=timeout) as session,
-                session.request(
-                    method, url, headers=DO_NOT_FORWARD, allow_redirects=False, **leader.options
-                ) as response,
+                session.request(method, url, allow_redirects=False, **leader.options) as response,
             ):
                 body = await response.read()
         except (aiohttp.ClientError, TimeoutError) as error:
             reason = str(error) or "timeout"
             raise _NoResponse(f"the leader at {leader} does not respond: {reason}") from error
         if response.status in {307, 503}:
-            raise _NoResponse("the leader has changed")
+            raise _NoResponse("the leader has changed, or is out of reach")
         if response.status == 400 and "unknown query parameter" in detail_in(body):
             raise Failed(
                 f"the leader at {leader} runs a release without this drill; upgrade all masters "

@@ -19,11 +19,13 @@ from trimast.auth.known_clusters import default_machine_directory, link_master, 
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.model.addresses import (
     address_in,
+    is_host,
     is_loopback,
     is_wildcard,
     join_host_port,
     local_host,
     parse_host,
+    split_host_port,
 )
 from trimast.model.identity import is_name
 from trimast.net.errors import CannotListen, reason_of
@@ -60,6 +62,20 @@ def _parse_host(_context: click.Context, _option: click.Parameter, text: str | N
         raise click.BadParameter(str(error)) from error
 
 
+def parse_master_address(
+    _context: click.Context, _option: click.Parameter, text: str | None
+) -> str | None:
+    """Convert an option of the form HOST[:PORT] to an HTTP address. Raises BadParameter."""
+    if text is None:
+        return None
+    if is_host(text):
+        return join_host_port(text, MASTER_PORTS["http"])
+    try:
+        return join_host_port(*split_host_port(text))
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
 def _check_id(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
     if text is not None and not is_name(text):
         raise click.BadParameter(
@@ -91,6 +107,12 @@ id_option = click.option(
     metavar="ID",
     callback=_check_id,
     help="Id of the new master or agent. It cannot be changed later.  [default: generated]",
+)
+master_option = click.option(
+    "--master",
+    metavar="HOST[:PORT]",
+    callback=parse_master_address,
+    help="Load balancer or master to send the token to.  [default: the masters in the token]",
 )
 start_option = click.option(
     "--start/--no-start", "starts", default=True, help="Start the process.  [default: start]"

@@ -40,6 +40,7 @@ from trimast.cli.machines.directories import (
     directory_option,
     id_option,
     machine,
+    master_option,
     start_option,
 )
 from trimast.cli.machines.promotion import admit_master
@@ -65,6 +66,7 @@ SANDBOX_BYTES_MAX: Final = 10 * 1024**3
 
 @click.command()
 @token_argument
+@master_option
 @id_option
 @address_option
 @bind_option
@@ -79,6 +81,7 @@ SANDBOX_BYTES_MAX: Final = 10 * 1024**3
 )
 def join(
     given: str,
+    master: str | None,
     chosen_id: str | None,
     address: str | None,
     bind: str | None,
@@ -93,6 +96,8 @@ def join(
     The command can be repeated, after a failure or to change the addresses of this machine.
     """
     token = read_token(given)
+    if master is not None:
+        token = replace(token, addresses=(master,))
     if token.kind is IdentityKind.USER:
         raise InvalidUsage("this token is for a user: use trimast login")
     if replaced and (token.kind is not IdentityKind.MASTER or not starts):
@@ -105,7 +110,7 @@ def join(
         here.check_ports(endpoint)
     if is_named_by(token, read_authorities(here.identity)):
         # The masters in the token may have moved or been replaced since.
-        stored = (master["http"] for master in masters_in(here.identity).values())
+        stored = (member["http"] for member in masters_in(here.identity).values())
         token = replace(token, addresses=tuple(dict.fromkeys([*token.addresses, *stored])))
         if token.kind is IdentityKind.MASTER and starts:
             token = _start_for_quorum(here, token, endpoint)

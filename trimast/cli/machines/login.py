@@ -1,14 +1,26 @@
 """`trimast login`: gets a certificate with which this user can access a cluster."""
 
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import click
 
 from trimast.auth.authority import key_to_pem, new_key
-from trimast.auth.enrollment import CannotEnroll, EnrollmentRefused, load_or_create_key, renew
+from trimast.auth.enrollment import (
+    CannotEnroll,
+    Enrolled,
+    EnrollmentRefused,
+    load_or_create_key,
+    renew,
+)
 from trimast.auth.enrollment import join as enroll
-from trimast.auth.identity_directory import read_authorities, trusts_any_of, write_identity
+from trimast.auth.identity_directory import (
+    read_authorities,
+    trusts_any_of,
+    write_balancer,
+    write_identity,
+)
 from trimast.auth.known_clusters import (
     IDENTITY_VARIABLE,
     clusters_directory,
@@ -17,9 +29,8 @@ from trimast.auth.known_clusters import (
 )
 from trimast.auth.own_identity import identity_in
 from trimast.cli.errors import Failed, InvalidUsage, run_async
-from trimast.cli.machines.directories import MASTER_PORTS
+from trimast.cli.machines.directories import master_option, parse_master_address
 from trimast.cli.machines.token_input import STANDARD_INPUT, read_token, token_argument
-from trimast.model.addresses import is_host, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
 
 
@@ -35,32 +46,28 @@ def report_replaced_login(cluster: str, replaced: Path | None) -> None:
 
 @click.command()
 @token_argument
+@master_option
 @click.option(
     "--address",
     metavar="HOST[:PORT]",
+    callback=parse_master_address,
     help="Keep your login, and look for its cluster at this master, as after a restore. "
     "It needs no token.",
 )
-def login(given: str, address: str | None) -> None:
+def login(given: str, master: str | None, address: str | None) -> None:
     """Get a certificate for a cluster, which your commands and frameworks then use.
 
     An administrator creates the token: trimast token user NAME --level developer. It is read from
     standard input or a file. On a terminal, you are prompted for it.
     """
     if address is not None:
-        if given != STANDARD_INPUT:
-            raise InvalidUsage("pass either a token or --address")
-        try:
-            if is_host(address):
-                host = address
-                port = MASTER_PORTS["http"]
-            else:
-                host, port = split_host_port(address)
-        except ValueError as error:
-            raise InvalidUsage(f"--address: {error}") from error
-        _follow_cluster(join_host_port(host, port))
+        if given != STANDARD_INPUT or master is not None:
+            raise InvalidUsage("pass either a token or --address; with a token, use --master")
+        _follow_cluster(address)
         return
     token = read_token(given)
+    if master is not None:
+        token = replace(token, addresses=(master,))
     if token.kind is not IdentityKind.USER:
         raise InvalidUsage("this token is for a machine: use trimast join")
     key = new_key()
@@ -78,7 +85,16 @@ def login(given: str, address: str | None) -> None:
         key_pem=key_to_pem(key),
         masters=enrolled.masters,
     )
+    _remember_balancer(clusters_directory() / identity.cluster, master, enrolled)
     click.echo(f"logged in to {identity.cluster} as {identity.name}")
+
+
+def _remember_balancer(login: Path, address: str | None, enrolled: Enrolled) -> None:
+    """Store the address of this login for later commands, unless it is a master's own."""
+    members = {master["http"] for master in enrolled.masters.values()}
+    if address is None or address in members:
+        address = ""
+    write_balancer(login, address)
 
 
 def _follow_cluster(address: str) -> None:
@@ -103,6 +119,7 @@ def _follow_cluster(address: str) -> None:
             certificate_pem=enrolled.certificate_pem,
             masters=enrolled.masters,
         )
+        _remember_balancer(known.directory, address, enrolled)
         click.echo(f"logged in to {known.name} as {identity_in(enrolled.certificate_pem).name}")
         return
     raise Failed(
