@@ -13,6 +13,8 @@ from pathlib import Path
 from random import Random
 from urllib.request import urlopen
 
+from tests.harness.conditions import eventually
+from trimast.jobs.masters import is_listening
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import free_ports
 from trimast.local.startup import log_of
@@ -57,6 +59,27 @@ def haproxy(service: str, dns_ports: Sequence[int], directory: Path) -> Iterator
     config = adapted(DEPLOY / "haproxy" / "haproxy.cfg", service, dns_ports, port)
     (directory / "haproxy.cfg").write_text(config, encoding="utf-8")
     with running(["haproxy", "-f", "haproxy.cfg"], directory):
+        yield port
+
+
+@contextmanager
+def haproxy_for_masters(addresses: Sequence[str], directory: Path) -> Iterator[int]:
+    """Run HAProxy, which passes TCP connections to these addresses in turn, and yield its port."""
+    directory.mkdir()
+    [port] = free_ports(1, Random())
+    lines = [
+        "listen masters",
+        f"bind 127.0.0.1:{port}",
+        "mode tcp",
+        "balance roundrobin",
+        "maxconn 100",
+        "option redispatch 1",
+        *(f"timeout {side} 60s" for side in ("connect", "client", "server")),
+        *(f"server m{number} {address}" for number, address in enumerate(addresses, start=1)),
+    ]
+    (directory / "haproxy.cfg").write_text("\n".join(lines) + "\n", encoding="utf-8")
+    with running(["haproxy", "-f", "haproxy.cfg"], directory):
+        assert eventually(lambda: is_listening(f"127.0.0.1:{port}"))
         yield port
 
 
