@@ -176,6 +176,14 @@ class Update:
             output = self.runs("job", "logs", name).split()
             assert output == [f"out-{number}" for number in range(COUNT)], (name, output)
 
+    def checks_forwarding(self, follower_id: str) -> None:
+        """Check that this follower returns the leader's response, and not a redirect."""
+        [follower] = (master for master in self.cluster.masters if master.id == follower_id)
+        url = f"http://{follower.http}/v1/agents"
+        with urlopen(url, timeout=10) as response:
+            assert response.url == url, "the request was redirected"
+            assert len(json.load(response)["items"]) == len(AGENTS)
+
     def checks_schedule(self) -> None:
         due = sorted(
             row["submitted_at_ms"] // 60_000
@@ -222,6 +230,7 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         update.replaces("m1", new)
         update.runs("transfer-leader", "--to", "m2")
         update.works("a new master follows an old leader")
+        update.checks_forwarding("m1")
         update.runs("transfer-leader", "--to", "m1")
         update.works("a new master leads old ones")
         update.stops("m3")
