@@ -36,6 +36,22 @@ def test_a_failed_init_can_be_repeated_with_an_address_behind_nat(cluster: Joine
     cluster.run("hold", "list")  # It uses the HTTP port.
 
 
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_second_init_corrects_the_address(cluster: JoinedCluster, is_running: bool) -> None:
+    cluster.set_up("init")
+    cluster.run("submit", "--name", "kept", "--cpus", "0.1", "--", "true")
+    [machine] = cluster.machines
+    if not is_running:
+        cluster.kill(machine)
+    init = ("init", "--dir", str(machine), "--address", "127.77.48.99")
+    assert "has a master already" in cluster.run(*init, "--cluster", "other", code=2)
+    _, for_agents = TOKEN.findall(cluster.run(*init))
+    assert for_agents.endswith("@127.77.48.99:5050")
+    cluster.set_up("join", for_agents)
+    cluster.run("job", "wait", "kept")
+    assert "has a master already" in cluster.run(*init, code=2)
+
+
 def test_a_single_master_moves(cluster: JoinedCluster) -> None:
     for_masters, _ = TOKEN.findall(cluster.set_up("init"))
     cluster.kill(machine := cluster.machines[0])

@@ -331,7 +331,7 @@ def _describe(error: Exception) -> str:
         if is_address and not is_loopback(error.host) and not is_foreign_address(error.host):
             problem += (
                 "; this machine has that address itself. If the master is another machine, run "
-                "`trimast join --address ADDRESS` there, and create a new token"
+                "`trimast init --address ADDRESS` there, and use the new token"
             )
         return problem
     return str(error) or type(error).__name__

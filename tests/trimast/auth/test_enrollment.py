@@ -112,3 +112,14 @@ def test_a_follower_forwards_if_the_leader_is_out_of_reach(tmp_path: Path) -> No
     document = {"certificate": "c", "authorities": "a", "masters": {}}
     masters.respond = lambda: web.json_response(document)
     assert join_with(masters, "blue").certificate_pem == b"c"
+
+
+def test_a_token_with_the_address_of_this_machine_is_explained(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # Loopback stands in for the NAT address that all guests of a hypervisor share.
+    monkeypatch.setattr("trimast.auth.enrollment.is_loopback", lambda _host: False)
+    token = JoinToken(IdentityKind.AGENT, b"", b"", ("127.0.0.1:1",))
+    with pytest.raises(CannotEnroll, match=r"has that address itself.*init --address") as failure:
+        asyncio.run(join(token, new_key()))
+    assert "SSLContext" not in str(failure.value)

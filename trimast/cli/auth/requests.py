@@ -73,7 +73,7 @@ def new_token(
     change_access(masters, "PUT", f"/v1/tokens/{token.digest.hex()}", body)
     # Only now, because the leader may have named other masters meanwhile.
     addresses = tuple(master["http"] for master in masters_in(identity.directory).values())
-    return replace(token, authority=_digest_of_authority(identity), addresses=addresses)
+    return replace(token, authority=digest_of_authority(identity), addresses=addresses)
 
 
 def identity_of(masters: Masters) -> OwnIdentity:
@@ -106,7 +106,7 @@ def read_secret(path: Path) -> bytes:
     return secret
 
 
-def _digest_of_authority(identity: OwnIdentity) -> bytes:
+def digest_of_authority(identity: OwnIdentity) -> bytes:
     """Return the digest of the signing authority, which is the first in the bundle."""
     authority = x509.load_pem_x509_certificate(identity.authorities_pem)
     return key_digest(authority.public_key())[:DIGEST_BYTES]

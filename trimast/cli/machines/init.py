@@ -12,14 +12,26 @@ from typing import Final
 import click
 
 from trimast.auth.bootstrap import bootstrap_identities
-from trimast.auth.identity_directory import CERTIFICATE_FILE, FOUNDING_FILE
-from trimast.auth.known_clusters import clusters_directory, set_login_aside
+from trimast.auth.identity_directory import (
+    CERTIFICATE_FILE,
+    FOUNDING_FILE,
+    masters_in,
+    trusts_any_of,
+)
+from trimast.auth.known_clusters import (
+    clusters_directory,
+    load_identity,
+    save_masters,
+    set_login_aside,
+)
+from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.auth.ca_options import ca_options, load_ca
-from trimast.cli.auth.requests import FIRST_AGENTS, new_token, show_access
+from trimast.cli.auth.requests import FIRST_AGENTS, digest_of_authority, new_token, show_access
 from trimast.cli.cluster.backup import replace_recovery_key
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import (
+    Endpoint,
     Machine,
     address_option,
     bind_option,
@@ -28,6 +40,7 @@ from trimast.cli.machines.directories import (
     id_option,
     machine,
 )
+from trimast.cli.machines.join import join_cluster
 from trimast.cli.machines.login import report_replaced_login
 from trimast.cli.machines.restore import print_next_steps, restore_master, restore_options
 from trimast.cli.machines.startup import start, start_command, stop
@@ -35,6 +48,7 @@ from trimast.cli.machines.token_input import format_token_command
 from trimast.jobs.masters import LOCAL
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind, is_name
+from trimast.model.join_token import JoinToken
 from trimast.process.service_account import acting_as
 
 FIRST_MASTER: Final = "m1"
@@ -63,6 +77,7 @@ def init(
     """Create a cluster with this machine as its first master, and you as its administrator.
 
     It prints the commands with which other machines join, and the recovery key for backups.
+    While this is the only master, repeat it with another --address to correct that. All data stays.
     """
     has_unused_ca = backup and (ca_cert or ca_key)
     has_unused_key = key_file and not backup
@@ -80,8 +95,13 @@ def init(
         raise InvalidUsage(f"the name {LOCAL} is reserved for `trimast up`; choose another one")
     authority = load_ca(cluster, ca_cert, ca_key)
     here = machine(directory, "master")
-    _require_no_master(here)
     endpoint = choose_endpoint(address, bind)
+    if address is not None and backup is None:
+        founder = _find_only_master(here, expected)
+        if founder is not None and _is_elsewhere(here, founder, endpoint):
+            _correct_address(here, founder, endpoint, chosen_id)
+            return
+    _require_no_master(here)
     here.check_ports(endpoint)
     addresses = here.master_addresses(endpoint.advertised)
     replaced = None
@@ -108,13 +128,7 @@ def init(
             )
         here.write_master_settings(cluster, name, endpoint)
         start(here)
-        local = here.master_addresses(endpoint.local)
-        masters = Masters(
-            (addresses["http"],),
-            TIMEOUT_DEFAULT_S,
-            clusters_directory() / cluster,
-            local_http={addresses["http"]: local["http"]},
-        )
+        masters = _masters_at(here, endpoint, clusters_directory() / cluster)
         _wait_until_bootstrapped(masters)
         undo.pop_all()
     if restored is not None:
@@ -128,6 +142,61 @@ def init(
     _print_joins(masters)
     click.echo()
     replace_recovery_key(masters)
+
+
+def _masters_at(here: Machine, endpoint: Endpoint, identity: Path) -> Masters:
+    advertised = here.master_addresses(endpoint.advertised)["http"]
+    local = here.master_addresses(endpoint.local)["http"]
+    return Masters((advertised,), TIMEOUT_DEFAULT_S, identity, local_http={advertised: local})
+
+
+def _find_only_master(here: Machine, cluster: str | None) -> OwnIdentity | None:
+    """Return the identity of this machine's master, if it alone forms this cluster."""
+    is_founded = here.settings.exists() and not (here.identity / FOUNDING_FILE).exists()
+    if not is_founded or not here.has_data():
+        return None
+    master = load_identity(here.identity)
+    if master is None or cluster not in {None, master.identity.cluster}:
+        return None
+    if set(masters_in(here.identity)) != {master.identity.name}:
+        return None
+    return master
+
+
+def _find_administrator(master: OwnIdentity) -> Path:
+    """Return this user's login for the master's cluster, or else the master's own identity."""
+    login = clusters_directory() / master.identity.cluster
+    if trusts_any_of(login, master.authorities_pem):
+        return login
+    return master.directory
+
+
+def _is_elsewhere(here: Machine, master: OwnIdentity, endpoint: Endpoint) -> bool:
+    """Return whether the master has another address, or a correction was interrupted."""
+    wanted = here.master_addresses(endpoint.advertised)["http"]
+    return any(
+        addresses["http"] != wanted
+        for directory in (here.identity, _find_administrator(master))
+        for addresses in masters_in(directory).values()
+    )
+
+
+def _correct_address(
+    here: Machine, master: OwnIdentity, endpoint: Endpoint, chosen_id: str | None
+) -> None:
+    """Move the only master of a cluster, and print tokens that have its new address."""
+    # A master that moves proves who it is with its key, so the token needs no secret.
+    token = JoinToken(IdentityKind.MASTER, digest_of_authority(master), b"", ())
+    join_cluster(here, token, endpoint, chosen_id=chosen_id)
+    name = master.identity.name
+    administrator = _find_administrator(master)
+    save_masters(administrator, {name: here.master_addresses(endpoint.advertised)})
+    click.echo(
+        f"Moved master {name} to {endpoint.advertised}. The data, the authority and the recovery "
+        "key are unchanged.\nAgents must join again, and other users must run: trimast login "
+        f"--address {endpoint.advertised}"
+    )
+    _print_joins(_masters_at(here, endpoint, administrator))
 
 
 def _require_no_master(here: Machine) -> None:

@@ -106,6 +106,19 @@ def join(
         )
     here = machine(directory, token.kind)
     endpoint = _endpoint(here, token, address, bind)
+    join_cluster(here, token, endpoint, chosen_id=chosen_id, starts=starts, replaced=replaced)
+
+
+def join_cluster(
+    here: Machine,
+    token: JoinToken,
+    endpoint: Endpoint,
+    *,
+    chosen_id: str | None = None,
+    starts: bool = True,
+    replaced: str = "",
+) -> None:
+    """Enroll and start this machine, or move it to the endpoint. Raises Failed or InvalidUsage."""
     if not is_running(here):
         here.check_ports(endpoint)
     if is_named_by(token, read_authorities(here.identity)):
