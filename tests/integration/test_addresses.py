@@ -52,6 +52,15 @@ def test_a_second_init_corrects_the_address(cluster: JoinedCluster, is_running: 
     assert "has a master already" in cluster.run(*init, code=2)
 
 
+def test_an_agent_is_not_mistaken_for_a_master_that_needs_a_login(cluster: JoinedCluster) -> None:
+    _, for_agents = TOKEN.findall(cluster.set_up("init"))
+    cluster.set_up("join", for_agents)
+    master, agent = map(cluster.address, cluster.machines)
+    error = cluster.run("jobs", "--master", f"{agent}:5051", code=2)
+    assert f"not a master; its masters are at {master}:5050" in error
+    assert "login" not in error
+
+
 def test_a_single_master_moves(cluster: JoinedCluster) -> None:
     for_masters, _ = TOKEN.findall(cluster.set_up("init"))
     cluster.kill(machine := cluster.machines[0])

@@ -3,7 +3,6 @@
 import os
 import socket
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -106,14 +105,41 @@ def _find_login_trusting(addresses: tuple[str, ...]) -> Path | None:
     """Return the login whose authority has certified a master at one of these addresses.
 
     The master may be newer than the login, or be reached through a load balancer.
-    """
-    for cluster in known_clusters():
-        from trimast.auth.client_context import ClientCertificate  # `ssl` is slow to import.
 
+    Raises:
+        ClusterNotChosen: There is no such master, but an agent of a known cluster.
+    """
+    mistake = None
+    for cluster in known_clusters():
         for address in addresses:
-            master = HttpPeer(address, ClientCertificate(cluster.directory), IdentityKind.MASTER)
-            with suppress(OSError, ValueError), master.connect(PROBE_TIMEOUT_S):
+            kind = _identify_server(address, cluster.directory)
+            if kind is IdentityKind.MASTER:
                 return cluster.directory
+            if kind is IdentityKind.AGENT:
+                masters = ",".join(_from_known(cluster).masters)
+                mistake = (
+                    f"{address} is an agent of the cluster {cluster.name}, not a master; "
+                    f"its masters are at {masters}"
+                )
+    if mistake is not None:
+        raise ClusterNotChosen(mistake)
+    return None
+
+
+def _identify_server(address: str, login: Path) -> IdentityKind | None:
+    """Return as what the login's authority has certified the server, or None."""
+    from ssl import SSLCertVerificationError  # `ssl` is slow to import.
+
+    from trimast.auth.client_context import ClientCertificate
+
+    for kind in (IdentityKind.MASTER, IdentityKind.AGENT):
+        try:
+            HttpPeer(address, ClientCertificate(login), kind).connect(PROBE_TIMEOUT_S).close()
+        except SSLCertVerificationError:
+            continue
+        except (OSError, ValueError):
+            return None
+        return kind
     return None
 
 

@@ -47,6 +47,7 @@ OUTAGE_RETRY_S: Final = 0.25
 PATIENCE_MAX_S: Final = 8.0
 """The longest time that a search gives to one response of an overloaded master."""
 RENEWAL_CHECK_S: Final = 3_600.0
+_PORT_HINT: Final = "by default, masters have port 5050, and agents 5051"
 
 
 @dataclass(slots=True)
@@ -210,7 +211,7 @@ class MasterLocator:
         self._rejecting.add(address)
         reason = str(error)
         if self.identity is None:
-            reason = "if the cluster has certificates, run `trimast login`"
+            reason = f"{_PORT_HINT}; if the cluster has certificates, run `trimast login`"
         self._outcomes[address] = f"rejects the connection ({reason})"
 
     # Requests to all masters
@@ -432,7 +433,7 @@ def _choose_master(reports: Mapping[str, Any], *, accepts_follower: bool) -> str
 def _describe_response(response: HttpResponse) -> str:
     report = _parse_report(response)
     if report is None:
-        return f"does not respond like a master (HTTP status {response.status})"
+        return f"does not respond like a master (HTTP status {response.status}; {_PORT_HINT})"
     known = f"{report['leader']} to lead" if report["leader"] else "no leader"
     return f"is {report['id']} and knows {known} (term {report['term']})"
 
