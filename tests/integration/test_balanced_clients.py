@@ -15,6 +15,7 @@ from tests.harness.programs.load_balancers import haproxy_for_masters
 
 pytestmark = [
     pytest.mark.long,
+    pytest.mark.timeout(300),
     pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root"),
 ]
 needs_haproxy = pytest.mark.skipif(shutil.which("haproxy") is None, reason="needs HAProxy")
@@ -73,7 +74,8 @@ def test_two_users_work_through_a_balancer_during_a_failover(
         cluster.let_expire(cluster.directory / "users" / "ann" / "prod")
         cluster.run("job", "cancel", "sleeper", user="ann")
 
-    with behind_firewall([("127.0.0.1", port)]) as inside:
+    agent = (cluster.address(cluster.machines[-1]), 5051)  # It serves the output of tasks.
+    with behind_firewall([("127.0.0.1", port), agent]) as inside:
         inside.submit(work).result()
 
 
