@@ -1,6 +1,7 @@
 """The proxy does not send every master a request that may crash them, and it hides no loss."""
 
 import asyncio
+import json
 import socket
 from pathlib import Path
 
@@ -170,5 +171,17 @@ def test_a_link_from_an_old_master_fails_with_the_remedy(tmp_path: Path) -> None
         result = await asyncio.to_thread(CliRunner().invoke, open_web, arguments)
         await server.stop()
         assert "upgrade all masters" in result.output
+
+    asyncio.run(main())
+
+
+def test_the_web_ui_connects_to_the_proxy_but_shows_the_address_of_the_master() -> None:
+    async def main() -> None:
+        real = "192.0.2.1:5050"
+        forwarder = Forwarder(Masters((real,), 1.0), [real], {real: "127.0.0.1:8000"})
+        message = json.dumps({"type": "masters", "masters": [{"http": real}]})
+        rewritten = json.loads(forwarder._rewrite_message(message))
+        await forwarder.close()
+        assert rewritten["masters"] == [{"http": "127.0.0.1:8000", "advertised": real}]
 
     asyncio.run(main())
