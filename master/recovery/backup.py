@@ -100,24 +100,42 @@ def open_backup(
     """
     with ExitStack() as stack:
         try:
-            path = Path(location)
             if is_in_store(location):
-                copy = stack.enter_context(open(memfd_create("download"), "wb"))
-                location = download_backup(location, cluster, copy)
-                click.echo(f"downloaded {location}", err=True)
-                path = Path(f"/proc/self/fd/{copy.fileno()}")
-            file = BackupFile(path, name=location)
-            is_age = is_encrypted(path)
-            if is_age:
-                plaintext = stack.enter_context(open(memfd_create("backup"), "wb"))
-                decrypt(path, key_file, plaintext, name=location)
-                file = BackupFile(Path(f"/proc/self/fd/{plaintext.fileno()}"), name=location)
-            backup = _verify(location, file, is_age=is_age, size_bytes=path.stat().st_size)
+                backup = _open_stored(stack, location, key_file, cluster)
+            else:
+                backup = _open_file(stack, Path(location), key_file, name=location)
         except OSError as error:
             raise Failed(f"{location} cannot be read: {error.strerror}") from error
         except BackupRefused as error:
             raise Failed(str(error)) from error
         yield backup
+
+
+def _open_stored(stack: ExitStack, url: str, key_file: str, cluster: str | None) -> VerifiedBackup:
+    copy = stack.enter_context(open(memfd_create("download"), "wb"))  # noqa: SIM115
+    download = download_backup(url, cluster, copy)
+    click.echo(f"downloaded {download.url}", err=True)
+    path = Path(f"/proc/self/fd/{copy.fileno()}")
+    try:
+        backup = _open_file(stack, path, key_file, name=download.url)
+    except BackupRefused as error:
+        if not download.alternatives:
+            raise
+        # The key may be that of another cluster with the same name.
+        others = ", ".join(download.alternatives.values())
+        raise BackupRefused(f"{error}; the newest backups of other masters: {others}") from error
+    download.check_unambiguous(backup.info.header)
+    return backup
+
+
+def _open_file(stack: ExitStack, path: Path, key_file: str, *, name: str) -> VerifiedBackup:
+    file = BackupFile(path, name=name)
+    is_age = is_encrypted(path)
+    if is_age:
+        plaintext = stack.enter_context(open(memfd_create("backup"), "wb"))  # noqa: SIM115
+        decrypt(path, key_file, plaintext, name=name)
+        file = BackupFile(Path(f"/proc/self/fd/{plaintext.fileno()}"), name=name)
+    return _verify(name, file, is_age=is_age, size_bytes=path.stat().st_size)
 
 
 def _verify(location: str, file: BackupFile, *, is_age: bool, size_bytes: int) -> VerifiedBackup:

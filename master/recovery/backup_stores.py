@@ -6,7 +6,7 @@ that use a store block. See docs/decisions/0093-backups-in-stores.md.
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from operator import attrgetter
@@ -49,6 +49,30 @@ class _BackupName:
     made_at: str
     index: int
     disk: str
+
+
+@dataclass(frozen=True, slots=True)
+class Download:
+    """A backup that was read from a store.
+
+    Attributes:
+        alternatives: The URL of the newest backup of each other disk with this cluster name, by
+            its short id. It is empty if the user has named the backup.
+    """
+
+    url: str
+    alternatives: Mapping[str, str]
+
+    def check_unambiguous(self, header: BackupHeader) -> None:
+        """Raise BackupRefused if the store has backups of masters that this one does not know."""
+        disks = _disks_of(header).values()
+        foreign = [url for disk, url in self.alternatives.items() if disk not in disks]
+        if foreign:
+            raise BackupRefused(
+                "the store has backups of different sets of masters: two clusters are called "
+                f"{header.cluster_id}, or it was restored, or masters were replaced; name one "
+                f"(the first has the highest log index): {', '.join([self.url, *foreign])}"
+            )
 
 
 class BackupDirectory:
@@ -147,8 +171,8 @@ def upload_backup(path: Path, url: str, header: BackupHeader, *, kept: int) -> s
     return f"{url}/{path.name}"
 
 
-def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> str:
-    """Write a stored backup to `copy`, and return its URL.
+def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> Download:
+    """Write a stored backup to `copy`.
 
     Args:
         url: That of a backup, or of a store for its newest backup.
@@ -161,21 +185,27 @@ def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> str:
         store_url = normalize_store(url)
     except ValueError as error:
         raise BackupRefused(str(error)) from error
+    alternatives: dict[str, str] = {}
     try:
         parent, _, key = store_url.rpartition("/")
         is_bucket_name = parent.endswith(":/")
         if key.endswith(_SUFFIX) and not is_bucket_name:
             store_url = parent
         else:
-            key = _find_newest(store_url, cluster)
+            names = _list_backups(store_url, cluster)
+            newest = _choose_newest(store_url, names)
+            key = newest.key
+            for name in sorted(names, key=_LOG_ORDER):
+                if name.disk not in {"", newest.disk}:
+                    alternatives[name.disk] = f"{store_url}/{name.key}"
         copy.writelines(_open_store(store_url).read(key))
         copy.flush()
     except (StoreError, OSError) as error:
         raise BackupRefused(f"{url} cannot be read: {error}") from error
-    return f"{store_url}/{key}"
+    return Download(f"{store_url}/{key}", alternatives)
 
 
-def _find_newest(url: str, wanted: str | None) -> str:
+def _list_backups(url: str, wanted: str | None) -> list[_BackupName]:
     clusters: dict[str, list[_BackupName]] = {}
     for key in sorted(_open_store(url).list_keys()):
         if name := _parse_name(key):
@@ -188,11 +218,11 @@ def _find_newest(url: str, wanted: str | None) -> str:
         newest = (max(names, key=_LOG_ORDER) for names in clusters.values())
         choices = ", ".join(f"{url}/{backup.key}" for backup in newest)
         raise BackupRefused(f"{url} has backups of {', '.join(clusters)}; name one: {choices}")
-    return _choose_newest(url, clusters[wanted])
+    return clusters[wanted]
 
 
-def _choose_newest(url: str, names: list[_BackupName]) -> str:
-    """Return the key with the highest index, or raise BackupRefused if another may be newer."""
+def _choose_newest(url: str, names: list[_BackupName]) -> _BackupName:
+    """Return the one with the highest index, or raise BackupRefused if another may be newer."""
     newest = max(names, key=_LOG_ORDER)
     now = datetime.now(UTC).strftime(_TIME_FORMAT)
     # Another disk may belong to another cluster, whose indexes cannot be compared with these.
@@ -206,7 +236,7 @@ def _choose_newest(url: str, names: list[_BackupName]) -> str:
             f"the latest backup in {url} does not have the highest log index, so a clock was wrong "
             f"or two clusters have this name; name one: {url}/{newest.key}, {url}/{max(rivals)}"
         )
-    return newest.key
+    return newest
 
 
 def _parse_name(key: str) -> _BackupName | None:

@@ -201,6 +201,29 @@ def test_a_cluster_is_restored_from_a_bucket(
     assert "alice" in cluster.run("access", user="new")
 
 
+@pytest.mark.long
+def test_a_store_with_two_clusters_of_one_name_is_ambiguous(cluster: JoinedCluster) -> None:
+    store = cluster.directory / "store"
+    store.mkdir()
+    key_files = []
+    for user in ("ann", "bob"):
+        machine = cluster.directory / user
+        cluster.machines.append(machine)
+        where = ("--dir", str(machine), "--address", cluster.address(machine))
+        printed = cluster.run("init", "--cluster", "prod", *where, user=user)
+        key_files.append(machine / "key")
+        key_files[-1].write_text(RECOVERY_KEY.findall(printed)[0])
+        backups = machine / "master/backups"
+        assert eventually(lambda: any(backups.glob("*.backup")))  # noqa: B023
+        shutil.copy(min(backups.glob("*.backup")), store)
+
+    for key_file in key_files:
+        error = cluster.run(
+            "backup", "--check", f"file://{store}", "--key-file", str(key_file), code=1
+        )
+        assert all(f"file://{backup}" in error for backup in store.iterdir())
+
+
 def test_a_rotation_is_followed_by_a_backup(cluster: JoinedCluster) -> None:
     cluster.set_up("init", "--cluster", "prod")
     directory = cluster.machines[0] / "master/backups"

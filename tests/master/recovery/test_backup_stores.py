@@ -14,7 +14,7 @@ NEWEST = "prod-20200102T000000Z.10.aa.backup"
 def choose_beside(store: Path, other: str) -> str:
     (store / NEWEST).touch()
     (store / f"prod-{other}.backup").touch()
-    return download_backup(f"file://{store}", None, BytesIO())
+    return download_backup(f"file://{store}", None, BytesIO()).url
 
 
 @pytest.mark.parametrize(
