@@ -253,6 +253,9 @@ class Bucket:
         endpoints = (value for key, value in os.environ.items() if self._is_endpoint(key))
         if any(endpoint.startswith("http://") for endpoint in endpoints):
             options["allow_http"] = True
+            if os.environ.get("http_proxy") or os.environ.get("HTTP_PROXY"):
+                # Some proxies serve one request per connection, so a second one would time out.
+                options["pool_max_idle_per_host"] = "0"
         with self._translate_errors(""):
             self._store = from_url(
                 f"{self._scheme}://{name}", client_options=options, retry_config=_RETRIES
