@@ -122,6 +122,7 @@ class Machine:
         self.name = name
         self.address = network.allocate_address()
         self.installation = network.installation
+        self.environment: dict[str, str] = {}
         self._network = network
         self._disk = shlex.quote(str(network.directory / name))
         self._namespaces: _Namespaces | None = None
@@ -175,6 +176,7 @@ class Machine:
                 "PATH": f"{self.installation}/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                 "LANG": "C.UTF-8",
                 **self._network.clocks.environment(self.name),
+                **self.environment,
             },
             stdin=subprocess.DEVNULL,
             capture_output=True,
