@@ -1,9 +1,9 @@
-"""Passes requests of the HTTP API from a follower to the leader; see decision 94."""
+"""Passes requests of the HTTP API to the leader or to a named master; see decision 94."""
 
 import asyncio
 import os
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Final
 
 import aiohttp
@@ -23,6 +23,7 @@ CONNECT_TIMEOUT_S: Final = 2.0
 LEADER_POLL_S: Final = 0.25
 DEPOSED_GRACE_S: Final = 2.0
 """How long a former leader may still respond, as it does to a request for a transfer."""
+ADDRESSEE_TIMEOUT_S: Final = 5.0
 IN_PROGRESS_MAX: Final = 500
 _HOP_BY_HOP_HEADERS: Final = frozenset({"connection", "keep-alive", "transfer-encoding"})
 
@@ -36,7 +37,7 @@ class _ResponseLost(Exception):
 
 
 class RequestForwarder:
-    """Responds to the requests that need the leader while another master leads."""
+    """Responds to the requests that need another master, which is usually the leader."""
 
     def __init__(self, leader_check: LeaderCheck) -> None:
         self._leader_check = leader_check
@@ -53,7 +54,34 @@ class RequestForwarder:
             return _try_again("no master leads", ErrorCode.NO_LEADER)
         leader = directory.master_at(addresses.http)
         if _wants_redirect(request) or _would_change_user(leader):
-            return web.Response(status=307, headers={"Location": str(leader.url(request.raw_path))})
+            return _redirect(request, leader)
+        deadline = self._while_leading(leader_id)
+        return await self._forward(request, body, leader, deadline, is_read=is_read)
+
+    async def read_from(self, master_id: str, request: web.Request) -> web.StreamResponse:
+        """Return the response of another master, which a user behind a balancer cannot choose."""
+        directory = self._leader_check.directory
+        addresses = directory.find(master_id)
+        if addresses is None:
+            return json_error(404, f"no master has the id {master_id!r:.80}; see /v1/masters")
+        master = directory.master_at(addresses.http)
+        if _wants_redirect(request) or _would_change_user(master):
+            return _redirect(request, master)
+        deadline = asyncio.timeout(ADDRESSEE_TIMEOUT_S)
+        response = await self._forward(request, b"", master, deadline, is_read=True)
+        if response.status == 503 and not response.prepared:
+            return json_error(503, f"{master_id} does not respond to {directory.own_id}")
+        return response
+
+    async def _forward(
+        self,
+        request: web.Request,
+        body: bytes,
+        master: HttpPeer,
+        deadline: AbstractAsyncContextManager[object],
+        *,
+        is_read: bool,
+    ) -> web.StreamResponse:
         user = current_user()
         if not self._slots.has_room(user):
             return _try_again("too many requests wait for the leader", ErrorCode.OVERLOADED)
@@ -61,8 +89,8 @@ class RequestForwarder:
         response = web.StreamResponse()
         self._slots.acquire_nowait(user)
         try:
-            async with self._while_leading(leader_id):
-                await _relay(request, body, leader, response)
+            async with deadline:
+                await _relay(request, body, master, response)
         except _NotHandled as reason:
             return _try_again(str(reason), ErrorCode.NO_LEADER)
         except (_ResponseLost, aiohttp.ClientError, TimeoutError):
@@ -95,6 +123,10 @@ class RequestForwarder:
                 yield
             finally:
                 timer.cancel()
+
+
+def _redirect(request: web.Request, master: HttpPeer) -> web.Response:
+    return web.Response(status=307, headers={"Location": str(master.url(request.raw_path))})
 
 
 def _wants_redirect(request: web.Request) -> bool:

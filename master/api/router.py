@@ -40,7 +40,7 @@ from trimast.master.server.operator_requests import LeadershipLost, OperatorRequ
 from trimast.model.access import Verb
 from trimast.model.encodable import is_encodable
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.net.errors import INDEX_HEADER, ErrorCode
+from trimast.net.errors import ADDRESSEE_HEADER, INDEX_HEADER, ErrorCode
 from trimast.net.http_server import BODIES, BodyRefused, json_error
 from trimast.net.large_input import read_input
 from trimast.process.fair_slots import FairSlots
@@ -115,6 +115,12 @@ class Route:
     content_type: str
     body_type: str
     handler: Callable[..., Awaitable[Any]]
+
+    @cached_property
+    def has_addressee(self) -> bool:
+        """Whether the caller may name the master that responds."""
+        is_document = self.method == "GET" and not self.content_type
+        return self.is_local and is_document and self.permission is not None
 
     @cached_property
     def types(self) -> Mapping[str, Any]:
@@ -255,6 +261,9 @@ class Router:
 
     def _bind(self, owner: object, declared: Route) -> Callable[[web.Request], Awaitable[Any]]:
         async def handle(request: web.Request) -> web.StreamResponse:
+            addressee = request.headers.get(ADDRESSEE_HEADER) if declared.has_addressee else None
+            if addressee and addressee != self._leader_check.directory.own_id:
+                return await self._forwarder.read_from(addressee, request)
             data = b""
             try:
                 if "body" in declared.types:

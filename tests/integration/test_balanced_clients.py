@@ -1,16 +1,19 @@
 """The command line and the SDK reach only a load balancer or a follower, with certificates."""
 
+import json
 import os
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
 from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.firewall import behind_firewall
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from tests.harness.programs.load_balancers import haproxy_for_masters
 
 pytestmark = [
@@ -88,6 +91,29 @@ def test_an_administrator_works_through_a_balancer(cluster: JoinedCluster, port:
 
     agent = (cluster.address(cluster.machines[-1]), 5051)
     with behind_firewall([("127.0.0.1", port), agent]) as inside:
+        inside.submit(work).result()
+
+
+@needs_haproxy
+def test_the_cluster_is_observed_through_a_balancer(cluster: JoinedCluster, port: int) -> None:
+    leader = cluster.leader()
+
+    def list_states() -> list[str]:
+        return sorted(row["state"] for row in json.loads(cluster.run("masters", "--json")))
+
+    def work() -> None:
+        cluster.run("login", "--address", f"127.0.0.1:{port}")
+        assert "3 of 3 masters healthy" in cluster.run("status")
+        assert list_states() == ["following", "following", "leading"]
+        assert "agent" in cluster.run("events", "--no-follow")
+        with cluster.proxy() as url:
+            for _ in range(3):
+                with urlopen(f"{url}/v1/masters") as response:
+                    assert len(json.load(response)["members"]) == 3
+        cluster.kill(leader)
+        assert eventually(lambda: list_states() == ["following", "leading", "unreachable"])
+
+    with behind_firewall([("127.0.0.1", port)]) as inside:
         inside.submit(work).result()
 
 

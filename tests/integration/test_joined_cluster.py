@@ -341,15 +341,8 @@ def test_the_owner_of_a_master_can_create_a_new_administrator(cluster: JoinedClu
 
 @pytest.fixture
 def proxy(cluster: JoinedCluster) -> Iterator[str]:
-    """Its URL."""
-    with cluster.begin("proxy", "--port", "0") as process:
-        try:
-            assert process.stderr is not None
-            served = re.search(r"at (http://\S+);", process.stderr.readline())
-            assert served is not None
-            yield served[1]
-        finally:
-            process.terminate()
+    with cluster.proxy() as url:
+        yield url
 
 
 async def first_news(url: str) -> str:

@@ -15,6 +15,7 @@ from aiohttp import web
 from trimast.auth.http_guard import restrict_to_local_users
 from trimast.auth.local_users import LocalUsers
 from trimast.cli.cluster.masters import master_rows
+from trimast.cli.cluster.reports import find_required_balancer
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors, run_async
 from trimast.mesos.proxy.driver_api import DriverApi, serve_zookeeper
@@ -128,8 +129,13 @@ async def _serve(
     """Serve one port for any available master, and one port per master for the web UI."""
     known = await _addresses(masters)
     local_addresses: dict[str, str] = {}
-    forwarders = [Forwarder(masters, known, local_addresses)]
-    forwarders += [Forwarder(masters, [address], local_addresses) for address in known]
+    if balancer := await asyncio.to_thread(find_required_balancer, masters):
+        direct = []
+        forwarders = [Forwarder(masters, [balancer], local_addresses, is_balanced=True)]
+    else:
+        direct = list(known)
+        forwarders = [Forwarder(masters, known, local_addresses)]
+    forwarders += [Forwarder(masters, [address], local_addresses) for address in direct]
     servers = []
     for number, forwarder in enumerate(forwarders):
         # With port 0, the kernel chooses a free port for every server.
@@ -141,9 +147,9 @@ async def _serve(
         for server in servers:
             await server.start()
         served = [join_host_port(local_host(host), server.port) for server in servers]
-        local_addresses |= zip(["", *known], served, strict=True)
+        local_addresses |= zip(["", *direct], served, strict=True)
         url = f"http://{served[0]}"
-        click.echo(f"serving {', '.join(known)} at {url}; stop with Ctrl-C", err=True)
+        click.echo(f"serving {balancer or ', '.join(known)} at {url}; stop with Ctrl-C", err=True)
         if zookeeper_port is not None:
             detection = await serve_zookeeper(host, servers[0].port, zookeeper_port)
         if opens:
@@ -213,11 +219,18 @@ class Forwarder:
         addresses: The HTTP addresses of the masters.
         local_addresses: The local address for each master. The web UI gets these instead of the
             real ones, which it could not use.
+        is_balanced: The address is that of a load balancer, so followers must not redirect.
     """
 
     def __init__(
-        self, masters: Masters, addresses: Sequence[str], local_addresses: Mapping[str, str]
+        self,
+        masters: Masters,
+        addresses: Sequence[str],
+        local_addresses: Mapping[str, str],
+        *,
+        is_balanced: bool = False,
     ) -> None:
+        self._is_balanced = is_balanced
         self._masters = masters
         self._addresses = addresses
         self._local_of = local_addresses
@@ -324,7 +337,8 @@ class Forwarder:
         self, request: web.Request, master: HttpPeer, body: bytes
     ) -> aiohttp.ClientResponse:
         headers = _without(request.headers, _HOP_BY_HOP_HEADERS)
-        headers.update(DO_NOT_FORWARD)
+        if not self._is_balanced:
+            headers.update(DO_NOT_FORWARD)
         sent: list[str] = []
         try:
             pending = self._session.request(

@@ -45,6 +45,8 @@ INDEX_HEADER: Final = "Trimast-Index"
 FORWARD_HEADER: Final = "Trimast-Forward"
 DO_NOT_FORWARD: Final = {FORWARD_HEADER: "no"}
 """The request header with which a follower redirects to the leader, instead of forwarding."""
+ADDRESSEE_HEADER: Final = "Trimast-Master"
+"""The request header with the id of the master whose own state is wanted, whichever receives it."""
 
 
 class ErrorCode(StrEnum):

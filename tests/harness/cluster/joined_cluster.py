@@ -11,7 +11,8 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -61,6 +62,18 @@ class JoinedCluster:
 
     def address(self, machine: Path) -> str:
         return f"{NETWORK}.{self.machines.index(machine) + 1}"
+
+    @contextmanager
+    def proxy(self) -> Iterator[str]:
+        """Run `trimast proxy`, and yield its URL."""
+        with self.begin("proxy", "--port", "0") as process:
+            try:
+                assert process.stderr is not None
+                served = re.search(r"at (http://\S+);", process.stderr.readline())
+                assert served is not None
+                yield served[1]
+            finally:
+                process.terminate()
 
     def run(
         self, *arguments: str, user: str = "admin", code: int = 0, identity: Path | None = None

@@ -13,7 +13,8 @@ from typing import Any, Final
 import click
 
 from trimast.auth.identity_directory import write_private
-from trimast.cli.cluster.status import diagnosis_to_json, examine, fetch
+from trimast.cli.cluster.reports import fetch
+from trimast.cli.cluster.status import diagnosis_to_json, examine
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.machines.directories import machine

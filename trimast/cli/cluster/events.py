@@ -9,7 +9,6 @@ from typing import Any, Final
 import aiohttp
 import click
 
-from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, run_async
 from trimast.model.strings import printable
@@ -131,6 +130,6 @@ async def _batches(
 
 
 async def _addresses(masters: Masters) -> list[str]:
-    """Return the HTTP addresses of the reachable masters."""
-    rows = await asyncio.to_thread(master_rows, masters)
-    return [row["http"] for row in rows if row["state"] != "unreachable" and row["http"]]
+    """Return the HTTP addresses that respond, which may be those of load balancers."""
+    reports = await asyncio.to_thread(masters.api().poll_masters, is_patient=masters.is_patient)
+    return sorted(reports, key=lambda address: reports[address]["id"])

@@ -8,6 +8,7 @@ import msgspec
 
 from trimast.auth.identity_directory import masters_in
 from trimast.cli.cluster.diagnosis import judge_masters
+from trimast.cli.cluster.reports import collect_reports
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import LeaderMissing, cli_errors
 from trimast.cli.output import Row, json_option, print_rows
@@ -55,7 +56,7 @@ def masters(target: Target, as_json: bool) -> None:
 
 def master_rows(masters: Masters) -> list[Row]:
     """Return rows sorted by id, unreachable masters last. An unknown id shows as the address."""
-    reports = masters.api().poll_masters(is_patient=masters.is_patient)
+    reports = collect_reports(masters).statuses
     members: Mapping[str, MemberHealth | dict[str, str]]
     if reports:
         newest = max(
@@ -71,13 +72,12 @@ def master_rows(masters: Masters) -> list[Row]:
         directory = masters.certificate_directory()
         stored = {} if directory is None else masters_in(directory)
         members = stored or {address: {"grpc": "", "http": ""} for address in masters.addresses}
-    by_id = {report["id"]: report for report in reports.values()}
-    for name, report in by_id.items():  # A master that waits to be added is not a member yet.
+    for name, report in reports.items():  # A master that waits to be added is not a member yet.
         reporter = {member["id"]: member for member in report["members"] if member["id"] == name}
         members = {**reporter, **members}
-    rows = {name: _row(name, member, by_id.get(name)) for name, member in members.items()}
-    if by_id:
-        for verdict in judge_masters(msgspec.convert(by_id, dict[str, MasterStatus])):
+    rows = {name: _row(name, member, reports.get(name)) for name, member in members.items()}
+    if reports:
+        for verdict in judge_masters(msgspec.convert(reports, dict[str, MasterStatus])):
             row = rows[verdict.id]
             disk = _DISK_STATES.get(verdict.impairment, row["disk"])
             rows[verdict.id] = {**row, "disk": disk, "problem": verdict.error or None}

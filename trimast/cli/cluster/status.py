@@ -3,12 +3,13 @@
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
-from typing import Any, Final
+from typing import Any
 
 import click
 import msgspec
 
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
+from trimast.cli.cluster.reports import collect_reports, fetch
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors
 from trimast.cli.output import json_option
@@ -22,11 +23,8 @@ from trimast.model.status import (
 )
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_duration
-from trimast.net.errors import ClusterError, error_from_response
-from trimast.net.http_peer import HttpPeer
+from trimast.net.errors import ClusterError
 from trimast.process.clock import wall_ms
-
-RESPONSE_TIMEOUT_S: Final = 5.0
 
 
 @click.command()
@@ -64,10 +62,10 @@ def status(job: str | None, target: Target, as_json: bool) -> int:
 def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
     """Ask all masters for their reports. Raises Failed if none of them sends one."""
     with cli_errors():
-        documents = masters.api().poll_masters(is_patient=masters.is_patient)
+        collected = collect_reports(masters)
     now_ms = wall_ms()
-    by_address = msgspec.convert(documents, dict[str, MasterStatus])
-    if not by_address:
+    reports = msgspec.convert(collected.statuses, dict[str, MasterStatus])
+    if not reports:
         remedy = ""
         if masters.directory is not None:
             remedy = ". Run `trimast revive`"
@@ -75,11 +73,10 @@ def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
             remedy = ". Run `trimast start` on their machines, or `trimast init --restore FILE` if "
             remedy += "their disks are lost"
         raise LeaderMissing(f"no master responds at {', '.join(masters.addresses)}{remedy}")
-    reports = {report.id: report for report in by_address.values()}
     best = best_informed(reports)
-    address = next(address for address, report in by_address.items() if report is best)
+    peer = masters.master_at(collected.addresses[best.id])
     try:
-        body = fetch(masters.master_at(address), CLUSTER_STATUS_PATH, masters.response_timeout_s)
+        body = fetch(peer, CLUSTER_STATUS_PATH, masters.response_timeout_s, best.id)
         summary = msgspec.json.decode(body, type=ClusterSummary)
     except (ClusterError, msgspec.DecodeError):
         summary = None
@@ -87,19 +84,6 @@ def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
         failing = [job.without_message() for job in summary.jobs.failing]
         summary = replace(summary, jobs=replace(summary.jobs, failing=failing))
     return diagnose(reports, summary, now_ms, is_local=masters.directory is not None)
-
-
-def fetch(peer: HttpPeer, path: str, timeout_s: float) -> bytes:
-    """Return the body of one master's or agent's response to a GET, or raise ClusterError."""
-    timeout_s = min(timeout_s, RESPONSE_TIMEOUT_S)
-    try:
-        with peer.connect(timeout_s) as connection:
-            response = connection.ask("GET", path, timeout_s=timeout_s)
-    except (OSError, ValueError) as error:
-        raise ClusterError(f"{peer} does not respond: {error}") from error
-    if response.status != 200:
-        raise error_from_response(response.status, response.body)
-    return response.body
 
 
 def diagnosis_to_json(diagnosis: Diagnosis) -> dict[str, Any]:
