@@ -49,12 +49,12 @@ def build_wheel(output: Path) -> Path:
     return output / f"trimast-{VERSION}-py3-none-any.whl"
 
 
-def download_dependencies(directory: Path) -> None:
+def download_dependencies(directory: Path, lock: Path = LOCK) -> None:
     """Download the locked dependencies for the oldest supported glibc, and what builds them."""
     tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, GLIBC_MINOR + 1))]
     platforms = [f"--platform={tag}_{platform.machine()}" for tag in tags]
     download = (*_PIP, "download", "--no-deps", "--dest", directory)
-    _run(*download, f"--python-version={PYTHON}", *platforms, "--require-hashes", "-r", LOCK)
+    _run(*download, f"--python-version={PYTHON}", *platforms, "--require-hashes", "-r", lock)
     _run(*download, "setuptools")
 
 
@@ -79,12 +79,16 @@ def pack(kind: str, directory: Path, output: Path) -> None:
     _run("env", f"VERSION={VERSION}", f"ARCH={ARCHITECTURE}", nfpm, "pkg", *options, cwd=directory)
 
 
-def build_image(name: str, dependencies: Path) -> None:
-    """Build the image on a minimal Debian 12, which needs no image registry."""
+def build_base_image() -> None:
+    """Build `BASE_IMAGE`, a minimal Debian 12, which needs no image registry."""
     packages = "--include=python3,python3-venv,ca-certificates"
     with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
         _run("mmdebstrap", "--quiet", "--variant=minbase", packages, "bookworm", archive.name)
         _run("podman", "import", "--quiet", archive.name, BASE_IMAGE)
+
+
+def build_image(name: str, dependencies: Path, source: Path = ROOT) -> None:
+    """Build the image of a checkout on `BASE_IMAGE`."""
     arguments = {"BASE": BASE_IMAGE, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "/wheels"}
     _run(
         *("podman", "build", "--quiet", "--format=docker", "--tag", name),
@@ -93,6 +97,7 @@ def build_image(name: str, dependencies: Path) -> None:
         *(f"--build-arg={key}={value}" for key, value in arguments.items()),
         f"--volume={dependencies}:/wheels:ro",
         *("--file=deploy/container/Containerfile", "."),
+        cwd=source,
     )
 
 
@@ -169,6 +174,7 @@ def build_release(artifacts: Sequence[str], output: Path) -> None:
         if "packages" in artifacts:
             build_packages(output, wheel, dependencies)
         if "image" in artifacts:
+            build_base_image()
             build_image(IMAGE, dependencies)
             archive = output / f"trimast-{VERSION}-image-{ARCHITECTURE}.tar"
             _run("podman", "save", "--quiet", "--output", archive, IMAGE)

@@ -24,7 +24,8 @@ events_logger = "file"
 """
 _BUILD: Final = """
 import pathlib, sys
-from deploy.release import build_image, download_dependencies
+from deploy.release import build_base_image, build_image, download_dependencies
+build_base_image()
 download_dependencies(pathlib.Path(sys.argv[2]))
 build_image(sys.argv[1], pathlib.Path(sys.argv[2]))
 """
