@@ -47,16 +47,12 @@ spec:
       containers:
         - name: master
           {{- include "trimast.image" $ | nindent 10 }}
-          # Without an identity, wait for the Secret, or for an operator to join or restore this master.
           command:
             - sh
-            - -ec
-            - |
-              if [ ! -e "$TRIMAST_IDENTITY/cert.pem" ] && [ ! -e "$TRIMAST_JOIN" ]; then
-                echo '{"event": "waiting_for_identity", "level": "warning", "secret": "{{ $name }}"}'
-                until [ -e "$TRIMAST_JOIN" ]; do sleep 2; done
-              fi
-              exec trimast master run
+            - -c
+            - | {{- $.Files.Get "files/run_master.sh" | nindent 14 }}
+            - run_master.sh
+            - {{ $name }}
           env:
             - {name: TRIMAST_ID, value: {{ $id }}}
             - {name: TRIMAST_CLUSTER, value: {{ $release | quote }}}
