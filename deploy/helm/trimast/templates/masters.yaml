@@ -102,12 +102,12 @@ spec:
   volumeClaimTemplates:
     - {{ include "trimast.claim" $.Values.masters.storage | indent 6 | trim }}
 ---
-# The address of this master. Masters must find each other before they are ready.
+# The address of this master. Its cluster IP outlives the Pod, so DNS caches are never stale.
+# Masters must find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata: {{- include "trimast.metadata" (list $ $name) | nindent 2 }}
 spec:
-  clusterIP: None
   publishNotReadyAddresses: true
   selector:
     {{- include "trimast.masters" $ | nindent 4 }}
