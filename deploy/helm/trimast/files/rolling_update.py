@@ -67,22 +67,27 @@ def evict(name: str) -> None:
     request("api/v1", f"pods/{name}-0/eviction", eviction)
 
 
-def main(names: list[str]) -> None:
-    """Return at once if no Pod is outdated, and otherwise when all are up to date and ready."""
-    has_evicted = False
+def main(names: list[str], *, is_installation: bool) -> None:
+    """Return when all Pods are up to date and ready.
+
+    An upgrade that evicts no Pod does not wait: its new masters need an operator to join them.
+    """
+    must_be_ready = is_installation
     while True:
         states = {name: inspect(name) for name in names}
         outdated = [name for name, (is_outdated, _) in states.items() if is_outdated]
         unready = [name for name, (_, is_ready) in states.items() if not is_ready]
-        if not outdated and not (has_evicted and unready):
+        if not outdated and not (must_be_ready and unready):
             return
+        if unready:
+            log.info("waiting for masters that are not ready: %s", ", ".join(unready))
         # Masters that a failed upgrade has broken add nothing to the quorum, so they go together.
         for name in [each for each in outdated if each in unready] if unready else outdated[:1]:
             evict(name)
-            has_evicted = True
+            must_be_ready = True
         time.sleep(2)
 
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
-    main(sys.argv[1:])
+    main(sys.argv[1:], is_installation=os.environ["IS_INSTALLATION"] == "true")

@@ -6,12 +6,13 @@
 {{- $pods = append $pods (printf "%s-%s-0" $.Release.Name .) }}
 {{- end }}
 # After an upgrade or a rollback, this Job evicts the outdated masters one at a time.
+# After an installation it waits for them, since Helm takes any StatefulSet with OnDelete for ready.
 apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "trimast.metadata" (list . $name) | nindent 2 }}
   annotations:
-    helm.sh/hook: post-upgrade,post-rollback
+    helm.sh/hook: post-install,post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 2
@@ -34,6 +35,8 @@ spec:
             - -c
             - | {{- .Files.Get "files/rolling_update.py" | nindent 14 }}
           args: {{ toJson $sets }}
+          env:
+            - {name: IS_INSTALLATION, value: {{ .Release.IsInstall | quote }}}
           resources:
             requests: {cpu: 10m, memory: 64Mi}
             limits: {memory: 64Mi}
