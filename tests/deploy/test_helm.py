@@ -185,6 +185,16 @@ def test_backups_outlive_the_masters_and_the_release() -> None:
         assert volume["persistentVolumeClaim"] == {"claimName": name}
 
 
+def test_a_store_for_backups_needs_no_shared_volume() -> None:
+    objects = render("backup.storageClass=", "backup.store=s3://bucket/backups")
+    assert select(objects, "PersistentVolumeClaim") == {}
+    for pod in find_pods(objects, "master").values():
+        [container] = pod["spec"]["containers"]
+        assert {"name": "TRIMAST_BACKUP_STORE", "value": "s3://bucket/backups"} in container["env"]
+        assert find_volume(pod, "TRIMAST_BACKUP_DIR") == "data"
+        assert not any("persistentVolumeClaim" in volume for volume in pod["spec"]["volumes"])
+
+
 def test_only_masters_reach_the_raft_port_and_no_port_is_open_to_all() -> None:
     objects = render(*THREE, "networkPolicy.clients=null", "monitoring.scrapers=null")
     policies = select(objects, "NetworkPolicy")

@@ -48,10 +48,12 @@ agents:
   tolerations: []
   priorityClassName: ""
 
-# The leader writes encrypted backups to a ReadWriteMany volume that all masters share.
+# The leader writes encrypted backups to an object store, to a ReadWriteMany volume that all masters share, or to both.
 backup:
   enabled: true
-  # Required if enabled: a storage class for a new claim, or the name of an existing claim.
+  # The URL of a store, such as s3://bucket/backups. Put its credentials into masters.env.
+  store: ""
+  # Required without a store: a storage class for a new claim, or the name of an existing claim.
   storageClass: ""
   existingClaim: ""
   size: 10Gi

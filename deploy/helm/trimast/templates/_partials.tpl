@@ -86,6 +86,18 @@ livenessProbe:
   failureThreshold: 6
 {{- end }}
 
+{{/* The name of the claim for backups, or nothing if the masters share no volume. */}}
+{{- define "trimast.backupClaim" -}}
+{{- $backup := .Values.backup -}}
+{{- if $backup.enabled -}}
+{{- if or $backup.existingClaim $backup.storageClass -}}
+{{- $backup.existingClaim | default (printf "%s-backups" .Release.Name) -}}
+{{- else if not $backup.store -}}
+{{- fail "backups need a ReadWriteMany volume or a store: set backup.storageClass, backup.existingClaim or backup.store, or backup.enabled=false" -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
 {{/* The claim template of a StatefulSet. The argument is the `storage` of the component. */}}
 {{- define "trimast.claim" -}}
 metadata: {name: data}

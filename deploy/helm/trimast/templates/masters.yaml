@@ -1,6 +1,7 @@
 {{- /* The Pods of a StatefulSet all mount the same Secrets, so each master has a StatefulSet of its own. */}}
 {{- $release := .Release.Name }}
 {{- $domain := printf "%s.svc" .Release.Namespace }}
+{{- $backupClaim := include "trimast.backupClaim" . }}
 {{- range $id := .Values.masters.ids }}
 {{- $name := printf "%s-%s" $release $id }}
 ---
@@ -68,7 +69,10 @@ spec:
             - {name: TRIMAST_MASTERS, value: "{{ $name }}.{{ $domain }}:5050"}
             - {name: HOME, value: /tmp}
             {{- if $.Values.backup.enabled }}
-            - {name: TRIMAST_BACKUP_DIR, value: /var/backups/trimast}
+            - {name: TRIMAST_BACKUP_DIR, value: {{ empty $backupClaim | ternary "/var/lib/trimast/master/backups" "/var/backups/trimast" }}}
+            {{- with $.Values.backup.store }}
+            - {name: TRIMAST_BACKUP_STORE, value: {{ . | quote }}}
+            {{- end }}
             - {name: TRIMAST_BACKUP_INTERVAL_MS, value: {{ mul $.Values.backup.intervalMinutes 60000 | quote }}}
             - {name: TRIMAST_BACKUPS_KEPT, value: {{ int $.Values.backup.kept | quote }}}
             {{- end }}
@@ -86,7 +90,7 @@ spec:
             - {name: data, mountPath: /var/lib/trimast}
             - {name: identity, mountPath: /etc/trimast, readOnly: true}
             - {name: tmp, mountPath: /tmp}
-            {{- if $.Values.backup.enabled }}
+            {{- if $backupClaim }}
             - {name: backups, mountPath: /var/backups/trimast}
             {{- end }}
       volumes:
@@ -94,10 +98,10 @@ spec:
           # Only the first start needs the Secret.
           secret: {secretName: {{ $name }}, optional: true, defaultMode: 0440}
         - {name: tmp, emptyDir: {}}
-        {{- if $.Values.backup.enabled }}
+        {{- if $backupClaim }}
         - name: backups
           persistentVolumeClaim:
-            claimName: {{ $.Values.backup.existingClaim | default (printf "%s-backups" $release) | quote }}
+            claimName: {{ $backupClaim | quote }}
         {{- end }}
   volumeClaimTemplates:
     - {{ include "trimast.claim" $.Values.masters.storage | indent 6 | trim }}
