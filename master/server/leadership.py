@@ -441,6 +441,12 @@ class Leadership:
             self.metrics.answered(outcome)
             if self.leader is not leader:
                 return  # An earlier leader proposed it. If it was committed, the registry has it.
+            if isinstance(outcome, ProposalRefused) and outcome.cause is RefusalCause.NOT_LEADING:
+                # A refusal would be final for the client. Once it is disconnected, it repeats its
+                # request at the next leader.
+                self._stop_leading()
+                self._begin_epoch_if_leading("the leader briefly lost its quorum")
+                return
             if isinstance(outcome, OutcomeUnknown):
                 # The command may still be committed later. A new epoch rules that out: once
                 # `BeginEpoch` is applied, the command is either applied already, or will be

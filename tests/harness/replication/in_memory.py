@@ -145,17 +145,21 @@ class InMemoryLog:
         self._is_leading = True
         self._listener.leadership_gained(self._term)
 
-    def lose_leadership(self, *, commit_open: bool = False) -> None:
+    def lose_leadership(self, *, commit_open: bool = False, refuse_open: bool = False) -> None:
         """Step down at once. Open proposals get an unknown outcome.
 
         Args:
             commit_open: True to commit and apply the open proposals nevertheless.
+            refuse_open: True to refuse the open proposals, as if they had waited for a transfer.
         """
         assert self._is_leading
         self._is_leading = False
         proposals, self._waiting = self._waiting, []
         for _, on_outcome in proposals:
-            on_outcome(OutcomeUnknown())
+            if refuse_open:
+                on_outcome(ProposalRefused(RefusalCause.NOT_LEADING))
+            else:
+                on_outcome(OutcomeUnknown())
         reads, self._reads = self._reads, []
         for on_read in reads:
             on_read(ReadRefused(ReadRefusalCause.NOT_LEADING))

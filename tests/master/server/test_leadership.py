@@ -141,6 +141,18 @@ def test_lost_leadership_disconnects_all_clients() -> None:
     story(tell)
 
 
+def test_a_write_during_a_transfer_is_left_to_the_next_leader_and_not_refused() -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        master.ask(1)
+        master.log.lose_leadership(refuse_open=True)
+        master.run_pending()
+        assert master.handler.performed == []
+        assert master.handler.closings == 1
+
+    story(tell)
+
+
 def test_an_unknown_outcome_starts_a_new_epoch() -> None:
     def tell(master: OneMaster) -> None:
         master.lead()
