@@ -41,7 +41,7 @@ def debian() -> Path:
         options = ("--variant=apt", f"--include={_DEBIAN_PACKAGES}")
         run("unshare", "--mount", "mmdebstrap", *options, "bookworm", root)
 
-    return _cached(f"debian-{_digest(_DEBIAN_PACKAGES)}", build)
+    return cached(f"debian-{digest(_DEBIAN_PACKAGES)}", build)
 
 
 def kernel() -> Path:
@@ -53,7 +53,7 @@ def kernel() -> Path:
         run("apt-get", "download", name, cwd=files.parent)
         run("dpkg", "--extract", *files.parent.glob("*.deb"), files)
 
-    return _cached("kernel", build)
+    return cached("kernel", build)
 
 
 def package(*, is_exact: bool) -> Path:
@@ -73,7 +73,7 @@ def package(*, is_exact: bool) -> Path:
     listed = run("git", "ls-files", "-co", "--exclude-standard", *inputs, cwd=release.ROOT)
     names = sorted(name for name in listed.splitlines() if (release.ROOT / name).is_file())
     checksums = run("sha256sum", *names, cwd=release.ROOT)
-    return _cached(f"trimast-{_digest(checksums)}", build) / "trimast.deb"
+    return cached(f"trimast-{digest(checksums)}", build) / "trimast.deb"
 
 
 def released_package() -> Path:
@@ -81,12 +81,17 @@ def released_package() -> Path:
 
     def build(target: Path) -> None:
         source = target.with_name("source")
-        run("git", "clone", "--shared", "--no-checkout", release.ROOT, source)
-        run("git", "checkout", _RELEASE_1_0, cwd=source)
+        check_out_release(source)
         run(sys.executable, "-m", "deploy.release", "packages", cwd=source)
         _collect_packages(source / "dist", target)
 
-    return _cached("trimast-1.0.0", build) / "trimast.deb"
+    return cached("trimast-1.0.0", build) / "trimast.deb"
+
+
+def check_out_release(source: Path) -> None:
+    """Create a directory with the source code of release 1.0.0."""
+    run("git", "clone", "--shared", "--no-checkout", release.ROOT, source)
+    run("git", "checkout", _RELEASE_1_0, cwd=source)
 
 
 def _collect_packages(output: Path, target: Path) -> None:
@@ -106,10 +111,10 @@ def disk(installed_package: Path) -> Path:
         run("dpkg", f"--root={root}", "--force-unsafe-io", "--install", installed_package)
         run("mke2fs", "-q", "-t", "ext4", "-d", root, image, "8G")
 
-    return _cached(f"{system.name}-{installed_package.parent.name}.img", build)
+    return cached(f"{system.name}-{installed_package.parent.name}.img", build)
 
 
-def _cached(name: str, build: Callable[[Path], None]) -> Path:
+def cached(name: str, build: Callable[[Path], None]) -> Path:
     """Return an entry. If it is missing, `build` creates it at a path in an empty directory."""
     entry = CACHE / name
     CACHE.mkdir(parents=True, exist_ok=True)
@@ -124,5 +129,5 @@ def _cached(name: str, build: Callable[[Path], None]) -> Path:
     return entry
 
 
-def _digest(text: str) -> str:
+def digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:12]
