@@ -35,7 +35,9 @@ done
 mv $identity $identity.moved 2>/dev/null && echo $identity
 true
 """
-AS_THIS_MASTER = "--dir /var/lib/trimast --id $TRIMAST_ID --address $TRIMAST_ADVERTISE"
+AS_THIS_MASTER = (
+    "--dir /var/lib/trimast --id $TRIMAST_ID --address $TRIMAST_ADVERTISE --bind 0.0.0.0"
+)
 
 
 @pytest.fixture(scope="module")
