@@ -20,7 +20,7 @@ _START: Final = Path(__file__).with_name("cluster.sh")
 
 def find_cgroups() -> dict[str, Path]:
     """Return the parent cgroups of the nodes, below those of this process, by v1 controller."""
-    cgroups = {}
+    cgroups: dict[str, Path] = {}
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)
         hierarchy = controllers.removeprefix("name=")

@@ -70,12 +70,15 @@ END
         for i in $(seq 30); do volume "n$n-$i" local ReadWriteOnce "n$n"; done
     done >volumes.yaml
     for i in $(seq 15); do volume "shared-$i" shared ReadWriteMany; done >>volumes.yaml
-    for class in local:true shared:false; do
-        echo "---
+    cat >>volumes.yaml <<END
+---
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner,
  volumeBindingMode: WaitForFirstConsumer,
- metadata: {name: ${class%:*}, annotations: {storageclass.kubernetes.io/is-default-class: '${class#*:}'}}}"
-    done >>volumes.yaml
+ metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: 'true'}}}
+---
+{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner,
+ volumeBindingMode: Immediate, metadata: {name: shared}}
+END
     kubectl create -f volumes.yaml
 }
 

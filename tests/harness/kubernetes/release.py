@@ -96,7 +96,9 @@ class Release:
             self.kubectl(f"wait pod {name} --for=condition=Ready --timeout=2m")
 
     def wait_until_healthy(self) -> None:
-        self.shell("until trimast status; do ((SECONDS < 90)); sleep 2; done")
+        self.shell(
+            "until trimast status >/dev/null; do ((SECONDS < 90)) || trimast status; sleep 2; done"
+        )
 
 
 @contextmanager

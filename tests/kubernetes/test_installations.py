@@ -36,9 +36,14 @@ def test_tasks_survive_an_upgrade_from_the_first_release(release: Release) -> No
     assert "is headless" not in release.shell(commands_with("delete service"))
     assert release.kubectl("get service trimast-m1 -o jsonpath={.spec.clusterIP}") != "None"
     assert release.pod_uids("master") == pods
-    release.wait_until_healthy()
+    wait_until(lambda: job.progress.running == 1)  # DNS may still have the addresses of Pods.
     assert release.shell("trimast run --cpus 0.1 -- echo again") == "again\n"
     assert job.attempts == []
+
+    job.cancel()
+    release.kubectl("delete pod trimast-agent-0")
+    release.wait_for_pods("trimast-agent-0")
+    release.wait_until_healthy()
 
 
 def test_tasks_survive_a_restore_after_the_loss_of_all_masters(release: Release) -> None:
