@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from tests.harness.leader.invariants import given_up_agents
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.processes import TASK_MOST_MS
 from tests.simulation.cluster.story import TROUBLE_MS, Story
@@ -165,9 +166,10 @@ class JobStory(Story):
         assert len(attempts) <= 1, f"seed {self.seed}: a part of the gang was started"
 
     def _check_limit(self, registry: RegistryState) -> None:
-        """A returned agent may bring back tasks that did not count while it was unreachable."""
+        """A returned agent may bring back tasks that did not count while it was lost."""
+        given_up = given_up_agents(registry)
         for agent_id, agent in registry.agents.items():
-            if agent.state is AgentState.UNREACHABLE:
+            if agent.state is AgentState.UNREACHABLE or agent_id in given_up:
                 self._lost_at[agent_id] = len(self.masters.committed)
         used = sum(
             task.info.resources.scalar_milli("cpus")
