@@ -320,6 +320,9 @@ def candidate_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
             return agents[agent_id].satisfies(job)
         return False
 
+    selected = index.select(job.policy.constraints)
+    if selected is not None:
+        return filter(fits, selected)
     return index.search((job.run.template.resources, job.run.ports, job.policy.constraints), fits)
 
 
@@ -327,6 +330,15 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
     """Return groups of agents, each with the number of instances that one of them could run."""
     update_agent_index(cluster)
     index = cluster.jobs.agents
+    selected = index.select(job.policy.constraints)
+    if selected is not None:
+        index.scanned += len(selected)
+        return [
+            (count_fitting(job, capacity.total, _UNLIMITED), [agent_id])
+            for agent_id, capacity in selected.items()
+            if _validate_capacity(job, capacity) is None
+            and job.accepts(index.groups[capacity][agent_id])
+        ]
     volumes = tuple(host_volumes_of(job.run.template))
     # The key must have everything that the loop below reads from the job.
     key = (

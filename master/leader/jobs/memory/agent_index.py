@@ -1,15 +1,18 @@
 """Indexes the agents that are ready for tasks, so that a search rarely has to examine them all."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId
+from trimast.model.jobs.info import Constraint
 from trimast.model.resources import Resources
 
 CURSORS_MAX: Final = 20_000
+SELECTED_MAX: Final = 64
+"""So few agents are examined faster than a cache or a cursor is maintained."""
 
 
 class Capacity(NamedTuple):
@@ -56,6 +59,7 @@ class AgentIndex:
     added: list[tuple[AgentId, Capacity]] = field(default_factory=list)
     position: int = 0
     scanned: int = 0
+    _by_attribute: dict[Attribute, dict[AgentId, None]] = field(default_factory=dict)
     _capacity_of: dict[AgentId, Capacity] = field(default_factory=dict)
     _freed: list[tuple[int, AgentId]] = field(default_factory=list)
     """Entries whose position differs from that in `_position_of` are outdated."""
@@ -71,6 +75,8 @@ class AgentIndex:
         self.remove(agent_id)
         self.groups.setdefault(capacity, {})[agent_id] = attributes
         self._capacity_of[agent_id] = capacity
+        for attribute in attributes:
+            self._by_attribute.setdefault(attribute, {})[agent_id] = None
         if self.eligible:
             self.added.append((agent_id, capacity))
         self.mark_freed(agent_id)
@@ -80,9 +86,22 @@ class AgentIndex:
         capacity = self._capacity_of.pop(agent_id, None)
         if capacity is not None:
             self.clear_eligible()
-            del self.groups[capacity][agent_id]
+            for attribute in set(self.groups[capacity].pop(agent_id)):
+                del self._by_attribute[attribute][agent_id]
+                if not self._by_attribute[attribute]:
+                    del self._by_attribute[attribute]
             if not self.groups[capacity]:
                 del self.groups[capacity]
+
+    def select(self, constraints: Iterable[Constraint]) -> dict[AgentId, Capacity] | None:
+        """Return the only agents that may satisfy the constraints, or None unless they are few."""
+        for constraint in constraints:
+            if constraint.text is None or constraint.is_negated:
+                continue
+            agent_ids = self._by_attribute.get(Attribute(constraint.name, constraint.text), {})
+            if len(agent_ids) <= SELECTED_MAX:
+                return {agent_id: self._capacity_of[agent_id] for agent_id in agent_ids}
+        return None
 
     def clear_eligible(self) -> None:
         self.eligible.clear()
