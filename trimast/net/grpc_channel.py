@@ -9,7 +9,8 @@ import grpc.aio
 
 from trimast.auth.known_clusters import identity_for
 from trimast.model.identity import MASTER_HOST
-from trimast.net.grpc_server import KEEPALIVE_MS, MESSAGE_BYTES_MAX, UNACKNOWLEDGED_MAX_MS
+from trimast.net.grpc_server import KEEPALIVE_MS, MESSAGE_BYTES_MAX
+from trimast.net.tcp_keepalive import UNACKNOWLEDGED_MAX_MS
 
 if TYPE_CHECKING:  # See `http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity

@@ -8,6 +8,7 @@ import grpc.aio
 from trimast.model.addresses import join_host_port
 from trimast.net.errors import CannotListen
 from trimast.net.listener import open_listener
+from trimast.net.tcp_keepalive import UNACKNOWLEDGED_MAX_MS, keep_accepted_alive
 
 MESSAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 CALLS_WAITING_MAX: Final = 50_000
@@ -17,7 +18,6 @@ CALL_WAITS_MAX_S: Final = 600
 IDLE_MAX_MS: Final = 60_000
 """The idle timeout of a connection without calls."""
 KEEPALIVE_MS: Final = 180_000
-UNACKNOWLEDGED_MAX_MS: Final = 3_000
 HANDSHAKE_MAX_MS: Final = 10_000
 """The timeout for the HTTP/2 handshake of a new connection."""
 CALLS_PER_CONNECTION_MAX: Final = 5_000
@@ -35,9 +35,8 @@ _OPTIONS: Final = (
     ("grpc.server.max_pending_requests_hard_limit", CALLS_WAITING_MAX),
     # It also cancels those that wait for 30 s, on a busy machine. Clients have limits of their own.
     ("grpc.server_max_unrequested_time_in_server", CALL_WAITS_MAX_S),
-    # Keepalives only keep firewalls open, and remove the streams of agents that vanished while they
-    # waited. Others get heartbeats, and TCP closes their connection if those are not acknowledged
-    # within the timeout. A kernel acknowledges data however busy the process is.
+    # These keepalives only keep proxies open; see `tcp_keepalive.py`. gRPC also uses their timeout
+    # as `TCP_USER_TIMEOUT`.
     ("grpc.keepalive_time_ms", KEEPALIVE_MS),
     ("grpc.keepalive_timeout_ms", UNACKNOWLEDGED_MAX_MS),
     # Probes of the bandwidth would add a ping and its response to each small message.
@@ -100,5 +99,6 @@ async def start_grpc_server(
             bound = server.add_secure_port(address, credentials)
     except RuntimeError as error:
         raise CannotListen("gRPC", host, port, str(error)) from error
+    keep_accepted_alive(bound)
     await server.start()
     return bound

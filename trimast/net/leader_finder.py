@@ -15,10 +15,12 @@ import grpc.aio
 from trimast.auth.allowed_users import PortOwners
 from trimast.auth.identity_directory import masters_in
 from trimast.auth.known_clusters import identity_for, save_masters
+from trimast.model.addresses import split_host_port
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import MasterId
 from trimast.net.errors import ClusterError, Denied
 from trimast.net.grpc_channel import AGENT_OPTIONS, open_channel
+from trimast.net.tcp_keepalive import keep_dialed_alive
 from trimast.process.clock import monotonic_ms
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
@@ -177,6 +179,11 @@ class LeaderFinder:
         if address not in self._channels:
             self._channels[address] = open_channel(address, self.identity)
         return self._channels[address]
+
+    async def keep_alive(self, address: str) -> None:
+        """Have the kernel test the open connections to a master while they are idle."""
+        _, port = split_host_port(address)
+        await asyncio.to_thread(keep_dialed_alive, port)
 
     def open_agent_channel(self, address: str) -> grpc.aio.Channel:
         """Return a new channel for the stream of an agent. The caller closes it."""
