@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 from trimast.agent.auth.guard import AgentAccess
 from trimast.agent.config import CLEANUP, STOP_TASKS, AgentConfig
 from trimast.agent.core import events as ev
+from trimast.agent.core.connection import describe_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.failures import split_suspect_order, tasks_of
@@ -56,6 +57,7 @@ from trimast.agent.server.pongs import PongFiller
 from trimast.agent.server.routes import add_routes
 from trimast.agent.server.self_tests import list_components
 from trimast.agent.server.stall_monitor import StallMonitor
+from trimast.agent.server.standby_notice import StandbyNotice
 from trimast.agent.server.startup import RealStamps, ReconfigurationRefused, restore
 from trimast.agent.server.starvation import StarvationMonitor
 from trimast.agent.server.task_sampler import TaskSampler
@@ -163,8 +165,16 @@ class RunningAgent:
         pongs = PongFiller(
             lambda: self._sampler.sample(self._starvation.starved), self._report_machine
         )
+        self._notice = StandbyNotice(
+            describe=lambda: describe_agent(self._state),
+            oldest_report=lambda: next(iter(self._state.by_uuid), None),
+        )
         self._link = MasterLink(
-            finder, random=random, submit=self._on_link_event, fill_pong=pongs.fill
+            finder,
+            random=random,
+            submit=self._on_link_event,
+            notice=self._notice,
+            fill_pong=pongs.fill,
         )
         self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
         self._meter = MachineMeter(work_dir.path, lambda: self._gpus.used)
@@ -432,6 +442,7 @@ class RunningAgent:
         """
         if not self._is_closing:
             self._runner.submit(event)
+            self._notice.review_soon()
 
     def end(self, exit_code: int) -> None:
         """Exit immediately, without waiting for tasks or reports."""

@@ -332,9 +332,10 @@ def _start_leader_parts(config: MasterConfig, replica: _Replica) -> _LeaderParts
     backup_sender = BackupSender(backup_source)
     add_backup_metrics(prometheus, config, registry_log.state)
     operator_requests = OperatorRequests()
-    admission = Admission(lambda: leadership.leader is not None, prometheus)
+    admission = Admission(lambda: leadership.leader is not None, leadership.submit, prometheus)
     deaf_time = DeafTime(monotonic_ms, lambda: bool(admission.backlog), prometheus)
-    leadership.began = admission.advance
+    leadership.began = admission.begin_epoch
+    leadership.count_waiting = lambda: admission.waiting
     leadership.uncounted_ms = deaf_time.total_ms
     cluster = ClusterService(
         replica.leader_check, registry_log, backup_sender, operator_requests, admission
@@ -357,6 +358,7 @@ def _start_leader_parts(config: MasterConfig, replica: _Replica) -> _LeaderParts
     streams: Streams[StreamEffect] = Streams(replica.throttle)
     performer = EffectPerformer(
         links=links,
+        admission=admission,
         streams=streams,
         operator_requests=operator_requests,
         watch=watch,
@@ -495,7 +497,7 @@ def _add_link_services(
             idle_streams=limits.idle_agents,
             admission=leader.admission,
             describe_master=leader.cluster.describe_master,
-            cluster_size=lambda: len(replica.registry_log.state.agents),
+            registry=replica.registry_log.state,
             decrypt=leader.cipher.decrypt_order,
         ),
         server,

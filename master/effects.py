@@ -13,11 +13,12 @@ from trimast.master.mesos.scheduler_codec import StreamEffect
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.registry.command import Command
 from trimast.master.registry.outcome import Outcome
+from trimast.master.server.admission import Admission
 from trimast.master.server.failover_recorder import FailoverRecorder
 from trimast.master.server.hooks import HookRunner
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.streams import Streams
-from trimast.model.agent_link import AgentRejected, Order, Welcome
+from trimast.model.agent_link import AgentRejected, LinkId, Order, Welcome
 from trimast.model.status import BRAKE_REMEDY
 
 log = structlog.get_logger()
@@ -32,6 +33,7 @@ class EffectPerformer:
     """
 
     links: Streams[Order]
+    admission: Admission
     streams: Streams[StreamEffect]
     operator_requests: OperatorRequests
     watch: ClusterWatch
@@ -59,7 +61,9 @@ class EffectPerformer:
                 _log_brake(effect)
             case fx.CloseAgentLink():
                 log.info("agent_link_closed", reason=effect.reason)
-                self.links.close(effect.link_id)
+                self._close_link(effect.link_id)
+            case fx.InviteAgent():
+                self.admission.invite(effect.link_id)
             case fx.SendUpdate() | fx.SendOffers() | fx.RescindOffer() | fx.SendHeartbeat():
                 self.streams.put(effect.stream_id, effect)
             case fx.NotifyWhenDrained(stream_id):
@@ -90,7 +94,12 @@ class EffectPerformer:
             log.info("agent_connected", agent_id=effect.order.agent_id)
         elif isinstance(effect.order, AgentRejected):
             log.warning("agent_rejected", reason=effect.order.reason)
-            self.links.close(effect.link_id)
+            self._close_link(effect.link_id)
+
+    def _close_link(self, link_id: LinkId) -> None:
+        self.links.close(link_id)
+        # An agent in standby has no link yet. Its hello is judged like that of a reconnection.
+        self.admission.invite(link_id)
 
     def decided(self, command: Command, outcome: Outcome) -> None:
         self.watch.decided(command, outcome)

@@ -1,5 +1,7 @@
 """Registers the agent with the leader."""
 
+from msgspec.structs import replace
+
 from trimast.agent.core import effects as fx
 from trimast.agent.core.events import LinkClosed, LinkOpened
 from trimast.agent.core.log_effects import LogRegistered
@@ -17,24 +19,31 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
     link_timeout_ms = state.rules.link_timeout_ms
     state.link = Link(event.link_id, last_message_ms=now_ms, link_timeout_ms=link_timeout_ms)
     state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), now_ms + link_timeout_ms)
-    digest = inventory_digest(inventory(state))
-    is_short = bool(state.launch_obstacle)
-    return [
-        agent_link.Hello(
-            link_id=event.link_id,
-            agent_id=state.agent_id,
-            info=state.info,
-            digest=digest,
-            epoch_seen=state.epoch_seen,
-            is_short_of_space=is_short,
-            can_bridge=state.rules.can_bridge,
-            volume_roots=state.rules.volume_roots,
-            broken_gpus=state.broken_gpus,
-            stall=state.stall,
-            incarnation=state.incarnation,
-            is_stopping=state.is_ending_tasks,
-        )
-    ]
+    hello = replace(
+        describe_agent(state),
+        link_id=event.link_id,
+        digest=inventory_digest(inventory(state)),
+        epoch_seen=state.epoch_seen,
+    )
+    return [hello]
+
+
+def describe_agent(state: AgentState) -> agent_link.Hello:
+    """Return the part of a hello that rarely changes, which followers keep for a failover."""
+    return agent_link.Hello(
+        link_id=agent_link.LinkId(0),
+        agent_id=state.agent_id,
+        info=state.info,
+        digest=b"",
+        epoch_seen=0,
+        is_short_of_space=bool(state.launch_obstacle),
+        can_bridge=state.rules.can_bridge,
+        volume_roots=state.rules.volume_roots,
+        broken_gpus=state.broken_gpus,
+        stall=state.stall,
+        incarnation=state.incarnation,
+        is_stopping=state.is_ending_tasks,
+    )
 
 
 def on_link_closed(state: AgentState, event: LinkClosed) -> list[fx.AgentEffect]:

@@ -15,7 +15,8 @@ import structlog
 from trimast.agent.core.events import LinkClosed, LinkOpened, Order, OrderReceived, UnreadableOrder
 from trimast.agent.core.tasks.unsent_reports import UnsentReports
 from trimast.agent.server.link_codec import OrderDecoder, message_to_protos, reports_to_protos
-from trimast.agent.server.standby_streams import Call, Invitation, StandbyStreams
+from trimast.agent.server.standby_notice import Call, StandbyNotice
+from trimast.agent.server.standby_streams import Invitation, StandbyStreams
 from trimast.agent.server.tls_diagnosis import diagnose_tls
 from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
@@ -122,9 +123,11 @@ class MasterLink:
         *,
         random: Random,
         submit: Callable[[LinkEvent], None],
+        notice: StandbyNotice,
         fill_pong: Callable[[Pong], Pong] = lambda pong: pong,
     ) -> None:
         self._fill_pong = fill_pong
+        self._notice = notice
         self._finder = finder
         finder.agent = secrets.token_hex(8)
         self._random = random
@@ -133,7 +136,7 @@ class MasterLink:
         self._outbox: _Outbox | None = None
         self._task: asyncio.Task[bool] | None = None
         self._invitation: Invitation | None = None
-        self._standby = StandbyStreams(finder, random, self._accept)
+        self._standby = StandbyStreams(finder, random, notice, self._accept)
         self._search: asyncio.Task[None] | None = None
         self._epoch_min: int | None = None
         self._is_leaving = False
@@ -209,6 +212,7 @@ class MasterLink:
             self._task.cancel()
         self._outbox = self._task = self._invitation = None
         self._standby.is_linked = False
+        self._notice.set_linked(False)
 
     def _on_lost(self, link_id: LinkId, reason: str) -> None:
         log.warning("link_lost", link_id=link_id, reason=reason)
@@ -227,6 +231,7 @@ class MasterLink:
         self._invitation = invitation
         self._outbox = _Outbox(invitation.link_version)
         self._standby.is_linked = True
+        self._notice.set_linked(True)
         self.leader_host = host_in(invitation.address)
         log.info(
             "link_opened", link_id=link_id, master_id=invitation.master_id, grpc=invitation.address
@@ -280,6 +285,8 @@ class MasterLink:
             pause_ms = exponential_delay_ms(
                 doublings, first_ms=first_ms, max_ms=SEARCH_AFTER_MAX_MS
             )
+            if self._standby.waits_at_majority:  # Its turn comes within this time.
+                pause_ms = max(pause_ms, first_ms)
             await asyncio.sleep(pause_ms / 1000 * self._random.uniform(1, 2))
             is_connecting = not self._standby.has_heard and attempt < CONNECTING_ATTEMPTS
             if is_connecting or self._standby.cluster_size > 2 * max(size, SMALL_CLUSTER):

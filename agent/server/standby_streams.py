@@ -14,6 +14,8 @@ from typing import Final
 import grpc.aio
 import structlog
 
+from trimast.agent.server.standby_notice import Call, StandbyNotice
+from trimast.link.orders import OWN_MESSAGES_SINCE
 from trimast.model.backoff import retry_delay_ms
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.fatal import start_critical_task
@@ -30,8 +32,8 @@ SPREAD_PER_AGENT_S: Final = 0.0005
 LINKED_SPREAD_PER_AGENT_S: Final = 0.002
 """Agents pause for a random time of up to this much for each agent of the cluster. A master that
 returns thus gets about 500 connections a second, or 2,000 while there is no leader."""
-
-Call = grpc.aio.StreamStreamCall[agent_link_pb2.AgentMessage, agent_link_pb2.MasterMessage]
+SPREAD_MAX_S: Final = 4.0
+"""The limit while there is no link, since the work of an absent agent is soon replaced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +71,7 @@ class StandbyStreams:
         self,
         finder: LeaderFinder,
         random: Random,
+        notice: StandbyNotice,
         accept: Callable[[Invitation], "asyncio.Task[bool] | None"],
     ) -> None:
         self.cluster_size = 0
@@ -76,6 +79,7 @@ class StandbyStreams:
         self.has_heard = False
         self._finder = finder
         self._random = random
+        self._notice = notice
         self._accept = accept
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._cancelled: set[asyncio.Task[None]] = set()
@@ -88,6 +92,10 @@ class StandbyStreams:
         """Whether a master has had no room for this agent at the last attempt."""
         exhausted = grpc.StatusCode.RESOURCE_EXHAUSTED.name
         return any(reason.startswith(exhausted) for reason in self._refusals.values())
+
+    @property
+    def waits_at_majority(self) -> bool:
+        return 2 * len(self._waiting_at) > len(self._finder.addresses)
 
     def start(self) -> None:
         """Connect to the masters that have no stream yet, and stop pausing for lack of need."""
@@ -165,8 +173,13 @@ class StandbyStreams:
                         break
                     self._waiting_at[master_id] = address
                     is_waiting = True
+                    await self._finder.keep_alive(address)
                 await self._on_greeting(address, greeting)
+                if not greeting.is_invitation and greeting.link_version >= OWN_MESSAGES_SINCE:
+                    self._notice.add(call)
                 if greeting.is_invitation:
+                    if (write := self._notice.remove(call)) is not None:
+                        await asyncio.wait([write])
                     link = self._accept(
                         Invitation(
                             master_id=master_id,
@@ -186,6 +199,7 @@ class StandbyStreams:
             if error.code() is not grpc.StatusCode.UNAVAILABLE:
                 self._log_refusal(address, f"{error.code().name}: {error.details()}")
         finally:
+            self._notice.remove(call)
             call.cancel()
             if is_waiting:
                 del self._waiting_at[master_id]
@@ -208,19 +222,20 @@ class StandbyStreams:
             wait_ms = retry_delay_ms(
                 failures - 1, self._random, first_ms=BACKOFF_INITIAL_MS, max_ms=max_ms
             )
-        await asyncio.sleep(wait_ms / 1000 + self._spread_s(SPREAD_PER_AGENT_S))
+        await asyncio.sleep(wait_ms / 1000 + self._spread_s())
         if self.is_linked:
             await self._pause_while_linked()
 
     async def _pause_while_linked(self) -> None:
+        spread_s = self._random.uniform(0, LINKED_SPREAD_PER_AGENT_S * self.cluster_size)
         with suppress(TimeoutError):
-            async with asyncio.timeout(LINKED_PAUSE_S + self._spread_s(LINKED_SPREAD_PER_AGENT_S)):
+            async with asyncio.timeout(LINKED_PAUSE_S + spread_s):
                 while self.is_linked:
                     await self._changed.wait()
-            await asyncio.sleep(self._spread_s(SPREAD_PER_AGENT_S))
+            await asyncio.sleep(self._spread_s())
 
-    def _spread_s(self, per_agent_s: float) -> float:
-        return self._random.uniform(0, per_agent_s * self.cluster_size)
+    def _spread_s(self) -> float:
+        return self._random.uniform(0, min(SPREAD_MAX_S, SPREAD_PER_AGENT_S * self.cluster_size))
 
     def _notify(self) -> None:
         self._changed.set()

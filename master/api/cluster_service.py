@@ -83,7 +83,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
             short_of_space=status.is_short_of_space,
             partitioned_agents=self._partitioned_agents.count(status.leader_id or ""),
             authorities=_digest(self._registry_log.state.access.rules.authorities_pem),
-            registration_backlog=self._admission.backlog,
+            registration_backlog=self._admission.uninvited,
         )
 
     async def WatchLeader(  # noqa: N802 - gRPC's name

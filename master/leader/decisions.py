@@ -4,13 +4,10 @@ Only here do agents and frameworks learn of a command: nothing is announced befo
 """
 
 from trimast.master.leader.agents.absences import on_absences_decided
+from trimast.master.leader.agents.access_rules import on_access_decided
 from trimast.master.leader.agents.drain import follow_drain, on_drain_decided
 from trimast.master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
-from trimast.master.leader.agents.registration import (
-    on_access_decided,
-    on_agent_admitted,
-    on_agent_trusted,
-)
+from trimast.master.leader.agents.registration import on_agent_admitted, on_agent_trusted
 from trimast.master.leader.agents.reports import (
     on_acknowledgement_decided,
     on_report_decided,
@@ -224,7 +221,7 @@ def on_command_decided(
         case MoveMachine() as command:
             return on_machine_moved(state, command, outcome, now_ms)
         case AccessCommand() as command:
-            return _respond_to_operator(event) + on_access_decided(state, command, outcome)
+            return _respond_to_operator(event) + on_access_decided(state, command, outcome, now_ms)
         case _:
             # Applying the command to the registry was all there was to do.
             return _respond_to_operator(event)

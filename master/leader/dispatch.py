@@ -5,6 +5,7 @@ from typing import assert_never
 
 from trimast.master.leader import events as ev
 from trimast.master.leader.agents import brake
+from trimast.master.leader.agents.access_rules import put_rules_first
 from trimast.master.leader.agents.capacity import (
     on_broken_gpus,
     on_disk_pressure_changed,
@@ -16,6 +17,11 @@ from trimast.master.leader.agents.registration import on_inventory_received
 from trimast.master.leader.agents.reports import on_agent_reported, on_report_acknowledged
 from trimast.master.leader.agents.result_audit import on_results_verified
 from trimast.master.leader.agents.stalls import on_stall_reported
+from trimast.master.leader.agents.standby import (
+    confirm_presumption,
+    hold_orders,
+    on_agents_standing_by,
+)
 from trimast.master.leader.decisions import on_command_decided, on_command_requested
 from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
@@ -65,6 +71,11 @@ class Leader:
     state: LeaderState
 
     def handle(self, event: ev.LeaderEvent, now_ms: int) -> list[LeaderEffect]:
+        effects = self._react(event, now_ms)
+        effects = put_rules_first(self.state, effects)
+        return hold_orders(self.state, effects, now_ms)
+
+    def _react(self, event: ev.LeaderEvent, now_ms: int) -> list[LeaderEffect]:
         state = self.state
         match event:
             case ev.CommandDecided():
@@ -103,6 +114,10 @@ class Leader:
                 return on_stream_drained(state, event, now_ms)
             case ev.FrameworkDisconnected():
                 return on_framework_disconnected(state, event, now_ms)
+            case ev.AgentsStandingBy():
+                return on_agents_standing_by(state, event, now_ms)
+            case agent_link.Hello() if state.agents.is_in_standby(event.link_id):
+                return confirm_presumption(state, event, now_ms)
             case agent_link.Hello():
                 return on_hello(state, event, now_ms)
             case agent_link.StopAnnounced():

@@ -33,6 +33,12 @@ class SendOrder(Value):
     order: Order
 
 
+class InviteAgent(Value):
+    """Ask a waiting agent for its hello."""
+
+    link_id: LinkId
+
+
 class CloseAgentLink(Value):
     link_id: LinkId
     reason: str
@@ -224,6 +230,7 @@ LeaderEffect = (
     Propose
     | RunHook
     | SendOrder
+    | InviteAgent
     | CloseAgentLink
     | ConfirmSubscription
     | SendOffers

@@ -7,13 +7,24 @@ from trimast.master.leader.steps import Step
 from trimast.master.registry.command import Command
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pool_records import PoolMachine
-from trimast.model.agent_link import AgentMessage, LinkId
+from trimast.model.agent_link import AgentMessage, Hello, LinkId
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId
 from trimast.model.operation import Operation
 from trimast.model.task_lifecycle import TaskState
 
 # Agents
+
+
+@dataclass(frozen=True, slots=True)
+class AgentsStandingBy:
+    """A batch of the agents that have waited at this master while it was a follower.
+
+    Attributes:
+        hellos: How each has last described itself. The digests and epochs are not set.
+    """
+
+    hellos: tuple[Hello, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,6 +320,7 @@ class HookFinished:
 
 LeaderEvent = (
     AgentMessage
+    | AgentsStandingBy
     | AgentDisconnected
     | FrameworkSubscribed
     | FrameworkUpdateRequested

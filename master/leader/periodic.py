@@ -45,11 +45,15 @@ class PeriodicTask(IntEnum):
     RECORD_ABSENCES = auto()
     DECIDE_CHALLENGES = auto()
     AUDIT_RESULTS = auto()
+    INVITE_AGENTS = auto()
+    SHARE_ACCESS_RULES = auto()
 
 
 ON_DEMAND: Final = {
     PeriodicTask.RECORD_ABSENCES,
     PeriodicTask.DECIDE_CHALLENGES,
     PeriodicTask.AUDIT_RESULTS,
+    PeriodicTask.INVITE_AGENTS,
+    PeriodicTask.SHARE_ACCESS_RULES,
 }
 """The tasks that are scheduled only by the event that gives them work."""

@@ -4,7 +4,9 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, NewType
+from typing import Any, NewType, Self
+
+from msgspec.structs import replace
 
 from trimast.master.leader.settings import MS_PER_AGENT
 from trimast.master.registry.jobs.lost_results import MarkResultsLost
@@ -17,6 +19,7 @@ from trimast.model.agent_link import (
     KillTask,
     LinkId,
     MachineReport,
+    Order,
     TaskSample,
     VerifyResults,
 )
@@ -24,6 +27,8 @@ from trimast.model.ids import AgentId, FrameworkId, JobName, OfferId, TaskId, Ta
 
 
 class LinkStage(Enum):
+    STANDBY = "standby"
+    """Presumed to be as the registry describes it. Its orders wait for its hello."""
     ADMITTING = "admitting"
     """Waiting for the registry to admit the agent."""
     AWAITING_INVENTORY = "taking_stock"
@@ -56,6 +61,7 @@ class AgentLink:
         displaced_ms: When this link has replaced another open one, or None.
         grace_max_ms: The limit that its drain puts on grace periods, or None.
         machine: Its latest report about its machine.
+        is_presumed: Whether it was in standby, and so is ready for tasks in every stage.
     """
 
     link_id: LinkId
@@ -81,6 +87,28 @@ class AgentLink:
     displaced_ms: int | None = None
     grace_max_ms: int | None = None
     machine: MachineReport = NO_MACHINE_REPORT
+    is_presumed: bool = False
+
+    @classmethod
+    def from_hello(cls, hello: Hello, agent_id: AgentId, stage: LinkStage, now_ms: int) -> Self:
+        return cls(
+            link_id=hello.link_id,
+            agent_id=agent_id,
+            info=hello.info,
+            digest=hello.digest,
+            stage=stage,
+            last_message_ms=now_ms,
+            ping_at_ms=now_ms,
+            is_short_of_space=hello.is_short_of_space,
+            ip_address=hello.ip_address,
+            is_new=not hello.agent_id,
+            can_bridge=hello.can_bridge,
+            volume_roots=hello.volume_roots,
+            broken_gpus=hello.broken_gpus,
+            incarnation=replace(hello.incarnation, ancestors=()),
+            is_stopping=hello.is_stopping,
+            is_presumed=stage is LinkStage.STANDBY,
+        )
 
     def order_kill(self, task: TaskRecord) -> KillTask:
         """Return the order to kill a task of this agent."""
@@ -150,6 +178,10 @@ class AgentPresence:
             with the listening time at which to record it.
         challenges: The waiting hello for each id.
         audits: The agents whose results are being verified.
+        uninvited: The links in standby that have not been asked for their hello, oldest first.
+        held_orders: The orders for each of the other links in standby.
+        invited_ms: When links were last invited in the background.
+        without_rules: The links that have not been sent the latest access rules.
     """
 
     links: OrderedDict[LinkId, AgentLink] = field(default_factory=OrderedDict)
@@ -172,13 +204,17 @@ class AgentPresence:
     unrecorded: dict[AgentId, int] = field(default_factory=dict)
     challenges: dict[AgentId, Challenge] = field(default_factory=dict)
     audits: dict[AgentId, ResultAudit] = field(default_factory=dict)
+    uninvited: OrderedDict[LinkId, None] = field(default_factory=OrderedDict)
+    held_orders: dict[LinkId, list[Order]] = field(default_factory=dict)
+    invited_ms: int = -(1 << 62)
+    without_rules: dict[LinkId, None] = field(default_factory=dict)
     _last_ping_ms: int = -(1 << 62)
 
     def connect(self, link: AgentLink) -> AgentLink | None:
         """Make this the agent's link, and return the link that it replaces."""
         former = self.link_of.get(link.agent_id)
         if former is not None:
-            del self.links[former.link_id]
+            self._remove(former.link_id)
         self.links[link.link_id] = link
         self.link_of[link.agent_id] = link
         self.awaited.discard(link.agent_id)
@@ -193,13 +229,19 @@ class AgentPresence:
 
     def disconnect(self, link_id: LinkId, lost_at_ms: int) -> AgentLink | None:
         """Remove a link and return it, or return None if another link has replaced it."""
-        link = self.links.pop(link_id, None)
+        link = self._remove(link_id)
         if link is None:
             return None
         del self.link_of[link.agent_id]
         self.stalled.pop(link.agent_id, None)
         self.lost_at_ms.setdefault(link.agent_id, lost_at_ms)  # A stalled agent has a deadline.
         return link
+
+    def _remove(self, link_id: LinkId) -> AgentLink | None:
+        self.uninvited.pop(link_id, None)
+        self.held_orders.pop(link_id, None)
+        self.without_rules.pop(link_id, None)
+        return self.links.pop(link_id, None)
 
     def schedule_ping(self, link: AgentLink, earliest_ms: int) -> None:
         """Give a link the next free time for a ping. So intervals grow, and the rate does not."""
@@ -223,6 +265,9 @@ class AgentPresence:
         """The number of agents that are connected and not stalled."""
         return len(self.link_of) - len(self.stalled)
 
+    def is_in_standby(self, link_id: LinkId) -> bool:
+        return link_id in self.uninvited or link_id in self.held_orders
+
     def is_working(self, agent_id: AgentId) -> bool:
         """Return whether the agent is connected and not stalled."""
         return agent_id in self.link_of and agent_id not in self.stalled
@@ -237,7 +282,7 @@ class AgentPresence:
 
     def active_link(self, agent_id: AgentId) -> AgentLink | None:
         link = self.link_of.get(agent_id)
-        if link is None or link.stage is not LinkStage.ACTIVE:
+        if link is None or not (link.stage is LinkStage.ACTIVE or link.is_presumed):
             return None
         return link
 

@@ -141,8 +141,8 @@ class LeaderState:
         return is_committed or agent_id in self.agents.marking
 
     def agent_deadline_ms(self, since_ms: int, timeout_ms: int) -> int:
-        """Return the end of a timeout for an agent. The agents of a large cluster get more time."""
-        return since_ms + timeout_ms + MS_PER_AGENT * len(self.registry.agents)
+        """Return the end of a timeout for an agent. It is later if many others must reconnect."""
+        return since_ms + timeout_ms + MS_PER_AGENT * len(self.agents.lost_at_ms)
 
     def wall_ms(self, now_ms: int) -> int:
         return now_ms + self.wall_offset_ms

@@ -26,6 +26,7 @@ def take_over(
     wall_offset_ms: int,
     now_ms: int,
     resumes_jobs: bool = True,
+    waiting_agents: int = 0,
 ) -> LeaderState:
     """Return the state of a new leader. Call this once its `BeginEpoch` is applied.
 
@@ -35,6 +36,7 @@ def take_over(
 
     Args:
         resumes_jobs: False to leave jobs alone, because they made a previous leader fail.
+        waiting_agents: The number of agents that already have a stream to this master.
     """
     state = LeaderState(
         registry,
@@ -48,7 +50,7 @@ def take_over(
             state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
     _resume_shares(state)
     _resume_accounts(state)
-    resume_absences(state, now_ms)
+    resume_absences(state, waiting_agents, now_ms)
     for agent in registry.inactive_agents():
         del state.agents.lost_at_ms[agent.agent_id]
         state.agents.to_exclude[agent.agent_id] = None

@@ -6,6 +6,7 @@ from operator import itemgetter
 from typing import Final
 
 from trimast.master.leader.agents.absences import record_absences
+from trimast.master.leader.agents.access_rules import share_access_rules
 from trimast.master.leader.agents.claims import decide_challenges
 from trimast.master.leader.agents.drain import drain_agents
 from trimast.master.leader.agents.loss import (
@@ -14,6 +15,7 @@ from trimast.master.leader.agents.loss import (
     remove_agents,
 )
 from trimast.master.leader.agents.result_audit import audit_results
+from trimast.master.leader.agents.standby import invite_agents
 from trimast.master.leader.allocation import allocate
 from trimast.master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder, propose
 from trimast.master.leader.frameworks.accept_steps import resume_paused
@@ -139,6 +141,8 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.RECORD_ABSENCES: record_absences,
     PeriodicTask.DECIDE_CHALLENGES: decide_challenges,
     PeriodicTask.AUDIT_RESULTS: audit_results,
+    PeriodicTask.INVITE_AGENTS: invite_agents,
+    PeriodicTask.SHARE_ACCESS_RULES: share_access_rules,
     PeriodicTask.PING_AGENTS: ping_agents,
     PeriodicTask.REMOVE_ABSENT_FRAMEWORKS: remove_absent_frameworks,
     PeriodicTask.SEND_HEARTBEATS: send_heartbeats,

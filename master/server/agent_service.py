@@ -1,6 +1,7 @@
 """The gRPC service for agents: one stream per agent carries reports and orders."""
 
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing
 from functools import partial
 from secrets import token_bytes
@@ -29,6 +30,7 @@ from trimast.link.reports import report_from_proto
 from trimast.master.auth.grpc_users import ip_address_of
 from trimast.master.leader import events as ev
 from trimast.master.leader.events import AgentDisconnected
+from trimast.master.registry.state import RegistryState
 from trimast.master.server.admission import HELLO_WITHIN_S, WELCOME_WITHIN_S, Admission
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
@@ -78,7 +80,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
 
     Args:
         describe_master: Returns what this master knows about the others and the leader.
-        cluster_size: Returns the number of agents in the registry.
+        registry: The replicated state.
         decrypt: Decrypts the secrets in an order.
     """
 
@@ -89,7 +91,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         idle_streams: IdleStreams,
         admission: Admission,
         describe_master: Callable[[], cluster_pb2.GetLeaderReply],
-        cluster_size: Callable[[], int],
+        registry: RegistryState,
         decrypt: Callable[[Order], Order],
     ) -> None:
         self._decrypt = decrypt
@@ -98,7 +100,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         self._idle_streams = idle_streams
         self._admission = admission
         self._describe_master = describe_master
-        self._cluster_size = cluster_size
+        self._registry = registry
         self._greetings: dict[int, tuple[int, pb.MasterMessage]] = {}
 
     async def Connect(  # noqa: N802 - gRPC's name
@@ -106,7 +108,12 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
     ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
         admission = self._admission
         leadership = self._leader_check.leadership
-        ticket = admission.enqueue()
+        link_id = LinkId(self._links.new_number())
+        ip_address = ip_address_of(context.peer())
+        ticket = admission.enqueue(link_id)
+        first_message = asyncio.create_task(
+            self._read_standby(request_iterator, link_id, ip_address)
+        )
         try:
             if not ticket.invited.done():
                 yield self._greeting(0)
@@ -117,34 +124,58 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
             if leader is None or leadership.leader is not leader:
                 await abort(context, grpc.StatusCode.UNAVAILABLE, "the leader has changed")
             admission.expect(ticket, HELLO_WITHIN_S)
-            link_id = LinkId(self._links.new_number())
             receiver = _Receiver(
                 leader,
                 link_id,
-                ip_address_of(context.peer()),
+                ip_address,
                 on_hello=partial(admission.expect, ticket, WELCOME_WITHIN_S),
             )
-            messages = _in_parts(self._idle_streams.with_deadline(request_iterator))
+            messages = self._idle_streams.with_deadline(_in_parts(first_message, request_iterator))
             exchange = self._leader_check.exchange(
                 self._links, link_id, leader, messages, receiver.receive, context=context
             )
-            try:
-                async with aclosing(exchange) as batches:
-                    async for batch in batches:
-                        if ticket.timer is not None:  # This is the response to the hello.
-                            admission.release(ticket)
-                        for message in self._messages(leader, link_id, batch, receiver.version):
-                            yield message
-            finally:
-                leader.submit(AgentDisconnected(link_id))
+            async with aclosing(exchange) as batches:
+                async for batch in batches:
+                    if ticket.timer is not None:  # This is the response to the hello.
+                        admission.release(ticket)
+                    for message in self._messages(leader, link_id, batch, receiver.version):
+                        yield message
         finally:
+            first_message.cancel()
             admission.release(ticket)
+            if leadership.leader is not None:  # It also knows agents that it has not invited.
+                leadership.leader.submit(AgentDisconnected(link_id))
+
+    async def _read_standby(
+        self, messages: AsyncIterator[pb.AgentMessage], link_id: LinkId, ip_address: str
+    ) -> pb.AgentMessage | None:
+        """Follow an agent's descriptions of itself. Return its first other message, or None."""
+        async for message in messages:
+            if not message.HasField("standby"):
+                return message
+            try:
+                hello = self._decode_standby(message.standby, link_id, ip_address)
+            except BadMessage:
+                self._admission.invite(link_id)  # The handshake tells the agent what is wrong.
+            else:
+                self._admission.stand_by(hello, is_urgent=message.standby.is_urgent)
+        return None
+
+    @reads_a_message
+    def _decode_standby(self, standby: pb.Standby, link_id: LinkId, ip_address: str) -> Hello:
+        hello = hello_from_proto(standby.hello, link_id, ip_address)
+        hello = _apply_certificate_id(hello, current_principal())
+        record = self._registry.agents.get(hello.agent_id or AgentId(""))
+        if record is not None and record.info == hello.info:
+            # One object saves memory now, and the time of a comparison during a failover.
+            return replace(hello, agent_id=record.agent_id, info=record.info)
+        return hello
 
     def _greeting(self, epoch: int) -> pb.MasterMessage:
         """Return an invitation to this epoch, or with 0 a mere greeting. Thousands share one."""
         created_ms, message = self._greetings.get(epoch, (0, None))
         if message is None or monotonic_ms() - created_ms > GREETING_CACHED_MS:
-            agents = max(self._cluster_size(), self._admission.waiting + len(self._links))
+            agents = max(len(self._registry.agents), self._admission.waiting + len(self._links))
             greeting = pb.Greeting(
                 master=self._describe_master(),
                 agents=agents,
@@ -190,9 +221,14 @@ def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, reason: 
 
 
 async def _in_parts(
+    first_message: Awaitable[pb.AgentMessage | None],
     messages: AsyncIterator[agent_link_pb2.AgentMessage],
 ) -> AsyncIterator[agent_link_pb2.AgentMessage]:
     """Split messages with many reports, so that other streams are served in between."""
+    message = await first_message
+    if message is None:
+        return
+    yield message
     async for message in messages:
         field = "reports" if message.HasField("reports") else "updates"
         reports = getattr(message, field).reports

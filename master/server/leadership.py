@@ -205,6 +205,7 @@ class Leadership:
         leader: None while this master is not the leader.
         uncounted_ms: Returns the total of the time that deadlines do not count; see `DeafTime`.
         began: Called whenever `leader` has been set.
+        count_waiting: Returns the number of agents that wait at this master.
     """
 
     master_id: MasterId
@@ -215,6 +216,7 @@ class Leadership:
     leader: ActiveLeader | None = None
     uncounted_ms: Callable[[int], int] = lambda _now_ms: 0
     began: Callable[[], None] = lambda: None
+    count_waiting: Callable[[], int] = lambda: 0
     refused_requests: RefusedRequests = field(default_factory=RefusedRequests)
     _log: ReplicatedLog | None = None
     _handler: EffectHandler | None = None
@@ -291,6 +293,7 @@ class Leadership:
                 wall_offset_ms=wall_ms() - started_ms,
                 now_ms=started_ms,
                 resumes_jobs=self._places_jobs,
+                waiting_agents=self.count_waiting(),
             )
         except Exception as error:
             self._restart_core(ev.DeadlinePassed(), error)

@@ -16,8 +16,10 @@ from tests.harness.cluster.lone_processes import running_master
 from trimast.agent.core.events import LinkClosed, LinkOpened
 from trimast.agent.server.link_codec import message_to_protos
 from trimast.agent.server.master_link import LinkEvent, MasterLink
+from trimast.agent.server.standby_notice import StandbyNotice
 from trimast.model import agent_link
 from trimast.model.agent import inventory_digest
+from trimast.model.agent_link import Hello, LinkId
 from trimast.net import grpc_channel
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder
@@ -73,7 +75,9 @@ class LinkOnly:
     """An agent that has nothing but its link."""
 
     def __init__(self, number: int, finder: LeaderFinder) -> None:
-        self.link = MasterLink(finder, random=Random(number), submit=self._on_event)
+        hello = Hello(LinkId(0), agent_id_of(number), agent_info(number), b"", 0)
+        notice = StandbyNotice(lambda: hello, lambda: None)
+        self.link = MasterLink(finder, random=Random(number), submit=self._on_event, notice=notice)
         self.welcomes = 0
         self._number = number
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.settings import MS_PER_AGENT
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.records import Absence
@@ -75,19 +76,21 @@ def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
     return is_same_absence and stored.is_confirmed == current.is_confirmed
 
 
-def resume_absences(state: LeaderState, now_ms: int) -> None:
-    """Give every agent its deadlines. None has connected to this new leader yet."""
+def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> None:
+    """Give every agent its deadlines. None has registered with this new leader yet."""
     agents = state.agents
     lost = state.jobs.lost
     records = state.registry.agents
-    agents.grace_until_ms = state.agent_deadline_ms(now_ms, TAKEOVER_GRACE_MS)
+    # Waiting agents need no allowance: the clock stands still until they have had their turn.
+    connected_ms = now_ms + MS_PER_AGENT * max(0, len(records) - waiting_agents)
+    agents.grace_until_ms = connected_ms + TAKEOVER_GRACE_MS
     # An agent that has died with the former leader was last heard about one ping ago.
-    since_ms = state.agent_deadline_ms(now_ms, -state.settings.agent_ping_ms)
-    lost_at_ms = state.agent_deadline_ms(now_ms, state.settings.agent_reregister_timeout_ms)
+    since_ms = connected_ms - state.settings.agent_ping_ms
+    lost_at_ms = connected_ms + state.settings.agent_reregister_timeout_ms
     lost.since_ms = dict.fromkeys(records, since_ms)
     agents.lost_at_ms = dict.fromkeys(records, lost_at_ms)
     if records:
-        record_at_ms = state.agent_deadline_ms(now_ms, RECORD_AFTER_MS)
+        record_at_ms = connected_ms + RECORD_AFTER_MS
         agents.unrecorded = dict.fromkeys(records, record_at_ms)
         state.schedule_by(PeriodicTask.RECORD_ABSENCES, record_at_ms, now_ms)
     for agent_id, agent in records.items():

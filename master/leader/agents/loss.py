@@ -64,7 +64,7 @@ def on_agent_disconnected(
     link = state.agents.links.get(event.link_id)
     if link is None:
         return []
-    return _disconnect(state, link, "its connection was closed", now_ms)
+    return disconnect(state, link, "its connection was closed", now_ms)
 
 
 def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEffect]:
@@ -72,7 +72,7 @@ def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEf
     link = state.agents.links.get(event.link_id)
     if link is None:
         return [CloseAgentLink(event.link_id, "the agent has stopped")]
-    effects = _disconnect(state, link, "it has stopped, and left its tasks running", now_ms)
+    effects = disconnect(state, link, "it has stopped, and left its tasks running", now_ms)
     state.jobs.lost.since_ms[link.agent_id] = state.listening_ms(now_ms) + RESTART_GRACE_MS
     return [*effects, CloseAgentLink(link.link_id, f"{link.agent_id} has stopped")]
 
@@ -89,7 +89,7 @@ def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffec
             del agents.unanswered[link_id]
         elif listening_ms - pinged_listening_ms >= timeout_ms:
             reason = f"no message for {now_ms - link.last_message_ms} ms"
-            effects += _disconnect(state, link, reason, now_ms)
+            effects += disconnect(state, link, reason, now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {reason}"))
     state.reschedule(PeriodicTask.DROP_UNRESPONSIVE_AGENTS, now_ms, is_more=False)
     return effects
@@ -147,7 +147,7 @@ def dismiss_agent(
     """Mark an agent whose machine is gone as unreachable at once. If it still runs, reject it."""
     effects: list[LeaderEffect] = []
     if (link := state.agents.link_of.get(agent_id)) is not None:
-        effects += _disconnect(state, link, reason, now_ms)
+        effects += disconnect(state, link, reason, now_ms)
         effects.append(SendOrder(link.link_id, AgentRejected(f"{agent_id}: {reason}")))
     state.agents.lost_at_ms.pop(agent_id, None)
     state.agents.awaited.discard(agent_id)
@@ -203,9 +203,7 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
         state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
 
 
-def _disconnect(
-    state: LeaderState, link: AgentLink, reason: str, now_ms: int
-) -> list[LeaderEffect]:
+def disconnect(state: LeaderState, link: AgentLink, reason: str, now_ms: int) -> list[LeaderEffect]:
     """Drop a link, withdraw its agent's offers, and set when the agent becomes unreachable."""
     # A large cluster pings rarely, so an old last message does not mean that the agent has failed.
     # The timeout counts from the first unanswered ping, or from now if there is none. That time is
@@ -253,7 +251,7 @@ def forget_removed_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     for agent_id in [a for a in accounts if a not in state.registry.agents]:
         if agent_id in state.agents.stalled:  # No other agent is both unreachable and connected.
             link = state.agents.link_of[agent_id]
-            effects += _disconnect(state, link, "it was removed", now_ms)
+            effects += disconnect(state, link, "it was removed", now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{agent_id} was removed"))
         if accounts[agent_id].free == accounts[agent_id].total:
             state.ledger.remove_agent(agent_id)

@@ -1,9 +1,8 @@
 """Registers agents and reconciles their tasks with the registry."""
 
-from collections.abc import Iterable
-
 from msgspec.structs import replace
 
+from trimast.master.leader.agents.access_rules import send_access_rules
 from trimast.master.leader.agents.drain import resend_kills
 from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.agents.run_orders import run_task
@@ -17,14 +16,6 @@ from trimast.master.leader.presence import AgentLink, LinkStage, ResultAudit
 from trimast.master.leader.restore_hold import must_postpone_loss
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import AdmitAgent, TrustAgent, validate_capacity
-from trimast.master.registry.auth import (
-    AccessCommand,
-    CreateToken,
-    DeleteToken,
-    EnrollIdentity,
-    RecordAction,
-)
-from trimast.master.registry.logins import SESSION_COMMANDS
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pools import claimed_id
 from trimast.master.registry.records import AgentRecord, TaskRecord
@@ -36,9 +27,9 @@ from trimast.model.agent_link import (
     KeepVolumes,
     KillTask,
     LinkId,
+    RunTask,
     Welcome,
 )
-from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, MasterId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason
@@ -57,23 +48,7 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
         reason = f"another agent is connected as {requested}: a hook has started it twice"
         return [SendOrder(event.link_id, AgentRejected(reason))]
     agent_id = event.agent_id or requested or state.new_agent_id()
-    link = AgentLink(
-        link_id=event.link_id,
-        agent_id=agent_id,
-        info=event.info,
-        digest=event.digest,
-        stage=LinkStage.ADMITTING,
-        last_message_ms=now_ms,
-        ping_at_ms=now_ms,
-    )
-    link.is_short_of_space = event.is_short_of_space
-    link.is_new = not event.agent_id
-    link.ip_address = event.ip_address
-    link.can_bridge = event.can_bridge
-    link.volume_roots = event.volume_roots
-    link.broken_gpus = event.broken_gpus
-    link.incarnation = replace(event.incarnation, ancestors=())
-    link.is_stopping = event.is_stopping
+    link = AgentLink.from_hello(event, agent_id, LinkStage.ADMITTING, now_ms)
     record = state.registry.agents.get(agent_id)
     if agent_id in state.agents.awaited and record is not None and record.absence is None:
         state.jobs.lost.forget(agent_id)  # The takeover has only assumed this absence.
@@ -100,11 +75,11 @@ def _admit(
     if record is not None:
         is_current = record.is_continued_by(link.incarnation, info)
         if is_current and is_unreachable and agent_id in state.agents.stalled:
-            return _welcome(state, link, now_ms)  # It stays unreachable until it recovers.
+            return welcome(state, link, now_ms)  # It stays unreachable until it recovers.
         # The registry already describes this agent, as is usual after a failover.
         is_unchanged = record.claimed_info == info and record.has_announced_stop == link.is_stopping
         if is_current and is_unchanged and not is_unreachable:
-            return _welcome(state, link, now_ms)
+            return welcome(state, link, now_ms)
         # Tasks that have died with the machine hold its former size until it has reported them.
         has_dead_tasks = not is_current or registry.has_inherited_tasks(agent_id)
         if has_dead_tasks and validate_capacity(registry, agent_id, info.resources) is not None:
@@ -138,7 +113,7 @@ def on_agent_admitted(
             # It was welcomed by the record that this command has replaced.
             effects += _close_link(state, successor, "its registration has changed", now_ms)
         return effects
-    return effects + _welcome(state, link, now_ms)
+    return effects + welcome(state, link, now_ms)
 
 
 def on_agent_trusted(
@@ -207,9 +182,16 @@ def _reconnect_deadline_ms(state: LeaderState, now_ms: int) -> int:
     return state.agent_deadline_ms(state.listening_ms(now_ms), state.settings.agent_timeout_ms)
 
 
-def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+    """Accept an agent's hello, send the orders that have waited for it, and compare the tasks."""
     tasks = _expected_tasks(state, link.agent_id)
-    expected = inventory_digest(map(_held_task, tasks))
+    held_orders = state.agents.held_orders.pop(link.link_id, [])
+    unsent = {
+        HeldTask(order.framework_id, order.task.task_id, order.fence)
+        for order in held_orders
+        if isinstance(order, RunTask)
+    }
+    expected = inventory_digest(set(map(_held_task, tasks)) - unsent)
     # A new agent sends its inventory once its id is on disk. Until then it could crash and return
     # with another id, and tasks that were sent to it would be lost.
     differs = link.is_new or link.digest != expected
@@ -227,11 +209,12 @@ def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEff
             ),
         )
     ]
-    effects += share_access_rules(state, [link.link_id])
+    effects += send_access_rules(state, link.link_id)
     volumes = state.registry.volumes.get(link.agent_id)
     if volumes is not None:
         # Sent before any task that may use them.
         effects.append(SendOrder(link.link_id, KeepVolumes(volumes)))
+    effects += [SendOrder(link.link_id, order) for order in held_orders]
     if differs:
         return effects  # `on_inventory_received` activates the agent.
     return effects + _activate(state, link, tasks, now_ms)
@@ -241,7 +224,8 @@ def _activate(
     state: LeaderState, link: AgentLink, tasks: list[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
     link.stage = LinkStage.ACTIVE
-    offer_resources_of(state, link.agent_id, now_ms)
+    if not link.is_presumed:
+        offer_resources_of(state, link.agent_id, now_ms)
     record = state.registry.agents[link.agent_id]
     effects = resend_kills(link, record, tasks)
     if record.is_audit_due and link.incarnation.id:
@@ -284,26 +268,3 @@ def _has_terminated(state: LeaderState, held: HeldTask) -> bool:
     if task is not None and task.fence == held.fence:
         return task.state.is_terminal
     return (key, held.fence) in state.registry.completed_tasks
-
-
-def on_access_decided(
-    state: LeaderState, command: AccessCommand, outcome: Outcome
-) -> list[LeaderEffect]:
-    if isinstance(outcome, Refused) or isinstance(
-        command, CreateToken | DeleteToken | RecordAction
-    ):
-        return []
-    if isinstance(command, SESSION_COMMANDS):
-        return []
-    if isinstance(command, EnrollIdentity) and command.identity.kind is IdentityKind.AGENT:
-        return []  # Agents do not call each other.
-    links = state.agents.links.values()
-    admitted = [link.link_id for link in links if link.stage is not LinkStage.ADMITTING]
-    return share_access_rules(state, admitted)
-
-
-def share_access_rules(state: LeaderState, link_ids: Iterable[LinkId]) -> list[LeaderEffect]:
-    access = state.registry.access
-    if not access.has_authority:
-        return []
-    return [SendOrder(link_id, access.rules) for link_id in link_ids]

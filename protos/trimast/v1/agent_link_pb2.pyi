@@ -112,6 +112,7 @@ class AgentMessage(_message.Message):
     STALL_FIELD_NUMBER: _builtins.int
     STOP_ANNOUNCED_FIELD_NUMBER: _builtins.int
     RESULTS_VERIFIED_FIELD_NUMBER: _builtins.int
+    STANDBY_FIELD_NUMBER: _builtins.int
     REPORTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
@@ -140,6 +141,8 @@ class AgentMessage(_message.Message):
     @_builtins.property
     def results_verified(self) -> Global___ResultsVerified: ...
     @_builtins.property
+    def standby(self) -> Global___Standby: ...
+    @_builtins.property
     def reports(self) -> Global___StatusReports:
         """Only in version 1."""
 
@@ -159,13 +162,14 @@ class AgentMessage(_message.Message):
         stall: Global___Stall | None = ...,
         stop_announced: Global___StopAnnounced | None = ...,
         results_verified: Global___ResultsVerified | None = ...,
+        standby: Global___Standby | None = ...,
         reports: Global___StatusReports | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "reports"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "reports"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -295,8 +299,38 @@ class Greeting(_message.Message):
 Global___Greeting: _TypeAlias = Greeting  # noqa: Y015
 
 @_typing.final
+class Standby(_message.Message):
+    """Since version 2, a waiting agent describes itself, and again after each change. So a new leader
+    can place work on it before inviting it.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HELLO_FIELD_NUMBER: _builtins.int
+    IS_URGENT_FIELD_NUMBER: _builtins.int
+    is_urgent: _builtins.bool
+    """The agent has reports that no leader takes, and asks to be invited first."""
+    @_builtins.property
+    def hello(self) -> Global___Hello:
+        """Without the digest and the epoch, which change too often."""
+
+    def __init__(
+        self,
+        *,
+        hello: Global___Hello | None = ...,
+        is_urgent: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["hello", b"hello"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hello", b"hello", "is_urgent", b"is_urgent"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Standby: _TypeAlias = Standby  # noqa: Y015
+
+@_typing.final
 class Hello(_message.Message):
-    """The first message of an agent."""
+    """The response to an invitation."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

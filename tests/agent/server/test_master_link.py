@@ -14,6 +14,7 @@ from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, RUNNING, STARTI
 from trimast.agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
 from trimast.agent.server import master_link, standby_streams
 from trimast.agent.server.master_link import LinkEvent, MasterLink
+from trimast.agent.server.standby_notice import StandbyNotice
 from trimast.model.agent_link import Hello, LinkId, Ping, Pong, StatusReports, Welcome
 from trimast.net.leader_finder import LeaderFinder
 from trimast.protos.trimast.v1 import agent_link_pb2
@@ -24,7 +25,8 @@ class Agent:
 
     def __init__(self, master: FakeMaster, *others: str) -> None:
         finder = LeaderFinder([master.address, *others], random=Random(1))
-        self.link = MasterLink(finder, random=Random(1), submit=self._on_event)
+        notice = StandbyNotice(lambda: Hello(LinkId(0), AGENT, INFO, b"", 0), lambda: None)
+        self.link = MasterLink(finder, random=Random(1), submit=self._on_event, notice=notice)
         self.events: list[LinkEvent] = []
         self.changed = asyncio.Event()
         self.is_refusing = False

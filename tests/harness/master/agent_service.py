@@ -10,6 +10,7 @@ from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, SETTINGS
 from tests.harness.master.fake_context import FakeContext
 from trimast.link.orders import LINK_VERSION
 from trimast.master.leader.events import LeaderEvent
+from trimast.master.registry.state import RegistryState
 from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
 from trimast.master.server.leader_check import LeaderCheck
@@ -38,9 +39,9 @@ class Master:
             leader_check,
             self.links,
             IdleStreams("hello"),
-            Admission(lambda: True, CollectorRegistry()),
+            Admission(lambda: True, self.events.append, CollectorRegistry()),
             GetLeaderReply,
-            lambda: 1,
+            RegistryState(),
             lambda order: order,
         )
 

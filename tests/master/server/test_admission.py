@@ -7,17 +7,18 @@ from prometheus_client import CollectorRegistry
 
 from trimast.master.server.admission import REGISTERING_MAX, Admission
 from trimast.master.server.deaf_time import GAP_MAX_MS, DeafTime
+from trimast.model.agent_link import LinkId
 
 
 def test_agents_are_invited_in_order_as_others_finish() -> None:
     async def story() -> None:
         leads = [False]
-        admission = Admission(lambda: leads[0], CollectorRegistry())
-        tickets = [admission.enqueue() for _ in range(REGISTERING_MAX + 3)]
+        admission = Admission(lambda: leads[0], [].append, CollectorRegistry())
+        tickets = [admission.enqueue(LinkId(number)) for number in range(REGISTERING_MAX + 3)]
         *_, gone, following, last = tickets
         assert (admission.waiting, admission.backlog) == (len(tickets), 0)
         leads[0] = True
-        admission.advance()
+        admission.begin_epoch()
         assert (admission.backlog, gone.invited.done()) == (3, False)
         gone.invited.cancel()
         for _ in range(2):
@@ -34,8 +35,8 @@ def test_agents_that_never_read_their_invitations_do_not_block_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def story() -> None:
-        admission = Admission(lambda: True, CollectorRegistry())
-        *_, last = [admission.enqueue() for _ in range(REGISTERING_MAX + 1)]
+        admission = Admission(lambda: True, [].append, CollectorRegistry())
+        *_, last = [admission.enqueue(LinkId(number)) for number in range(REGISTERING_MAX + 1)]
         await asyncio.wait_for(last.invited, 20)
 
     monkeypatch.setattr("trimast.master.server.admission.WELCOME_WITHIN_S", 0)

@@ -1,0 +1,72 @@
+"""Sends changed access rules to all agents, a batch at a time."""
+
+from itertools import islice
+from typing import Final
+
+from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import LinkStage
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.auth import (
+    AccessCommand,
+    CreateToken,
+    DeleteToken,
+    EnrollIdentity,
+    RecordAction,
+)
+from trimast.master.registry.logins import SESSION_COMMANDS
+from trimast.master.registry.outcome import Outcome
+from trimast.model.agent_link import LinkId
+from trimast.model.identity import IdentityKind
+from trimast.model.refusal import Refused
+
+SHARED_MAX: Final = 25
+
+
+def on_access_decided(
+    state: LeaderState, command: AccessCommand, outcome: Outcome, now_ms: int
+) -> list[LeaderEffect]:
+    if isinstance(outcome, Refused) or not _concerns_agents(command):
+        return []
+    state.agents.without_rules = dict.fromkeys(state.agents.links)
+    return share_access_rules(state, now_ms)
+
+
+def _concerns_agents(command: AccessCommand) -> bool:
+    if isinstance(command, EnrollIdentity):
+        return command.identity.kind is not IdentityKind.AGENT  # Agents do not call each other.
+    if isinstance(command, SESSION_COMMANDS):
+        return False
+    return not isinstance(command, CreateToken | DeleteToken | RecordAction)
+
+
+def share_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Send the rules to a batch of the agents that lack them."""
+    effects: list[LeaderEffect] = []
+    for link_id in list(islice(state.agents.without_rules, SHARED_MAX)):
+        effects += send_access_rules(state, link_id)
+    if state.agents.without_rules:
+        state.reschedule(PeriodicTask.SHARE_ACCESS_RULES, now_ms, is_more=True)
+    return effects
+
+
+def send_access_rules(state: LeaderState, link_id: LinkId) -> list[LeaderEffect]:
+    """Send the rules to one agent, unless its welcome is being committed and will bring them."""
+    state.agents.without_rules.pop(link_id, None)
+    access = state.registry.access
+    if not access.has_authority or state.agents.links[link_id].stage is LinkStage.ADMITTING:
+        return []
+    return [SendOrder(link_id, access.rules)]
+
+
+def put_rules_first(state: LeaderState, effects: list[LeaderEffect]) -> list[LeaderEffect]:
+    """Let no order overtake the rules. A launch may need the account of a new user."""
+    without_rules = state.agents.without_rules
+    if not without_rules:
+        return effects
+    ordered: list[LeaderEffect] = []
+    for effect in effects:
+        if isinstance(effect, SendOrder) and effect.link_id in without_rules:
+            ordered += send_access_rules(state, effect.link_id)
+        ordered.append(effect)
+    return ordered

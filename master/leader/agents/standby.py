@@ -1,0 +1,140 @@
+"""Lets a new leader use the agents that wait at it, before it has exchanged a message with them.
+
+Their resources are offered and scheduled at once, but no order leaves before the usual handshake:
+an order is held, and moves that handshake to the front. So a wrong presumption is no worse than a
+link that closes. See docs/decisions/0100-agents-in-standby.md.
+"""
+
+from itertools import islice
+from typing import Final
+
+from trimast.master.leader.agents.claims import on_hello
+from trimast.master.leader.agents.loss import disconnect
+from trimast.master.leader.agents.registration import welcome
+from trimast.master.leader.agents.stalls import follow_stall
+from trimast.master.leader.effects import InviteAgent, LeaderEffect, SendOrder
+from trimast.master.leader.events import AgentsStandingBy
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentLink, LinkStage
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import AgentRecord
+from trimast.model.access import AccessRules
+from trimast.model.agent_link import Hello, KeepVolumes, LinkId
+from trimast.model.ids import AgentId
+from trimast.model.task_lifecycle import TaskState
+
+BACKGROUND_AFTER_MS: Final = 2_000
+"""The first seconds belong to the work that has piled up while there was no leader."""
+INVITED_MAX: Final = 16
+INVITED_AGAIN_MS: Final = 20
+UNANSWERED_MS: Final = 100
+"""The next batch waits for the hellos of the last one, but dead agents delay it only this long."""
+
+
+def on_agents_standing_by(
+    state: LeaderState, event: AgentsStandingBy, now_ms: int
+) -> list[LeaderEffect]:
+    """Presume that agents are present, and invite those that need their handshake first."""
+    effects: list[LeaderEffect] = []
+    for hello in event.hellos:
+        record = _find_unchanged(state, hello)
+        if record is not None and _is_settled(state, record):
+            effects += _presume(state, hello, record.agent_id, now_ms)
+        else:
+            effects.append(InviteAgent(hello.link_id))
+    state.schedule_by(PeriodicTask.INVITE_AGENTS, now_ms + BACKGROUND_AFTER_MS, now_ms)
+    return effects
+
+
+def _find_unchanged(state: LeaderState, hello: Hello) -> AgentRecord | None:
+    """Return the record of a working agent if it describes the sender exactly, or else None."""
+    if hello.agent_id is None or hello.stall or hello.is_stopping or hello.is_short_of_space:
+        return None
+    record = state.registry.agents.get(hello.agent_id)
+    if record is None or record.has_announced_stop or state.is_marked_unreachable(hello.agent_id):
+        return None
+    if record.incarnation.id != hello.incarnation.id or record.claimed_info != hello.info:
+        return None
+    return record
+
+
+def _is_settled(state: LeaderState, record: AgentRecord) -> bool:
+    """Return whether no other machine claims the agent, and no earlier leader has work for it.
+
+    A deposed leader can send only what it has committed. If all that has arrived, its late orders
+    are duplicates, and cannot be reordered with those of this leader.
+    """
+    if record.agent_id not in state.agents.awaited or record.absence is not None:
+        return False
+    if record.drain is not None or record.is_audit_due:
+        return False
+    staging = TaskState.STAGING
+    tasks = state.registry.tasks_of_agent(record.agent_id)
+    return not any(task.state is staging or task.kill is not None for task in tasks)
+
+
+def _presume(
+    state: LeaderState, hello: Hello, agent_id: AgentId, now_ms: int
+) -> list[LeaderEffect]:
+    agents = state.agents
+    link = AgentLink.from_hello(hello, agent_id, LinkStage.STANDBY, now_ms)
+    # As for any agent after a takeover, its last sign of life is about one ping old.
+    link.last_message_ms -= state.settings.agent_ping_ms
+    agents.connect(link)
+    agents.uninvited[link.link_id] = None
+    agents.schedule_ping(link, now_ms + BACKGROUND_AFTER_MS + state.settings.agent_ping_ms)
+    state.jobs.lost.forget(agent_id)  # The takeover has only assumed this absence.
+    return follow_stall(state, link, hello.stall, now_ms)
+
+
+def hold_orders(state: LeaderState, effects: list[LeaderEffect], now_ms: int) -> list[LeaderEffect]:
+    """Keep back the orders for agents in standby, and invite those agents instead."""
+    agents = state.agents
+    if not agents.uninvited and not agents.held_orders:
+        return effects
+    passed: list[LeaderEffect] = []
+    for effect in effects:
+        if isinstance(effect, SendOrder) and effect.link_id in agents.uninvited:
+            passed.append(_invite(state, effect.link_id, now_ms))
+        if not isinstance(effect, SendOrder) or effect.link_id not in agents.held_orders:
+            passed.append(effect)
+        elif not isinstance(effect.order, AccessRules | KeepVolumes):  # The welcome has the latest.
+            agents.held_orders[effect.link_id].append(effect.order)
+    return passed
+
+
+def invite_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Invite a batch of the agents for which there has been no order."""
+    agents = state.agents
+    if not agents.uninvited:
+        return []
+    state.schedule_by(PeriodicTask.INVITE_AGENTS, now_ms + INVITED_AGAIN_MS, now_ms)
+    listening_ms = state.listening_ms(now_ms)
+    is_busy = len(agents.held_orders) >= INVITED_MAX
+    if is_busy and listening_ms - agents.invited_ms < UNANSWERED_MS:
+        return []
+    agents.invited_ms = listening_ms
+    batch = list(islice(agents.uninvited, INVITED_MAX))
+    return [_invite(state, link_id, now_ms) for link_id in batch]
+
+
+def _invite(state: LeaderState, link_id: LinkId, now_ms: int) -> InviteAgent:
+    agents = state.agents
+    del agents.uninvited[link_id]
+    agents.held_orders[link_id] = []
+    # The invitation counts as a ping, so a frozen agent is dropped in the usual time.
+    agents.unanswered.setdefault(link_id, (now_ms, state.listening_ms(now_ms)))
+    return InviteAgent(link_id)
+
+
+def confirm_presumption(state: LeaderState, hello: Hello, now_ms: int) -> list[LeaderEffect]:
+    """Handle the hello of an agent in standby. One that has changed registers from the start."""
+    link = state.agents.links[hello.link_id]
+    is_same = hello.agent_id == link.agent_id and hello.broken_gpus == link.broken_gpus
+    if not is_same or hello.epoch_seen > state.epoch or _find_unchanged(state, hello) is None:
+        effects = disconnect(state, link, "it has changed since the election", now_ms)
+        return effects + on_hello(state, hello, now_ms)
+    state.agents.uninvited.pop(link.link_id, None)  # It may have asked for its invitation.
+    link.digest = hello.digest
+    link.last_message_ms = now_ms
+    return welcome(state, link, now_ms)
