@@ -192,10 +192,14 @@ class MasterLink:
 
     async def say_goodbye(self) -> None:
         """Tell the leader that the tasks keep running, and wait until it has closed the link."""
+        self._is_leaving = True
         if self._outbox is not None and self._task is not None:
-            self._is_leaving = True
             self._outbox.put(Goodbye(self._link_id))
-            await asyncio.wait([self._task], timeout=GOODBYE_TIMEOUT_S)
+            closed, _ = await asyncio.wait([self._task], timeout=GOODBYE_TIMEOUT_S)
+            if closed:
+                return
+        # A new leader may count on this agent without having invited it.
+        await self._notice.say_goodbye(GOODBYE_TIMEOUT_S)
 
     async def stop(self) -> None:
         tasks = [task for task in (self._task, self._search) if task is not None]

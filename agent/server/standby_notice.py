@@ -35,12 +35,14 @@ class StandbyNotice:
         self._describe = describe
         self._oldest_report = oldest_report
         self._is_linked = False
+        self._is_leaving = False
         self._report: bytes | None = None
         self._overdue_s = 0.0
         self._is_urgent = False
         self._timer: asyncio.TimerHandle | None = None
         self._sent: dict[Call, tuple[Hello, bool] | None] = {}
         self._writers: dict[Call, asyncio.Task[None]] = {}
+        self._removed = asyncio.Event()
 
     def add(self, call: Call) -> None:
         """Begin to send on a stream."""
@@ -49,8 +51,21 @@ class StandbyNotice:
 
     def remove(self, call: Call) -> asyncio.Task[None] | None:
         """Stop sending on a stream. Return the unfinished write, as gRPC allows one at a time."""
-        self._sent.pop(call, None)
+        if call in self._sent:
+            del self._sent[call]
+            self._removed.set()
         return self._writers.get(call)
+
+    async def say_goodbye(self, timeout_s: float) -> None:
+        """Tell all masters that the tasks keep running, and wait until the leader has responded."""
+        if not self._sent:
+            return
+        self._is_leaving = True
+        self._removed.clear()
+        self._sent = dict.fromkeys(self._sent)
+        self._review()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._removed.wait(), timeout_s)
 
     def set_linked(self, is_linked: bool) -> None:
         self._is_linked = is_linked
@@ -80,10 +95,13 @@ class StandbyNotice:
         for call, sent in self._sent.items():
             if sent != (hello, self._is_urgent) and call not in self._writers:
                 self._sent[call] = (hello, self._is_urgent)
-                standby = pb.Standby(
-                    hello=hello_to_proto(hello, LINK_VERSION), is_urgent=self._is_urgent
-                )
-                self._writers[call] = start_critical_task(self._write(call, standby))
+                self._writers[call] = start_critical_task(self._write(call, self._encode(hello)))
+
+    def _encode(self, hello: Hello) -> pb.AgentMessage:
+        if self._is_leaving:
+            return pb.AgentMessage(goodbye=pb.Goodbye())
+        standby = pb.Standby(hello=hello_to_proto(hello, LINK_VERSION), is_urgent=self._is_urgent)
+        return pb.AgentMessage(standby=standby)
 
     def _review_urgency(self) -> None:
         now_s = asyncio.get_running_loop().time()
@@ -99,11 +117,11 @@ class StandbyNotice:
         else:
             self.review_soon(self._overdue_s - now_s)
 
-    async def _write(self, call: Call, standby: pb.Standby) -> None:
+    async def _write(self, call: Call, message: pb.AgentMessage) -> None:
         try:
             # If the stream has closed, its reader gets the reason.
             with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
-                await call.write(pb.AgentMessage(standby=standby))
+                await call.write(message)
         finally:
             del self._writers[call]
         self.review_soon()

@@ -151,6 +151,9 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
     ) -> pb.AgentMessage | None:
         """Follow an agent's descriptions of itself. Return its first other message, or None."""
         async for message in messages:
+            if message.HasField("goodbye"):
+                self._leader_check.leadership.submit(agent_link.Goodbye(link_id))
+                continue
             if not message.HasField("standby"):
                 return message
             try:

@@ -33,7 +33,11 @@ def keep_dialed_alive(port: int) -> None:
 
 
 def _enable_where(is_wanted: Callable[[socket.socket], bool]) -> None:
-    for name in os.listdir("/proc/self/fd"):
+    try:
+        names = os.listdir("/proc/self/fd")
+    except OSError:
+        return  # The process is out of files. Pings find a vanished peer too, only later.
+    for name in names:
         # Another thread may close the file, and a socket may have no peer.
         with suppress(OSError):
             if not os.readlink(f"/proc/self/fd/{name}").startswith("socket:"):

@@ -28,7 +28,8 @@ def on_access_decided(
 ) -> list[LeaderEffect]:
     if isinstance(outcome, Refused) or not _concerns_agents(command):
         return []
-    state.agents.without_rules = dict.fromkeys(state.agents.links)
+    # Those that still wait keep their places, or frequent changes would never reach the last.
+    state.agents.without_rules |= dict.fromkeys(state.agents.links)
     return share_access_rules(state, now_ms)
 
 
@@ -51,10 +52,11 @@ def share_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 
 def send_access_rules(state: LeaderState, link_id: LinkId) -> list[LeaderEffect]:
-    """Send the rules to one agent, unless its welcome is being committed and will bring them."""
+    """Send the rules to one agent, unless its welcome is still to come and will bring them."""
     state.agents.without_rules.pop(link_id, None)
     access = state.registry.access
-    if not access.has_authority or state.agents.links[link_id].stage is LinkStage.ADMITTING:
+    stage = state.agents.links[link_id].stage
+    if not access.has_authority or stage in (LinkStage.STANDBY, LinkStage.ADMITTING):
         return []
     return [SendOrder(link_id, access.rules)]
 

@@ -18,7 +18,6 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import AgentLink, LinkStage
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentRecord
-from trimast.model.access import AccessRules
 from trimast.model.agent_link import Hello, KeepVolumes, LinkId
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState
@@ -64,6 +63,8 @@ def _is_settled(state: LeaderState, record: AgentRecord) -> bool:
     A deposed leader can send only what it has committed. If all that has arrived, its late orders
     are duplicates, and cannot be reordered with those of this leader.
     """
+    if state.registry.restore.is_held:
+        return False  # Only its inventory tells which tasks it has got since the backup.
     if record.agent_id not in state.agents.awaited or record.absence is not None:
         return False
     if record.drain is not None or record.is_audit_due:
@@ -98,7 +99,7 @@ def hold_orders(state: LeaderState, effects: list[LeaderEffect], now_ms: int) ->
             passed.append(_invite(state, effect.link_id, now_ms))
         if not isinstance(effect, SendOrder) or effect.link_id not in agents.held_orders:
             passed.append(effect)
-        elif not isinstance(effect.order, AccessRules | KeepVolumes):  # The welcome has the latest.
+        elif not isinstance(effect.order, KeepVolumes):  # The welcome has the latest.
             agents.held_orders[effect.link_id].append(effect.order)
     return passed
 

@@ -45,7 +45,7 @@ class AgentLinkServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Connect(self, request_iterator, context):
-        """The master speaks first, with a greeting. Before its invitation, it reads only `Standby`.
+        """The master greets first. Before its invitation, it reads only `Standby` and `Goodbye`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -21,7 +21,7 @@ GRPC_VERSION: str
 class AgentLinkStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
     Connect: _aio.StreamStreamMultiCallable[_agent_link_pb2.AgentMessage, _agent_link_pb2.MasterMessage]
-    """The master speaks first, with a greeting. Before its invitation, it reads only `Standby`."""
+    """The master greets first. Before its invitation, it reads only `Standby` and `Goodbye`."""
 
 class AgentLinkServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -30,7 +30,7 @@ class AgentLinkServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _abc.AsyncIterator[_agent_link_pb2.AgentMessage],
         context: _aio.ServicerContext[_abc.AsyncIterator[_agent_link_pb2.AgentMessage], _abc.AsyncIterator[_agent_link_pb2.MasterMessage]],
     ) -> _abc.AsyncIterator[_agent_link_pb2.MasterMessage]:
-        """The master speaks first, with a greeting. Before its invitation, it reads only `Standby`."""
+        """The master greets first. Before its invitation, it reads only `Standby` and `Goodbye`."""
 
 def add_AgentLinkServicer_to_server(servicer: AgentLinkServicer, server: _aio.Server) -> None: ...
 
