@@ -4,14 +4,13 @@ import asyncio
 import signal
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 import grpc
 import structlog
 from aiohttp import web
-from prometheus_client import CollectorRegistry
 
 from trimast.auth.principal import current_user
 from trimast.master.api.access_routes import AccessRoutes
@@ -56,7 +55,6 @@ from trimast.master.mesos.routes import MesosEndpoints
 from trimast.master.mesos.scheduler_codec import StreamEffect
 from trimast.master.mesos.scheduler_service import SchedulerService
 from trimast.master.mesos.zookeeper import LeaderPublisher
-from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.metrics.gauges import QuorumCollector, StateCollector
 from trimast.master.recovery.archive import CONTENT_DIRECTORY
 from trimast.master.recovery.online_backups import (
@@ -66,6 +64,7 @@ from trimast.master.recovery.online_backups import (
     add_backup_metrics,
     read_log_position,
 )
+from trimast.master.replica import Replica, start_replica
 from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
 from trimast.master.server.deaf_time import DeafTime
@@ -73,25 +72,17 @@ from trimast.master.server.failover_recorder import FailoverRecorder
 from trimast.master.server.file_watch import FileWatch
 from trimast.master.server.health import CONTACT_AGO_MAX_MS, MasterHealth, add_health_routes
 from trimast.master.server.hooks import HookRunner
-from trimast.master.server.leader_changes import LeaderChanges
-from trimast.master.server.leader_check import LeaderCheck, transfer_before_shutdown
+from trimast.master.server.leader_check import transfer_before_shutdown
 from trimast.master.server.leadership import Leadership
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.partitioned_agents import transfer_when_partitioned
-from trimast.master.server.peers import PeerDirectory
-from trimast.master.server.registry_log import RegistryLog
-from trimast.master.server.replication_settings import (
-    named_masters,
-    persist_members,
-    replication_config,
-)
+from trimast.master.server.replication_settings import persist_members
 from trimast.master.server.running_jobs import RunningJobsService
 from trimast.master.server.streams import Streams
 from trimast.master.server.supervision import Supervision
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import join_host_port
 from trimast.model.agent_link import Order
-from trimast.model.ids import MasterId
 from trimast.net.grpc_server import new_grpc_server
 from trimast.net.http_server import (
     CONNECTIONS_MAX,
@@ -99,13 +90,13 @@ from trimast.net.http_server import (
     add_recent_log_route,
     new_application,
 )
-from trimast.net.metrics import add_metrics_route, new_registry
+from trimast.net.metrics import add_metrics_route
 from trimast.net.open_files import ConnectionShares, raise_open_files_limit, share_open_files
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
 from trimast.process.clock import monotonic_ms, wall_ms
-from trimast.process.event_loop import LoopWatch, Throttle
+from trimast.process.event_loop import LoopWatch
 from trimast.process.fair_threads import FairThreads, share_default_threads
-from trimast.process.fatal import abort_process, make_failed_asserts_fatal, start_critical_task
+from trimast.process.fatal import make_failed_asserts_fatal, start_critical_task
 from trimast.process.garbage_collector import enable_incremental_gc
 from trimast.process.readiness import SystemdNotify, write_ready_file
 from trimast.protos.trimast.v1 import (
@@ -114,7 +105,6 @@ from trimast.protos.trimast.v1 import (
     content_pb2_grpc,
     scheduler_link_pb2_grpc,
 )
-from trimast.replication.node.fail_stop import Fatal
 from trimast.replication.node.raft_log import RaftLog
 from trimast.replication.storage.data_directory import check_data_format
 
@@ -129,24 +119,6 @@ OTHER_CONNECTIONS_MAX: Final = 2_500
 LOOP_WATCH_S: Final = 0.1
 OBJECTS_PER_TASK: Final = 16
 """The estimated number of objects per task that Python's garbage collector tracks."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Replica:
-    """The running replicated log, its registry, and the parts that all other parts share."""
-
-    own_id: MasterId
-    prometheus: CollectorRegistry
-    registry_log: RegistryLog
-    access: MasterAccess
-    metrics: MasterMetrics
-    leader_changes: LeaderChanges
-    throttle: Throttle
-    has_token_key: bool
-    leadership: Leadership
-    replicated_log: RaftLog
-    directory: PeerDirectory
-    leader_check: LeaderCheck
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,7 +171,7 @@ async def run_master(config: MasterConfig) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
 
-    replica = await _start_replica(config)
+    replica = await start_replica(config)
     # The log is running now. Nothing may await until all of its callbacks are set below.
     leader = _start_leader_parts(config, replica)
     _configure_gc(replica)
@@ -262,57 +234,7 @@ def _share_connections(config: MasterConfig) -> ConnectionShares:
     )
 
 
-async def _start_replica(config: MasterConfig) -> _Replica:
-    """Restore the registry from the data directory, and start replicating the log."""
-    own_id = MasterId(config.id)
-    prometheus = new_registry()
-    registry_log = RegistryLog()
-    access = MasterAccess(config, lambda: registry_log.state.access, prometheus)
-    registry_log.applied = access.on_applied
-    registry_log.launched = access.launch_log.record_launch
-    registry_log.before_snapshot = access.before_snapshot
-    metrics = MasterMetrics(prometheus, registry_log.state)
-    leader_changes = LeaderChanges(prometheus, wall_ms())
-    registry_log.observers.append(leader_changes.on_applied)
-    throttle = Throttle()
-    registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
-    token_key = b""
-    if access.signer is not None:
-        token_key = access.signer.registry_key
-    settings = replace(config.leader_settings, token_key=token_key)
-    leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
-    registry_log.request_failed = leadership.refused_requests.add
-    raft = replication_config(config)
-    if raft.tls is not None:
-        raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))
-    replicated_log = await RaftLog.start(
-        raft, registry_log, leadership, on_fatal=_abort_on_log_failure, observer=metrics
-    )
-    access.revoked = replicated_log.close_revoked_sessions
-    directory = PeerDirectory(
-        own_id,
-        named_masters(config),
-        lambda: replicated_log.membership().configuration,
-        access.identity,
-    )
-    leader_check = LeaderCheck(leadership, directory, replicated_log)
-    return _Replica(
-        own_id=own_id,
-        prometheus=prometheus,
-        registry_log=registry_log,
-        access=access,
-        metrics=metrics,
-        leader_changes=leader_changes,
-        throttle=throttle,
-        has_token_key=bool(token_key),
-        leadership=leadership,
-        replicated_log=replicated_log,
-        directory=directory,
-        leader_check=leader_check,
-    )
-
-
-def _start_leader_parts(config: MasterConfig, replica: _Replica) -> _LeaderParts:
+def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
     """Build the parts that perform a leader's effects, and allow this master to lead."""
     access = replica.access
     leadership = replica.leadership
@@ -384,7 +306,7 @@ def _start_leader_parts(config: MasterConfig, replica: _Replica) -> _LeaderParts
     )
 
 
-def _configure_gc(replica: _Replica) -> None:
+def _configure_gc(replica: Replica) -> None:
     # Long garbage collections run only on followers, since a paused leader delays the cluster.
     enable_incremental_gc(
         soon=asyncio.get_running_loop().call_soon_threadsafe,
@@ -394,7 +316,7 @@ def _configure_gc(replica: _Replica) -> None:
 
 
 def _build_servers(
-    config: MasterConfig, replica: _Replica, leader: _LeaderParts, connections: ConnectionShares
+    config: MasterConfig, replica: Replica, leader: _LeaderParts, connections: ConnectionShares
 ) -> _Servers:
     """Build the gRPC, HTTP and ZooKeeper servers. They do not listen yet."""
     access = replica.access
@@ -456,7 +378,7 @@ def _build_servers(
 
 
 def _add_content_service(
-    server: grpc.aio.Server, config: MasterConfig, replica: _Replica
+    server: grpc.aio.Server, config: MasterConfig, replica: Replica
 ) -> tuple[ContentStore, ContentReplicator]:
     """Serve the files of jobs, and return their store and the part that replicates them."""
     registry_log = replica.registry_log
@@ -486,7 +408,7 @@ def _add_content_service(
 
 
 def _add_link_services(
-    server: grpc.aio.Server, replica: _Replica, leader: _LeaderParts, limits: CallLimits
+    server: grpc.aio.Server, replica: Replica, leader: _LeaderParts, limits: CallLimits
 ) -> None:
     """Add the gRPC services for agents and frameworks."""
     leader_check = replica.leader_check
@@ -512,7 +434,7 @@ def _add_link_services(
 
 
 def _new_guarded_application(
-    config: MasterConfig, replica: _Replica, health: MasterHealth
+    config: MasterConfig, replica: Replica, health: MasterHealth
 ) -> web.Application:
     """Return an HTTP application with the access checks and the monitoring endpoints."""
     directory = replica.directory
@@ -532,7 +454,7 @@ def _new_guarded_application(
 def _mount_api(
     app: web.Application,
     config: MasterConfig,
-    replica: _Replica,
+    replica: Replica,
     leader: _LeaderParts,
     *,
     health: MasterHealth,
@@ -596,7 +518,7 @@ def _mount_api(
     Router(leader_check, registry_log.state, leader.operator_requests).mount(app, route_owners)
 
 
-def _mount_web_ui(app: web.Application, config: MasterConfig, replica: _Replica) -> None:
+def _mount_web_ui(app: web.Application, config: MasterConfig, replica: Replica) -> None:
     def connected_peers() -> list[str]:
         return [
             peer.replica_id
@@ -612,7 +534,7 @@ def _mount_web_ui(app: web.Application, config: MasterConfig, replica: _Replica)
 
 
 def _mount_mesos_api(
-    app: web.Application, replica: _Replica, leader: _LeaderParts, limits: CallLimits
+    app: web.Application, replica: Replica, leader: _LeaderParts, limits: CallLimits
 ) -> None:
     forwarding = CallForwarder(replica.leader_check, limits, replica.throttle, replica.prometheus)
     leader.on_epoch.append(forwarding.leader_changed)
@@ -632,7 +554,7 @@ def _mount_mesos_api(
 
 async def _announce_start(
     config: MasterConfig,
-    replica: _Replica,
+    replica: Replica,
     connections: ConnectionShares,
     grpc_port: int,
     http: HttpServer,
@@ -651,7 +573,7 @@ async def _announce_start(
 
 
 def _start_background_tasks(
-    config: MasterConfig, replica: _Replica, leader: _LeaderParts, servers: _Servers
+    config: MasterConfig, replica: Replica, leader: _LeaderParts, servers: _Servers
 ) -> list[asyncio.Task[None]]:
     tasks: list[asyncio.Task[None]] = [
         start_critical_task(transfer_when_partitioned(replica.leader_check, leader.admission)),
@@ -670,7 +592,7 @@ def _start_background_tasks(
     return tasks
 
 
-def _add_collector(replica: _Replica) -> None:
+def _add_collector(replica: Replica) -> None:
     replica.prometheus.register(
         StateCollector(
             log_status=replica.replicated_log.status,
@@ -694,7 +616,3 @@ def _leader_of(leadership: Leadership) -> LeaderState | None:
     if leadership.leader is None:
         return None
     return leadership.leader.state
-
-
-def _abort_on_log_failure(fatal: Fatal) -> None:
-    abort_process("log_failed", cause=fatal.cause, error=str(fatal))

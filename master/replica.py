@@ -1,0 +1,94 @@
+"""Starts the replicated log of a master, with the parts that all other parts share."""
+
+from dataclasses import dataclass, replace
+
+from prometheus_client import CollectorRegistry
+
+from trimast.master.auth.guard import MasterAccess
+from trimast.master.config import MasterConfig
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.server.leader_changes import LeaderChanges
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import Leadership
+from trimast.master.server.peers import PeerDirectory
+from trimast.master.server.registry_log import RegistryLog
+from trimast.master.server.replication_settings import named_masters, replication_config
+from trimast.model.ids import MasterId
+from trimast.net.metrics import new_registry
+from trimast.process.clock import wall_ms
+from trimast.process.event_loop import Throttle
+from trimast.process.fatal import abort_process
+from trimast.replication.node.fail_stop import Fatal
+from trimast.replication.node.raft_log import RaftLog
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """The running replicated log, its registry, and the parts that all other parts share."""
+
+    own_id: MasterId
+    prometheus: CollectorRegistry
+    registry_log: RegistryLog
+    access: MasterAccess
+    metrics: MasterMetrics
+    leader_changes: LeaderChanges
+    throttle: Throttle
+    has_token_key: bool
+    leadership: Leadership
+    replicated_log: RaftLog
+    directory: PeerDirectory
+    leader_check: LeaderCheck
+
+
+async def start_replica(config: MasterConfig) -> Replica:
+    """Restore the registry from the data directory, and start replicating the log."""
+    own_id = MasterId(config.id)
+    prometheus = new_registry()
+    registry_log = RegistryLog()
+    access = MasterAccess(config, lambda: registry_log.state.access, prometheus)
+    registry_log.applied = access.on_applied
+    registry_log.launched = access.launch_log.record_launch
+    registry_log.before_snapshot = access.before_snapshot
+    metrics = MasterMetrics(prometheus, registry_log.state)
+    leader_changes = LeaderChanges(prometheus, wall_ms())
+    registry_log.observers.append(leader_changes.on_applied)
+    throttle = Throttle()
+    registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
+    token_key = b""
+    if access.signer is not None:
+        token_key = access.signer.registry_key
+    settings = replace(config.leader_settings, token_key=token_key)
+    leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
+    registry_log.request_failed = leadership.refused_requests.add
+    raft = replication_config(config)
+    if raft.tls is not None:
+        raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))
+    replicated_log = await RaftLog.start(
+        raft, registry_log, leadership, on_fatal=_abort_on_log_failure, observer=metrics
+    )
+    access.revoked = replicated_log.close_revoked_sessions
+    directory = PeerDirectory(
+        own_id,
+        named_masters(config),
+        lambda: replicated_log.membership().configuration,
+        access.identity,
+    )
+    leader_check = LeaderCheck(leadership, directory, replicated_log)
+    return Replica(
+        own_id=own_id,
+        prometheus=prometheus,
+        registry_log=registry_log,
+        access=access,
+        metrics=metrics,
+        leader_changes=leader_changes,
+        throttle=throttle,
+        has_token_key=bool(token_key),
+        leadership=leadership,
+        replicated_log=replicated_log,
+        directory=directory,
+        leader_check=leader_check,
+    )
+
+
+def _abort_on_log_failure(fatal: Fatal) -> None:
+    abort_process("log_failed", cause=fatal.cause, error=str(fatal))
