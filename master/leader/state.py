@@ -142,7 +142,7 @@ class LeaderState:
 
     def agent_deadline_ms(self, since_ms: int, timeout_ms: int) -> int:
         """Return the end of a timeout for an agent. It is later if many others must reconnect."""
-        return since_ms + timeout_ms + MS_PER_AGENT * len(self.agents.lost_at_ms)
+        return since_ms + timeout_ms + MS_PER_AGENT * (1 + len(self.agents.lost_at_ms))
 
     def wall_ms(self, now_ms: int) -> int:
         return now_ms + self.wall_offset_ms
