@@ -8,13 +8,14 @@ from tests.simulation.cluster.processes import Launch, Processes
 from tests.simulation.cluster.world import Gate, Pipe, World
 from trimast.agent.core import effects as fx
 from trimast.agent.core import events as ev
+from trimast.agent.core.connection import describe_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.records import AgentRegistered, Record
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.state import AgentRules
 from trimast.agent.server.link_codec import message_to_protos, order_from_proto
 from trimast.model.agent import NO_INCARNATION, AgentInfo, Incarnation
-from trimast.model.agent_link import AgentMessage, LinkId
+from trimast.model.agent_link import AgentMessage, Hello, LinkId
 from trimast.model.attributes import Attribute
 from trimast.model.resources import Resources
 from trimast.protos.trimast.v1 import agent_link_pb2
@@ -134,6 +135,18 @@ class AgentActor:
     @property
     def epoch_seen(self) -> int:
         return self._agent.state.epoch_seen
+
+    @property
+    def link_id(self) -> LinkId | None:
+        link = self._agent.state.link
+        return None if link is None else link.link_id
+
+    @property
+    def has_reports(self) -> bool:
+        return bool(self._agent.state.by_uuid)
+
+    def describe(self) -> Hello:
+        return describe_agent(self._agent.state)
 
     def linked(self, up: Pipe) -> LinkId:
         """Called when the link is open; returns its number for `hears` and `unlinked`."""

@@ -68,6 +68,7 @@ class Masters:
         committed: every command, in the order of the log.
         bugs: make cores raise. Without them, no core may.
         new_leader: builds the core of each leader.
+        began: is called when a leader has taken over.
     """
 
     world: World
@@ -79,6 +80,7 @@ class Masters:
     bugs: Bugs = field(default_factory=no_bugs)
     settings: LeaderSettings = SETTINGS
     new_leader: Callable[[LeaderState], Leader] = Leader
+    began: Callable[[ActiveLeader], None] = lambda _leader: None
     _elections: int = 0
     _log_free_ms: int = 0
 
@@ -139,6 +141,7 @@ class Masters:
         leader = ActiveLeader(name, self.new_leader(state))
         self.takeovers.append(leader)
         self._set_alarm(leader)
+        self.began(leader)
 
     def _propose(self, leader: ActiveLeader, effect: Propose) -> None:
         command = effect.entry.command

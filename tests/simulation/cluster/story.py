@@ -179,20 +179,21 @@ class Story:
             if leader is None or agent in self.partitioned:
                 self.world.after(100, try_it)
                 return
-            number, connection = self._connect(leader, agent)
-            link_id = LinkId(number)
-
-            def to_master(data: bytes) -> None:
-                message = agent_link_pb2.AgentMessage.FromString(data)
-                self.masters.feed(leader, event_from_message(link_id, message))
-
-            connection.up.deliver = to_master
-            connection.down.deliver = lambda data: agent.hears(
-                LinkId(connection.actor_number), data
-            )
-            connection.actor_number = agent.linked(connection.up)
+            _, connection = self._connect(leader, agent)
+            self._open_link(connection, agent)
 
         self.world.after(self.world.random.randint(1, 100), try_it)
+
+    def _open_link(self, connection: Connection, agent: AgentActor) -> None:
+        link_id = LinkId(connection.number)
+
+        def to_master(data: bytes) -> None:
+            message = agent_link_pb2.AgentMessage.FromString(data)
+            self.masters.feed(connection.leader, event_from_message(link_id, message))
+
+        connection.up.deliver = to_master
+        connection.down.deliver = lambda data: agent.hears(LinkId(connection.actor_number), data)
+        connection.actor_number = agent.linked(connection.up)
 
     def _dial_framework(self, framework: FrameworkActor) -> None:
         def try_it() -> None:

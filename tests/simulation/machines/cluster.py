@@ -5,8 +5,9 @@ from typing import Any, Final
 
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.masters import ActiveLeader, Masters
-from tests.simulation.cluster.story import TOTAL, Story
+from tests.simulation.cluster.story import TOTAL
 from tests.simulation.machines.machine import DiskImage, Machine
+from tests.simulation.machines.standby import StandbyStory
 from trimast.agent.core.effects import StartProcess
 from trimast.master.api.pool_routes import PoolSettings, change_pool
 from trimast.master.leader import effects as fx
@@ -28,7 +29,7 @@ FOREVER: Final = "forever"
 """The command of a task that runs until it is killed."""
 
 
-class SimulatedMachines(Story):
+class SimulatedMachines(StandbyStory):
     """A story without faults, except those that its methods cause.
 
     Attributes:
@@ -94,11 +95,7 @@ class SimulatedMachines(Story):
         """Switch a machine off. It closes no connection, so the leader hears only silence."""
         if not machine.is_up:
             return
-        for number, connection in list(self.connections.items()):
-            if connection.actor is machine:
-                connection.up.is_cut = True
-                connection.down.is_cut = True
-                del self.connections[number]
+        self._vanish(machine)
         machine.switch_off(syncs=False)
 
     def kill_leader(self) -> None:
@@ -106,6 +103,14 @@ class SimulatedMachines(Story):
         if leader is not None and not leader.is_over:
             self.masters.end(leader)
             self.world.after(self.world.random.randint(100, ELECTION_MS), self.masters.elect)
+
+    def depose_leader(self, unaware_ms: int) -> None:
+        """Elect another leader, while the old one keeps its connections for this long."""
+        leader = self.masters.newest
+        if leader is not None and not leader.is_over:
+            self.masters.elect()
+            self.world.after(unaware_ms, lambda: self.masters.end(leader))
+            self.until(lambda: self.masters.newest is not leader)
 
     def perform(self, leader: ActiveLeader, effect: fx.LeaderEffect) -> None:
         if not isinstance(effect, fx.RunHook):
@@ -140,7 +145,7 @@ class SimulatedMachines(Story):
         return 0
 
     def _some_masters(self) -> Masters:
-        return Masters(self.world, self, settings=SETTINGS)
+        return Masters(self.world, self, settings=SETTINGS, began=self._present_agents)
 
     def _some_agents(self) -> list[AgentActor]:
         return []

@@ -39,6 +39,8 @@ class RandomFaults:
         self._random.choice(faults)(victim)
         if self._random.random() < 0.3:  # The machine also has the leader.
             self._cluster.kill_leader()
+        elif self._random.random() < 0.3:
+            self._cluster.depose_leader(unaware_ms=self._random.randint(100, 5_000))
 
     def _reboot(self, victim: Machine) -> None:
         victim.announce_stop()

@@ -41,6 +41,7 @@ def time_replacement_ms(cluster: SimulatedMachines) -> int:
 def test_failovers_do_not_delay_a_replacement(seed: int, failovers_ms: tuple[int, ...]) -> None:
     cluster = SimulatedMachines(seed, 3)
     host, lost_after_ms = start_service(cluster)
+    cluster.keepalive_ms = 0  # The leader of a small cluster presumes no dead machine.
     cluster.cut_power(host)
     for delay_ms in failovers_ms:
         cluster.world.after(delay_ms, cluster.kill_leader)
@@ -68,6 +69,7 @@ def test_the_task_of_a_framework_is_unreachable_in_time_despite_failovers(seed: 
     cluster.framework.has_whims = False
     cluster.framework.wanted = 1
     cluster.until(lambda: TaskState.RUNNING in cluster.framework.states.values())
+    cluster.keepalive_ms = 0  # The leader of a small cluster presumes no dead machine.
     cluster.cut_power(machine)
     for delay_ms in (0, 10_000, 20_000):
         cluster.world.after(delay_ms, cluster.kill_leader)
@@ -98,3 +100,13 @@ def test_the_only_machine_of_a_pool_is_replaced(seed: int, is_announced: bool) -
         cluster.cut_power(host)
         within_ms += lost_after_ms
     assert time_replacement_ms(cluster) <= within_ms
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_dead_machine_in_standby_costs_at_most_the_keepalive_time(seed: int) -> None:
+    cluster = SimulatedMachines(seed, 3)
+    host, lost_after_ms = start_service(cluster)
+    cluster.cut_power(host)
+    for delay_ms in (0, 4_000):
+        cluster.world.after(delay_ms, cluster.kill_leader)
+    assert time_replacement_ms(cluster) <= lost_after_ms + cluster.keepalive_ms + START_MS
