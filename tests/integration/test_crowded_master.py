@@ -11,15 +11,11 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from tests.bench.crowded import agent_id_of, agent_info
+from tests.bench.crowded import agent_info
+from tests.harness.agent.link_only import LinkOnly
 from tests.harness.cluster.lone_processes import running_master
-from trimast.agent.core.events import LinkClosed, LinkOpened
 from trimast.agent.server.link_codec import message_to_protos
-from trimast.agent.server.master_link import LinkEvent, MasterLink
-from trimast.agent.server.standby_notice import StandbyNotice
 from trimast.model import agent_link
-from trimast.model.agent import inventory_digest
-from trimast.model.agent_link import Hello, LinkId
 from trimast.net import grpc_channel
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder
@@ -69,28 +65,6 @@ def test_a_master_with_thousands_of_streams_stops_quietly(tmp_path: Path) -> Non
     assert "master_stopped" in log.read_text()
     assert "Traceback" not in log.read_text()
     assert took_s < 10
-
-
-class LinkOnly:
-    """An agent that has nothing but its link."""
-
-    def __init__(self, number: int, finder: LeaderFinder) -> None:
-        hello = Hello(LinkId(0), agent_id_of(number), agent_info(number), b"", 0)
-        notice = StandbyNotice(lambda: hello, lambda: None)
-        self.link = MasterLink(finder, random=Random(number), submit=self._on_event, notice=notice)
-        self.welcomes = 0
-        self._number = number
-
-    def _on_event(self, event: LinkEvent) -> None:
-        if isinstance(event, LinkOpened):
-            own = agent_id_of(self._number), agent_info(self._number)
-            self.link.send(agent_link.Hello(event.link_id, *own, inventory_digest(()), 0))
-        elif isinstance(event, LinkClosed):
-            self.link.open(0)
-        elif isinstance(event.order, agent_link.Ping):
-            self.link.send(agent_link.Pong(event.link_id))
-        elif isinstance(event.order, agent_link.Welcome):
-            self.welcomes += 1
 
 
 def test_a_master_without_files_says_so_and_keeps_serving(

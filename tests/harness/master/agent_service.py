@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 from prometheus_client import CollectorRegistry
 
@@ -34,7 +34,8 @@ class Master:
         state = SimpleNamespace(epoch=3, settings=SETTINGS)
         leader: Any = SimpleNamespace(state=state, submit=self.events.append)
         directory: Any = SimpleNamespace(own_id="m1")
-        leader_check = LeaderCheck(cast(Any, SimpleNamespace(leader=leader)), directory, leader)
+        leadership: Any = SimpleNamespace(leader=leader, submit=leader.submit)
+        leader_check = LeaderCheck(leadership, directory, leader)
         self.service = AgentService(
             leader_check,
             self.links,

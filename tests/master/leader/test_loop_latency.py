@@ -29,12 +29,16 @@ from tests.harness.leader.led_cluster import (
     a_task,
     updates_in,
 )
+from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
 from trimast.master.leader.presence import StreamId
+from trimast.master.registry.auth import GrantAccess
 from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.server.admission import PRESENTED_MAX
 from trimast.model import agent_link
+from trimast.model.access import Grant, Level
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import KillTask, LinkId, RunTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
@@ -92,11 +96,15 @@ class TimedLeader(LedCluster):
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[TimedLeader]:
-    registry = crowded_registry(TASKS, TASKS_AN_AGENT, FRAMEWORKS)
+def without_gc() -> Iterator[None]:
     gc.disable()  # Masters collect garbage in batches of their own.
-    yield TimedLeader(registry)
+    yield
     gc.enable()
+
+
+@pytest.fixture(scope="module")
+def cluster(without_gc: None) -> TimedLeader:
+    return TimedLeader(crowded_registry(TASKS, TASKS_AN_AGENT, FRAMEWORKS))
 
 
 @pytest.mark.long
@@ -184,6 +192,35 @@ def test_an_accept_with_many_tasks_is_handled_in_batches(problem: str) -> None:
     rest = cluster.feed(ev.StreamDrained(STREAM)) + cluster.release_log() + cluster.wait(50)
     assert len(updates_in(first + rest)) + len(cluster.registry.tasks) == count
     assert not cluster.leader.state.accepts
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("without_gc")
+def test_no_iteration_takes_long_with_agents_in_standby_or_new_rules() -> None:
+    cluster = TimedLeader(crowded_registry(TASKS, TASKS_AN_AGENT, FRAMEWORKS))
+    hellos = []
+    for number in range(AGENTS):
+        digest = inventory_digest(held_by(number, TASKS_AN_AGENT, FRAMEWORKS))
+        hellos.append(
+            agent_link.Hello(LinkId(number), agent_id_of(number), agent_info(number), digest, 0)
+        )
+    for first in range(0, AGENTS, PRESENTED_MAX):
+        cluster.feed(ev.AgentsStandingBy(tuple(hellos[first : first + PRESENTED_MAX])))
+        cluster.wait(1)
+    agents = cluster.leader.state.agents
+    assert len(agents.uninvited) == AGENTS
+    while agents.uninvited:
+        cluster.wait(20)
+        for link_id in list(agents.held_orders):
+            cluster.feed(hellos[link_id])
+    assert cluster.sent["Welcome"] == AGENTS
+    grants = [GrantAccess(user, Grant(Level.DEVELOPER)) for user in ("carl", "dora")]
+    for command in (FOUND, *grants):
+        cluster.feed(ev.CommandRequested(1, command))
+        while agents.without_rules:
+            cluster.wait(100)
+    assert cluster.sent["AccessRules"] == 3 * AGENTS
+    check_iterations(cluster)
 
 
 def check_iterations(cluster: TimedLeader) -> None:

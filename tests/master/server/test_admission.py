@@ -5,9 +5,12 @@ import asyncio
 import pytest
 from prometheus_client import CollectorRegistry
 
-from trimast.master.server.admission import REGISTERING_MAX, Admission
+from tests.harness.conditions import until
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
+from trimast.master.leader.events import AgentsStandingBy
+from trimast.master.server.admission import PRESENTED_MAX, REGISTERING_MAX, Admission
 from trimast.master.server.deaf_time import GAP_MAX_MS, DeafTime
-from trimast.model.agent_link import LinkId
+from trimast.model.agent_link import Hello, LinkId
 
 
 def test_agents_are_invited_in_order_as_others_finish() -> None:
@@ -55,3 +58,70 @@ def test_stalls_and_backlogs_do_not_count_as_listening() -> None:
     now_ms, has_backlog = 40_200, False
     deaf.probe()
     assert deaf.total_ms(40_300) == 40_100 - GAP_MAX_MS
+
+
+class Crowd:
+    """Agents that have described themselves to a follower."""
+
+    def __init__(self, count: int) -> None:
+        self.is_leading = False
+        self.presented: list[AgentsStandingBy] = []
+        self.admission = Admission(
+            lambda: self.is_leading, self.presented.append, CollectorRegistry()
+        )
+        self.tickets = [self.admission.enqueue(LinkId(number)) for number in range(count)]
+        for number in range(count):
+            self.describe(number)
+
+    def describe(self, number: int, *, is_urgent: bool = False) -> None:
+        hello = Hello(LinkId(number), AGENT, AGENT_INFO, b"", 0)
+        self.admission.stand_by(hello, is_urgent=is_urgent)
+
+    async def elect(self) -> list[int]:
+        """Begin an epoch, and return the sizes of the batches that its leader gets."""
+        self.is_leading = True
+        self.presented.clear()
+        self.admission.begin_epoch()
+        await until(lambda: not self.admission.backlog)
+        return [len(event.hellos) for event in self.presented]
+
+    def list_invited(self) -> list[int]:
+        return [ticket.link_id for ticket in self.tickets if ticket.invited.done()]
+
+
+def test_a_few_agents_are_invited_instead_of_presented() -> None:
+    async def story() -> None:
+        crowd = Crowd(REGISTERING_MAX)
+        assert await crowd.elect() == []
+        assert len(crowd.list_invited()) == REGISTERING_MAX
+
+    asyncio.run(story())
+
+
+def test_every_epoch_is_presented_the_agents_that_still_wait() -> None:
+    async def story() -> None:
+        crowd = Crowd(PRESENTED_MAX + 2)
+        assert await crowd.elect() == [PRESENTED_MAX, 2]
+        crowd.is_leading = False
+        crowd.admission.release(crowd.tickets[0])
+        crowd.describe(1)
+        assert await crowd.elect() == [PRESENTED_MAX, 1]
+        assert crowd.admission.uninvited == PRESENTED_MAX + 1
+
+    asyncio.run(story())
+
+
+def test_reports_orders_changes_and_old_agents_get_invitations() -> None:
+    async def story() -> None:
+        crowd = Crowd(PRESENTED_MAX)
+        old_agent = crowd.admission.enqueue(LinkId(PRESENTED_MAX))
+        crowd.describe(1, is_urgent=True)
+        await crowd.elect()
+        crowd.admission.invite(LinkId(2))
+        crowd.describe(2)  # This has crossed its invitation.
+        crowd.describe(3)
+        assert crowd.list_invited() == [1, 2, 3]
+        assert old_agent.invited.done()
+        assert crowd.admission.waiting == PRESENTED_MAX - 3
+
+    asyncio.run(story())

@@ -25,6 +25,7 @@ from trimast.model import agent_link
 from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
     AgentRejected,
+    Goodbye,
     KeepVolumes,
     KillTask,
     LinkId,
@@ -238,3 +239,9 @@ def test_a_report_with_an_infinite_time_still_has_its_state() -> None:
     event = event_from_message(LINK, message)
     assert isinstance(event, agent_link.StatusReports)
     assert [(update.state, update.fence) for update in event.reports] == [(TaskState.FAILED, 9)]
+
+
+def test_a_goodbye_needs_no_hello() -> None:
+    master = Master()
+    asyncio.run(master.talk(agent_link_pb2.AgentMessage(goodbye=agent_link_pb2.Goodbye())))
+    assert master.events[0] == Goodbye(LinkId(1))

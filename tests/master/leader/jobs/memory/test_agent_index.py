@@ -5,11 +5,14 @@ import pytest
 from tests.harness.leader.led_cluster import AGENT, ONE_CORE, TWO_CORES
 from trimast.master.leader.jobs.memory.agent_index import (
     CURSORS_MAX,
+    SELECTED_MAX,
     AgentIndex,
     Capacity,
     EligibleAgents,
 )
+from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId
+from trimast.model.jobs.info import Constraint
 
 SMALL = Capacity(ONE_CORE, can_bridge=True, volume_roots=())
 LARGE = Capacity(TWO_CORES, can_bridge=True, volume_roots=())
@@ -44,3 +47,24 @@ def test_only_a_limited_number_of_searches_is_remembered(index: AgentIndex) -> N
     for key in range(CURSORS_MAX):
         list(index.search(key, lambda _: False))
     assert list(index.search(0, lambda _: True)) == [AGENT, OTHER]
+
+
+def test_a_selection_follows_the_attributes_of_agents(index: AgentIndex) -> None:
+    wanted = [Constraint("rack", "r1")]
+    index.add(AGENT, SMALL, (Attribute("rack", "r1"),) * 2)
+    assert index.select(wanted) == {AGENT: SMALL}
+    index.add(AGENT, SMALL, (Attribute("rack", "r2"),))
+    assert index.select(wanted) == {}
+
+
+def test_only_a_rare_value_selects_agents(index: AgentIndex) -> None:
+    for number in range(SELECTED_MAX + 1):
+        attributes = (Attribute("os", "linux"), Attribute("host", str(number)))
+        index.add(AgentId(f"h{number}"), SMALL, attributes)
+    broad = [
+        Constraint("os", "linux"),
+        Constraint("host"),
+        Constraint("host", "1", is_negated=True),
+    ]
+    assert index.select(broad) is None
+    assert index.select([*broad, Constraint("host", "2")]) == {AgentId("h2"): SMALL}
