@@ -42,6 +42,9 @@ _OPTIONS: Final = (
     # Probes of the bandwidth would add a ping and its response to each small message.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.enable_channelz", 0),
+    # Each TLS connection keeps a buffer for one outgoing record, by default of 16 KiB. Smaller
+    # records add 1 % to large responses. The size of incoming records is not limited.
+    ("grpc.tsi.max_frame_size", 2_048),
     ("grpc.keepalive_permit_without_calls", 0),
     ("grpc.max_concurrent_streams", CALLS_PER_CONNECTION_MAX),
     ("grpc.http2.max_pings_without_data", 0),
