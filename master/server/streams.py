@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 from typing import Final, Generic, TypeVar
@@ -25,12 +24,14 @@ class Outbox(Generic[MessageT]):
         overflowed: The queue was full and a message was lost, so the stream must be closed.
     """
 
+    # A leader has an outbox for each agent, and most are empty. An empty deque takes 0.7 KiB, and
+    # an `asyncio.Event` contains one, so this uses lists and a future.
     def __init__(self, messages_max: int = MESSAGES_MAX) -> None:
-        self._messages: deque[MessageT] = deque()
+        self._messages: list[MessageT] = []
         self._messages_max = messages_max
         self._taken = 0
-        self._marks: deque[tuple[int, Callable[[], None]]] = deque()
-        self._changed = asyncio.Event()
+        self._marks: list[tuple[int, Callable[[], None]]] = []
+        self._changed: asyncio.Future[None] | None = None
         self._is_closed = False
         self.overflowed = False
 
@@ -47,17 +48,17 @@ class Outbox(Generic[MessageT]):
             self.close()
             return
         self._messages.append(message)
-        self._changed.set()
+        self._wake()
 
     def when_drained(self, callback: Callable[[], None]) -> None:
         """Call `callback` once all queued messages are written, unless the stream closes first."""
         self._marks.append((self._taken + len(self._messages), callback))
-        self._changed.set()
+        self._wake()
 
     def close(self) -> None:
         """Close the stream after the remaining messages are written."""
         self._is_closed = True
-        self._changed.set()
+        self._wake()
 
     async def batches(self) -> AsyncIterator[list[MessageT]]:
         """Yield the queued messages in bounded batches until the outbox is closed."""
@@ -67,18 +68,23 @@ class Outbox(Generic[MessageT]):
             if not self._messages:
                 if self._is_closed:
                     return
-                self._changed.clear()
-                await self._changed.wait()
+                self._changed = asyncio.get_running_loop().create_future()
+                await self._changed
                 continue
-            size = min(len(self._messages), BATCH_MAX)
-            batch = [self._messages.popleft() for _ in range(size)]
-            self._taken += size
+            batch = self._messages[:BATCH_MAX]
+            del self._messages[:BATCH_MAX]
+            self._taken += len(batch)
             yield batch
             self._run_callbacks()
 
     def _run_callbacks(self) -> None:
         while self._marks and self._marks[0][0] <= self._taken:
-            self._marks.popleft()[1]()
+            _, callback = self._marks.pop(0)
+            callback()
+
+    def _wake(self) -> None:
+        if self._changed is not None and not self._changed.done():
+            self._changed.set_result(None)
 
 
 OutT = TypeVar("OutT")
