@@ -1,7 +1,6 @@
 """The gRPC service for agents: one stream per agent carries reports and orders."""
 
-import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import aclosing
 from functools import partial
 from secrets import token_bytes
@@ -35,7 +34,7 @@ from trimast.master.server.admission import HELLO_WITHIN_S, WELCOME_WITHIN_S, Ad
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
-from trimast.master.server.streams import IdleStreams, Streams
+from trimast.master.server.streams import IdleStreams, ReadAhead, Streams
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent import HeldTask
@@ -111,8 +110,8 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         link_id = LinkId(self._links.new_number())
         ip_address = ip_address_of(context.peer())
         ticket = admission.enqueue(link_id)
-        first_message = asyncio.create_task(
-            self._read_standby(request_iterator, link_id, ip_address)
+        incoming = ReadAhead(
+            self._read_standby(request_iterator, link_id, ip_address), request_iterator
         )
         try:
             if not ticket.invited.done():
@@ -130,7 +129,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
                 ip_address,
                 on_hello=partial(admission.expect, ticket, WELCOME_WITHIN_S),
             )
-            messages = self._idle_streams.with_deadline(_in_parts(first_message, request_iterator))
+            messages = self._idle_streams.with_deadline(_in_parts(incoming))
             exchange = self._leader_check.exchange(
                 self._links, link_id, leader, messages, receiver.receive, context=context
             )
@@ -140,8 +139,9 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
                         admission.release(ticket)
                     for message in self._messages(leader, link_id, batch, receiver.version):
                         yield message
+                    batch.clear()  # Suspended generators would keep the orders until the next ones.
         finally:
-            first_message.cancel()
+            incoming.cancel()
             admission.release(ticket)
             if leadership.leader is not None:  # It also knows agents that it has not invited.
                 leadership.leader.submit(AgentDisconnected(link_id))
@@ -224,14 +224,9 @@ def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, reason: 
 
 
 async def _in_parts(
-    first_message: Awaitable[pb.AgentMessage | None],
     messages: AsyncIterator[agent_link_pb2.AgentMessage],
 ) -> AsyncIterator[agent_link_pb2.AgentMessage]:
     """Split messages with many reports, so that other streams are served in between."""
-    message = await first_message
-    if message is None:
-        return
-    yield message
     async for message in messages:
         field = "reports" if message.HasField("reports") else "updates"
         reports = getattr(message, field).reports

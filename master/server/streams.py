@@ -2,7 +2,7 @@
 
 import asyncio
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import aclosing
 from typing import Final, Generic, TypeVar
 
@@ -196,6 +196,36 @@ class Streams(Generic[OutT]):
             outbox.close()
 
 
+class ReadAhead(AsyncIterator[InT]):
+    """The messages of a stream, of which a task reads the first before anybody asks for it.
+
+    The task and its message are freed once that is taken, since a stream may last for months.
+
+    Args:
+        read_first: Returns the first message, or None if the stream has ended.
+    """
+
+    def __init__(
+        self, read_first: Coroutine[None, None, InT | None], rest: AsyncIterator[InT]
+    ) -> None:
+        self._first: asyncio.Task[InT | None] | None = asyncio.create_task(read_first)
+        self._rest = aiter(rest)
+
+    async def __anext__(self) -> InT:
+        if self._first is None:
+            return await anext(self._rest)
+        message = await self._first
+        if message is None:
+            raise StopAsyncIteration
+        self._first = None
+        return message
+
+    def cancel(self) -> None:
+        """Stop waiting for the first message."""
+        if self._first is not None:
+            self._first.cancel()
+
+
 FIRST_MESSAGE_TIMEOUT_S: Final = 10.0
 
 
@@ -249,6 +279,7 @@ class IdleStreams:
         if first is None:
             return
         yield first
+        del first, deadline  # This frame lives as long as the stream.
         async for message in messages:
             yield message
 

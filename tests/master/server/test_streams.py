@@ -1,6 +1,7 @@
 """Streams keep their order, and end on errors and for slow readers."""
 
 import asyncio
+import weakref
 from collections.abc import AsyncIterator
 
 import grpc
@@ -12,6 +13,7 @@ from trimast.master.server.streams import (
     IdleStreamError,
     IdleStreams,
     Outbox,
+    ReadAhead,
     SlowReader,
     Streams,
 )
@@ -197,5 +199,27 @@ def test_active_streams_are_never_displaced() -> None:
         assert not done
         assert not streams.evict_oldest()
         waiting.cancel()
+
+    asyncio.run(main())
+
+
+def test_an_open_stream_does_not_keep_its_first_message() -> None:
+    async def words() -> AsyncIterator[set[str]]:
+        yield {"hello"}  # Unlike strings, sets can have weak references.
+        yield {"report"}
+
+    async def main() -> None:
+        stream = words()
+
+        async def read_first() -> set[str]:
+            return await anext(stream)
+
+        messages = IdleStreams("hello").with_deadline(ReadAhead(read_first(), stream))
+        first = weakref.ref(await anext(messages))
+        assert first() == {"hello"}
+        assert await anext(messages) == {"report"}
+        await asyncio.sleep(0)  # The event loop holds the task that has woken this one.
+        assert first() is None
+        assert await anext(messages, None) is None
 
     asyncio.run(main())
