@@ -128,6 +128,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
                 link_id,
                 ip_address,
                 on_hello=partial(admission.expect, ticket, WELCOME_WITHIN_S),
+                deduplicate=self._deduplicate,
             )
             messages = self._idle_streams.with_deadline(_in_parts(incoming))
             exchange = self._leader_check.exchange(
@@ -168,6 +169,10 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
     def _decode_standby(self, standby: pb.Standby, link_id: LinkId, ip_address: str) -> Hello:
         hello = hello_from_proto(standby.hello, link_id, ip_address)
         hello = _apply_certificate_id(hello, current_principal())
+        return self._deduplicate(hello)
+
+    def _deduplicate(self, hello: Hello) -> Hello:
+        """Return an equal hello that shares its objects with the registry."""
         record = self._registry.agents.get(hello.agent_id or AgentId(""))
         if record is not None and record.info == hello.info:
             # One object saves memory now, and the time of a comparison during a failover.
@@ -250,10 +255,16 @@ class _Receiver:
     """
 
     def __init__(
-        self, leader: ActiveLeader, link_id: LinkId, ip_address: str, on_hello: Callable[[], None]
+        self,
+        leader: ActiveLeader,
+        link_id: LinkId,
+        ip_address: str,
+        on_hello: Callable[[], None],
+        deduplicate: Callable[[Hello], Hello],
     ) -> None:
         self._leader = leader
         self._on_hello = on_hello
+        self._deduplicate = deduplicate
         self._ip_address = ip_address
         self._link_id = link_id
         self._has_received_hello = False
@@ -270,6 +281,7 @@ class _Receiver:
             return
         if isinstance(event, Hello):
             event = _apply_certificate_id(event, current_principal())
+            event = self._deduplicate(event)
             self.version = message.hello.link_version or 1
             self._on_hello()
         is_hello = isinstance(event, Hello)
