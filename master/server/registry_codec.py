@@ -315,13 +315,18 @@ class SnapshotDecoder:
             case "instances":
                 state.jobs.set_instance(*record)
             case "agents":
+                force_setattr(record, "agent_id", intern(record.agent_id))
+                force_setattr(record.info, "resources", self._share(record.info.resources))
                 state.agents[record.agent_id] = record
             case "frameworks" | "completed_frameworks":
                 getattr(state, section)[record.framework_id] = record
             case "completed_tasks":
                 self._deduplicate([record])
                 state.completed_tasks[record.key, record.fence] = record
-            case "used" | "reserved" | "volumes":
+            case "used":
+                agent_id, resources = record
+                state.used[AgentId(intern(agent_id))] = self._share(resources)
+            case "reserved" | "volumes":
                 agent_id, value = record
                 getattr(state, section)[agent_id] = value
             case "roles":
@@ -365,6 +370,10 @@ class SnapshotDecoder:
             case _:
                 raise AssertionError(f"section {section} has no records")
 
+    def _share(self, resources: Resources) -> Resources:
+        shared: Resources = self._seen.setdefault(resources, resources)
+        return shared
+
     def _deduplicate(self, tasks: list[TaskRecord]) -> None:
         share = self._seen.setdefault
         for task in tasks:
@@ -384,9 +393,9 @@ class SnapshotDecoder:
             if task.reports and task.reports[-1] == latest:
                 force_setattr(task, "latest", task.reports[-1])
             elif latest is not None:
-                _deduplicate_update(latest, info)
+                _deduplicate_update(latest, task)
             for update in task.reports + task.earlier:
-                _deduplicate_update(update, info)
+                _deduplicate_update(update, task)
         if len(self._seen) > _SHARED_VALUES_MAX:
             self._seen.clear()
 
@@ -416,11 +425,15 @@ def _deduplicate_command(command: Command) -> None:
             pass
 
 
-def _deduplicate_update(update: StatusUpdate, task: TaskInfo | None = None) -> None:
+def _deduplicate_update(update: StatusUpdate, task: TaskRecord | None = None) -> None:
     force_setattr(update, "framework_id", intern(update.framework_id))
     force_setattr(update, "agent_id", intern(update.agent_id))
-    if task is not None and update.task_id == task.task_id:
-        force_setattr(update, "task_id", task.task_id)
+    if task is None:
+        return
+    if update.task_id == task.info.task_id:
+        force_setattr(update, "task_id", task.info.task_id)
+    if update.fence == task.fence:
+        force_setattr(update, "fence", task.fence)
 
 
 def _intern_variables(task: TaskInfo) -> None:

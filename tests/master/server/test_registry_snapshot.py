@@ -238,6 +238,14 @@ def test_the_largest_usage_can_be_stored() -> None:
     assert restored(log).state.usage == {0: {use: Resources((("disk", USED_MAX),))}}
 
 
+def test_restored_agents_share_resources() -> None:
+    log = RegistryLog()
+    for index, command in enumerate(BEGINNING, 1):
+        decide(log, index, command)
+    first, second, *_ = restored(log).state.agents.values()
+    assert first.info.resources is second.info.resources
+
+
 def test_restored_tasks_share_ids_and_resources() -> None:
     log = RegistryLog()
     for index, command in enumerate(BEGINNING, 1):
