@@ -16,7 +16,7 @@ from trimast.model.agent_link import Hello, LinkId
 def test_agents_are_invited_in_order_as_others_finish() -> None:
     async def story() -> None:
         leads = [False]
-        admission = Admission(lambda: leads[0], [].append, CollectorRegistry())
+        admission = Admission(lambda: leads[0], lambda _event: None, CollectorRegistry())
         tickets = [admission.enqueue(LinkId(number)) for number in range(REGISTERING_MAX + 3)]
         *_, gone, following, last = tickets
         assert (admission.waiting, admission.backlog) == (len(tickets), 0)
@@ -38,7 +38,7 @@ def test_agents_that_never_read_their_invitations_do_not_block_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def story() -> None:
-        admission = Admission(lambda: True, [].append, CollectorRegistry())
+        admission = Admission(lambda: True, lambda _event: None, CollectorRegistry())
         *_, last = [admission.enqueue(LinkId(number)) for number in range(REGISTERING_MAX + 1)]
         await asyncio.wait_for(last.invited, 20)
 
