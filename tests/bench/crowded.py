@@ -11,7 +11,7 @@ from trimast.master.registry.records import (
     TaskRecord,
 )
 from trimast.master.registry.state import RegistryState
-from trimast.model.agent import AgentInfo, HeldTask
+from trimast.model.agent import AgentInfo, HeldTask, Incarnation
 from trimast.model.command import CommandInfo
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, FrameworkId, TaskId
@@ -47,7 +47,12 @@ def crowded_registry(
     for number in range(math.ceil(tasks / tasks_an_agent)):
         agent_id = agent_id_of(number)
         state.agents[agent_id] = AgentRecord(
-            agent_id, agent_info(number), AgentState.ACTIVE, _MADE_AT_MS, _MADE_AT_MS
+            agent_id,
+            agent_info(number),
+            AgentState.ACTIVE,
+            _MADE_AT_MS,
+            _MADE_AT_MS,
+            incarnation=incarnation_of(number),
         )
     for number in range(tasks):
         state.add_task(_task(number, tasks_an_agent, frameworks))
@@ -60,6 +65,12 @@ def agent_id_of(number: int) -> AgentId:
 
 def agent_info(number: int) -> AgentInfo:
     return AgentInfo(f"host-{number}.example", 5051, _AGENT, boot_id=f"boot-{number}")
+
+
+def incarnation_of(number: int) -> Incarnation:
+    return Incarnation(
+        id=f"{number:032x}", machine=f"machine-{number}", machine_name=f"host-{number}"
+    )
 
 
 def framework_id_of(number: int) -> FrameworkId:

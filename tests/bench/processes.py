@@ -87,3 +87,9 @@ def _masters(cluster: ClusterFile) -> tuple[list[int], list[int]]:
             leads = b"\ntrimast_master_leading 1" in response.read()
         (leader if leads else followers).append(master.process.pid)
     return leader, followers
+
+
+def softirq_s() -> float:
+    """The time that this machine's cores have spent on soft interrupts, such as TCP's timers."""
+    ticks = int(Path("/proc/stat").read_text().split()[7])
+    return ticks / os.sysconf("SC_CLK_TCK")

@@ -18,12 +18,16 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any, Final
 
+from tests.bench.other_build import AGAINST, checkouts
 from tests.bench.scale.allocation import allocations
+from tests.bench.scale.build_steps import AGENTS_PER_RACK
+from tests.bench.scale.comparison import medians_of, ratios_of
 from tests.bench.scale.event_streams import watching
-from tests.bench.scale.failovers import failover
+from tests.bench.scale.failovers import Plan, failover
 from tests.bench.scale.stalls import Stalls
 from tests.bench.scale.submissions import jobs
 from tests.bench.scale.workload import decline, idle, launches, memory, mesos_launches
+from tests.harness.cluster.firewall import enter_new_network
 from trimast.net.open_files import raise_open_files_limit
 
 Results = AsyncIterator[dict[str, Any]]
@@ -41,10 +45,27 @@ def _disturbed(options: argparse.Namespace) -> dict[str, Any]:
 
 async def _failover(directory: Path, options: argparse.Namespace) -> Results:
     sizes = _sizes(options, agents=1_000, frameworks=10, tasks=100_000, times=1)
-    async for result in failover(
-        directory, **sizes, has_tls=options.tls, cores=options.cores, hurries=options.hurry
-    ):
-        yield result
+    plan = Plan(
+        **sizes,
+        masters=options.masters,
+        idle_s=options.seconds,
+        has_tls=options.tls,
+        cores=options.cores,
+        hurries=options.hurry,
+        interrupts=options.interrupt,
+        vanishes=options.vanish,
+    )
+    medians = []
+    with checkouts(options.against) as (this_build, *others):
+        for position, build in enumerate([options.build or this_build, *others]):
+            results = []
+            async for result in failover(directory / str(position), plan, build):
+                results.append(result)
+                yield result
+            medians.append(medians_of(results))
+            yield {"build": build, "medians": medians[-1]}
+    if others:
+        yield {"ratios": ratios_of(*medians)}
 
 
 async def _decline(directory: Path, options: argparse.Namespace) -> Results:
@@ -169,7 +190,11 @@ def main() -> None:
     parser.add_argument(
         "--busy", type=int, default=0, help="in launches and mesos: cores with other work"
     )
-    parser.add_argument("--seconds", type=float, help="to measure: 60 for decline, 30 for idle")
+    parser.add_argument(
+        "--seconds",
+        type=float,
+        help="to measure: 60 for decline, 30 for idle; in failover: idle masters",
+    )
     parser.add_argument("--patience-s", type=float, default=120.0, help="for each step")
     parser.add_argument("--tls", action="store_true", help="in failover: use certificates")
     parser.add_argument("--cores", type=float, help="in failover: throttle each master, as to 0.1")
@@ -178,6 +203,19 @@ def main() -> None:
         action="store_true",
         help="in failover: kill the next leader as soon as the previous one follows again",
     )
+    parser.add_argument("--masters", type=int, default=3, help="in failover; 3")
+    parser.add_argument(
+        "--interrupt",
+        action="store_true",
+        help="in failover: kill every second leader while it reconciles; best with five masters",
+    )
+    parser.add_argument(
+        "--vanish",
+        action="store_true",
+        help="in failover: finally drop all packets of some agents; needs root and iptables",
+    )
+    parser.add_argument("--build", metavar="DIR", help="in failover: use this checkout's masters")
+    parser.add_argument("--against", metavar="BUILD", help=f"in failover: {AGAINST}")
     parser.add_argument(
         "--check", action="store_true", help="exit code 1 if a leader or a task was lost"
     )
@@ -186,6 +224,10 @@ def main() -> None:
     unknown = set(options.phases) - set(PHASES)
     if unknown:
         parser.error(f"no such phase: {', '.join(unknown)}; there are {', '.join(PHASES)}")
+    if "failover" in options.phases and 0 < (options.agents or 0) < AGENTS_PER_RACK:
+        parser.error(f"failover needs at least {AGENTS_PER_RACK} agents")
+    if options.vanish:
+        enter_new_network()
     raise_open_files_limit()
     try:
         held = asyncio.run(bench(options))

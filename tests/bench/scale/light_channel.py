@@ -19,13 +19,15 @@ import grpc.aio
 
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import MASTER_HOST
+from trimast.net.tcp_keepalive import enable_keepalive
 
 _DATA, _HEADERS, _RESET, _SETTINGS, _PING, _WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
 _END_STREAM = _ACK = 1
 _END_HEADERS: Final = 4
 _FRAME_BYTES_MAX: Final = 16_384
 _FIRST_WINDOW: Final = 65_535
-_ENDED_AT_ONCE: Final = 5
+_DEFERRED_S: Final = 5.0
+_CLOSED_PER_S: Final = 200
 _OWN_WINDOW: Final = 2**30
 _INITIAL_WINDOW_SIZE: Final = 4
 _HEAD: Final = Struct(">IBI")
@@ -128,23 +130,35 @@ class LightCall:
             self._waiter.set_result(None)
 
 
-_ending: Final[deque[tuple[LightCall, str]]] = deque()
+_connected: Final[set["LightChannel"]] = set()
 
 
-def _end_some_calls() -> None:
-    """Fail calls in batches. A real agent does not wait while thousands notice a dead leader."""
-    for _ in range(min(len(_ending), _ENDED_AT_ONCE)):
-        call, reason = _ending.popleft()
-        call.end(reason)
-    if _ending:
-        asyncio.get_running_loop().call_later(0.01, _end_some_calls)
+def defer_closing(address: str) -> None:
+    """Stop watching the connections to a master that is about to be killed.
+
+    Real agents notice its death on thousands of machines. Here, that would take the cores away from
+    the election. An agent that sends anything notices at once, and the idle ones a little later.
+    """
+    destination = split_host_port(address)
+    channels = [channel for channel in _connected if channel.address == destination]
+    loop = asyncio.get_running_loop()
+    for position, channel in enumerate(channels):
+        channel.pause()
+        loop.call_later(_DEFERRED_S + position / _CLOSED_PER_S, channel.resume)
 
 
 class LightChannel(asyncio.Protocol):
-    """One connection at a time, which is opened by the first call."""
+    """One connection at a time, which is opened by the first call.
 
-    def __init__(self, address: str, tls: ssl.SSLContext | None) -> None:
-        self._address, self._tls = split_host_port(address), tls
+    Args:
+        source: The local IP address, or None for any.
+    """
+
+    def __init__(self, address: str, tls: ssl.SSLContext | None, source: str | None) -> None:
+        self.address = split_host_port(address)
+        self._tls = tls
+        self._source = None if source is None else (source, 0)
+        self._paused: asyncio.Transport | None = None
         self._transport: asyncio.Transport | None = None
         self._connecting: asyncio.Task[None] | None = None
         self._calls: dict[int, LightCall] = {}
@@ -183,6 +197,22 @@ class LightChannel(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
+    def pause(self) -> None:
+        """Ignore the socket until `resume` is called, or something is sent."""
+        transport: Any = self._transport
+        if transport is None or transport.is_closing():
+            return
+        if self._tls is not None:  # A paused TLS transport would still read from its socket.
+            transport = transport._ssl_protocol._transport
+        if transport is not None:
+            transport.pause_reading()
+            self._paused = transport
+
+    def resume(self) -> None:
+        if self._paused is not None:
+            self._paused.resume_reading()
+        self._paused = None
+
     def flush(self, call: LightCall) -> None:
         """Send as much of a call's data as flow control allows."""
         while call.unsent and call.number in self._calls:
@@ -209,6 +239,7 @@ class LightChannel(asyncio.Protocol):
         return call
 
     def _send(self, data: bytes) -> None:
+        self.resume()
         if self._transport is None:
             self._pending.append(data)
         elif not self._transport.is_closing():
@@ -217,27 +248,33 @@ class LightChannel(asyncio.Protocol):
     async def _connect(self) -> None:
         name, loop = MASTER_HOST if self._tls else None, asyncio.get_running_loop()
         try:
-            if self._address in _closed_ports:
-                await asyncio.shield(_closed_ports[self._address])
+            if self.address in _closed_ports:
+                await asyncio.shield(_closed_ports[self.address])
                 raise ConnectionRefusedError
             await loop.create_connection(
-                lambda: self, *self._address, ssl=self._tls, server_hostname=name
+                lambda: self,
+                *self.address,
+                ssl=self._tls,
+                server_hostname=name,
+                local_addr=self._source,
             )
         except OSError as error:
-            if error.errno == errno.ECONNREFUSED and self._address not in _closed_ports:
-                _closed_ports[self._address] = asyncio.create_task(_wait_for_port(self._address))
+            if error.errno == errno.ECONNREFUSED and self.address not in _closed_ports:
+                _closed_ports[self.address] = asyncio.create_task(_wait_for_port(self.address))
             self.connection_lost(error)
 
     def connection_made(self, transport: Any) -> None:
         self._transport, self._connecting = transport, None
+        _connected.add(self)
+        enable_keepalive(transport.get_extra_info("socket"))
         transport.max_size = 16_384  # asyncio would allocate 256 KiB for each read.
         transport.write(b"".join(self._pending))
 
     def connection_lost(self, error: Exception | None) -> None:
         for call in self._calls.values():
-            _ending.append((call, f"the connection is closed: {type(error).__name__}"))
-            if len(_ending) == 1:
-                asyncio.get_running_loop().call_soon(_end_some_calls)
+            call.end(f"the connection is closed: {type(error).__name__}")
+        _connected.discard(self)
+        self._paused = None
         self._transport = self._connecting = None
         self._calls, self._pending, self._received, self._next_number = {}, [_PREFACE], b"", 1
         self._window = self._stream_window = _FIRST_WINDOW

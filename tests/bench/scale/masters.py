@@ -1,6 +1,7 @@
 """Starts masters from a full registry, kills and measures them."""
 
 import asyncio
+import os
 import re
 import subprocess
 import sys
@@ -10,15 +11,16 @@ from typing import Any, Final
 
 import grpc.aio
 
-from tests.bench.pauses import restore_all
 from tests.bench.processes import cpu_s
-from tests.bench.scale.identities import ADMIN, AGENTS_FILE, create_identities
+from tests.bench.scale.build_steps import START_WITHIN_S
+from tests.bench.scale.identities import ADMIN, AGENTS_FILE
 from tests.harness.clients.url_opener import opener_for
 from trimast.auth.known_clusters import IDENTITY_VARIABLE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.jobs.api import JobApi
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member
+from trimast.local.processes import wait_gone
 from trimast.local.startup import log_of, start_member
 from trimast.model.identity import IdentityKind
 from trimast.net.api_client import ApiClient
@@ -27,7 +29,6 @@ from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.process.modules import IMPORT_ROOT
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
-_START_WITHIN_S: Final = 300.0
 _FIND_WITHIN_S: Final = 10.0
 
 
@@ -35,18 +36,21 @@ class Masters:
     """The master processes of a benchmark.
 
     Attributes:
-        cluster: of three masters and no agent.
+        cluster: of masters only.
         environment, agent_options: what clients and simulated agents need for TLS.
     """
 
-    def __init__(self, cluster: ClusterFile, identities: Path | None = None) -> None:
+    def __init__(
+        self, cluster: ClusterFile, build: str = IMPORT_ROOT, identities: Path | None = None
+    ) -> None:
+        self._build = build
         self.cluster = cluster
         self._identities = identities
         admin = identities and identities / ADMIN
         self._own = None if admin is None else OwnIdentity(admin)
         self._finder = LeaderFinder(cluster.master_addresses, random=Random(), identity=self._own)
         http = [master.http for master in cluster.masters]
-        self.api = ApiClient(http, _START_WITHIN_S, admin)
+        self.api = ApiClient(http, START_WITHIN_S, admin)
         self.environment = {} if admin is None else {IDENTITY_VARIABLE: str(admin)}
         self.agent_options = [f"--certificates={identities / AGENTS_FILE}"] if identities else []
 
@@ -88,11 +92,20 @@ class Masters:
         kill_member(cluster_in(self.cluster.directory), master_id)
 
     def start(self, master_id: str) -> None:
+        """Start a master, as soon as its former process is gone."""
         cluster = cluster_in(self.cluster.directory)
         member = cluster.member(master_id)
         assert member is not None
+        if member.process is not None:
+            wait_gone([member.process], START_WITHIN_S)
         tls = ["--identity", str(self._identities / master_id)] if self._identities else []
-        start_member(cluster, member, *tls)
+        if self._build == IMPORT_ROOT:
+            start_member(cluster, member, *tls)
+        else:
+            _run_step(self._build, cluster, "start", master_id, *tls)
+
+    def http_peer(self, master: Master) -> HttpPeer:
+        return HttpPeer(master.http, self._own, IdentityKind.MASTER)
 
     def submit(self, job: dict[str, Any]) -> None:
         JobApi(self.api).submit(job)
@@ -104,22 +117,23 @@ class Masters:
         return sum(part.read_bytes().count(event.encode()) for part in parts)
 
     async def until_agents_wait(self, agents: int) -> None:
-        """Wait until both followers are ready to take over all agents."""
-        async with asyncio.timeout(_START_WITHIN_S):
-            while sum(await asyncio.to_thread(self._agents_waiting)) < 2 * agents:  # noqa: ASYNC110
+        """Wait until all followers are ready to take over all agents."""
+        streams = (len(self.cluster.masters) - 1) * agents
+        async with asyncio.timeout(START_WITHIN_S):
+            while sum(await asyncio.to_thread(self._agents_waiting)) < streams:  # noqa: ASYNC110
                 await asyncio.sleep(1)
 
     def _agents_waiting(self) -> list[float]:
         found = []
         for master in self.cluster.masters:
-            peer = HttpPeer(master.http, self._own, IdentityKind.MASTER)
+            peer = self.http_peer(master)
             with opener_for(peer).open(str(peer.url("/metrics"))) as response:
                 found += re.findall(rb"^trimast_master_agents_waiting (\S+)", response.read(), re.M)
         return list(map(float, found))
 
     async def until_all_follow(self) -> None:
         """Wait until a restarted master has caught up, since two of three must run."""
-        async with asyncio.timeout(_START_WITHIN_S):
+        async with asyncio.timeout(START_WITHIN_S):
             while True:
                 if all(await asyncio.gather(*map(self._follows, self.cluster.masters))):
                     return
@@ -155,34 +169,42 @@ async def start_masters(
     tasks_an_agent: int = 0,
     frameworks: int = 0,
     has_tls: bool = False,
+    build: str = IMPORT_ROOT,
 ) -> Masters:
     """With `tasks`, the registry contains these with agents and frameworks; see crowded.py."""
     cluster = await bring_up(directory / "cluster", masters=masters, agents=0)
-    if tasks:
-        await asyncio.to_thread(bring_down, cluster.directory)
-        backup = directory / "crowded.backup"
-        # In a separate process, so that its memory is freed.
-        arguments = f"{str(backup)!r}, {tasks}, {cluster.name!r}, {tasks_an_agent}, {frameworks}"
-        make = (
-            "from pathlib import Path; from tests.bench.pauses import write_crowded; "
-            f"write_crowded(*((Path(a) if n == 0 else a) for n, a in enumerate(({arguments}))))"
-        )
-        await asyncio.to_thread(
-            subprocess.run, [sys.executable, "-c", make], cwd=IMPORT_ROOT, check=True
-        )
-        await asyncio.to_thread(restore_all, cluster, backup)
-        backup.unlink()
-        if has_tls:
-            return await _start_with_tls(cluster, directory / "tls", tasks // tasks_an_agent)
-        cluster = await bring_up(cluster.directory, timeout_s=_START_WITHIN_S)
-    return Masters(cluster)
+    if not tasks:
+        return Masters(cluster)
+    await asyncio.to_thread(bring_down, cluster.directory)
+
+    async def run(step: str, *arguments: object) -> None:
+        await asyncio.to_thread(_run_step, build, cluster, step, *arguments)
+
+    restoring = run("restore", tasks, tasks_an_agent, frameworks)
+    if not has_tls:
+        await restoring
+        await run("start_all")
+        return Masters(cluster_in(cluster.directory), build)
+    identities = directory / "tls"
+    await asyncio.gather(restoring, run("certify", identities, tasks // tasks_an_agent))
+    started = Masters(cluster, build, identities)
+    try:
+        for master in cluster.masters:
+            await asyncio.to_thread(started.start, master.id)
+        await started.until_all_follow()
+    except BaseException:
+        await started.stop()
+        raise
+    return started
 
 
-async def _start_with_tls(cluster: ClusterFile, identities: Path, agents: int) -> Masters:
-    where = {m.id: {"raft": m.raft, "grpc": m.grpc, "http": m.http} for m in cluster.masters}
-    await asyncio.to_thread(create_identities, identities, cluster.name, where, agents)
-    masters = Masters(cluster, identities)
-    for master_id in where:
-        masters.start(master_id)
-    await masters.until_all_follow()
-    return masters
+def _run_step(build: str, cluster: ClusterFile, step: str, *arguments: object) -> None:
+    """Run a step of build_steps.py in a checkout, with its own Python if it has one."""
+    checkout = Path(build).absolute()
+    python = checkout / ".venv/bin/python"
+    if build == IMPORT_ROOT or not python.exists():
+        python = Path(sys.executable)
+    script = Path(__file__).with_name("build_steps.py")
+    command = [python, "-P", script, step, cluster.directory, *arguments]
+    environment = {**os.environ, "PYTHONPATH": str(checkout)}
+    subprocess.run(list(map(str, command)), cwd=checkout, env=environment, check=True)

@@ -52,6 +52,12 @@ class Simulator:
             return False
         return True
 
+    def tell(self, **command: object) -> None:
+        """Send a command, without waiting for its effect."""
+        assert self._process is not None
+        assert self._process.stdin is not None
+        self._process.stdin.write(json.dumps(command).encode() + b"\n")
+
     def fail_if_exited(self) -> None:
         """Raise SimulatorExited if the process has exited."""
         assert self._reading is not None

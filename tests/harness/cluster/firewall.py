@@ -17,7 +17,7 @@ def behind_firewall(open_ports: Iterable[tuple[str, int]]) -> Iterator[Executor]
     """Yield an executor whose functions, and their child processes, run behind the firewall."""
     # A network namespace belongs to a thread, so the relays stay outside of it.
     with ThreadPoolExecutor(1) as inside, ExitStack() as stack:
-        inside.submit(_enter_new_network).result()
+        inside.submit(enter_new_network).result()
         for address in open_ports:
             listener = stack.enter_context(inside.submit(socket.create_server, address).result())
             stack.callback(listener.shutdown, socket.SHUT_RDWR)  # This interrupts `accept`.
@@ -25,7 +25,7 @@ def behind_firewall(open_ports: Iterable[tuple[str, int]]) -> Iterator[Executor]
         yield inside
 
 
-def _enter_new_network() -> None:
+def enter_new_network() -> None:
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
