@@ -71,12 +71,17 @@ class AgentFleet:
         return int(sum(self.figures(name)))
 
     def starts(self, attempt: int = 0) -> list[Start]:
-        """Return where and when the watched jobs have begun this attempt."""
+        """Return where and when the watched jobs have begun this attempt, counted from 0."""
+        # The numbers in task ids do not begin with 0 in a restored cluster.
+        by_instance: dict[str, list[Start]] = {}
+        for starts in self.figures("sample_starts"):
+            for task_id, start in starts.items():
+                instance, _, _ = task_id.rpartition(".")
+                by_instance.setdefault(instance, []).append(Start(*start))
         return [
-            Start(*start)
-            for starts in self.figures("sample_starts")
-            for task_id, start in starts.items()
-            if task_id.endswith(f".{attempt}")
+            sorted(starts, key=lambda start: start.at_s)[attempt]
+            for starts in by_instance.values()
+            if len(starts) > attempt
         ]
 
     def count_linked(self, epoch: int) -> int:
