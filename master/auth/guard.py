@@ -53,7 +53,7 @@ from trimast.process.fair_threads import FairThreads
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
     from trimast.auth.authority import Seal
-    from trimast.auth.identification import Identifier
+    from trimast.auth.identification import Identifier, ParsedCertificate
     from trimast.auth.own_identity import OwnIdentity
     from trimast.master.auth.certificates import Signer
 
@@ -107,7 +107,7 @@ class MasterAccess:
             )
         self.users: Final = LocalUsers(config.allow_users, prometheus)
         self._grpc_users = GrpcUsers(self.users, host=config.host, port=config.grpc_port)
-        self._open: dict[asyncio.Task[Any], tuple[bytes, Principal]] = {}
+        self._open: dict[asyncio.Task[Any], tuple[ParsedCertificate, Principal]] = {}
         self._http: HttpAccess | None = None
         self.identity: OwnIdentity | None = None
         self.signer: Signer | None = None
@@ -295,10 +295,11 @@ class MasterAccess:
         [certificate] = context.auth_context().get("x509_pem_cert", [b""])
         if not certificate:
             raise Unidentified("the client presented no certificate")
-        principal = self._identifier.principal(certificate)
+        parsed = self._identifier.parse(certificate)
+        principal = self._identifier.authenticate(parsed)
         task = asyncio.current_task()
         assert task is not None
-        self._open[task] = certificate, principal
+        self._open[task] = parsed, principal
         context.add_done_callback(partial(self._on_call_done, task))  # type: ignore[arg-type]
         return principal
 

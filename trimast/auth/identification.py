@@ -31,7 +31,10 @@ class KnownIdentities(Protocol):
 
 
 @dataclass(slots=True)
-class _ParsedCertificate:
+class ParsedCertificate:
+    """A certificate with the facts that are slow to derive. Open calls keep theirs."""
+
+    encoded: bytes
     identity: Identity | None
     key: bytes
     not_after: datetime
@@ -48,12 +51,20 @@ class Identifier:
         self._now = now
 
     def principal(self, certificate: bytes) -> Principal:
-        """Return the principal of a DER or PEM certificate, or raise Unidentified.
+        """Return the principal of a DER or PEM certificate, or raise Unidentified."""
+        return self.authenticate(self.parse(certificate))
+
+    @staticmethod
+    def parse(certificate: bytes) -> ParsedCertificate:
+        """Parse a DER or PEM certificate, so that later checks do not depend on the cache."""
+        return _parse(certificate)
+
+    def authenticate(self, parsed: ParsedCertificate) -> Principal:
+        """Return the principal of a parsed certificate, or raise Unidentified.
 
         TLS has verified the signature, but perhaps long ago: connections stay open when a
         certificate expires or is revoked, and TLS sessions can be resumed.
         """
-        parsed = _parse(certificate)
         identity = parsed.identity
         if identity is None or identity.cluster != self._cluster:
             if identity is None:
@@ -67,7 +78,7 @@ class Identifier:
                 " renews it"
             )
         authorities_pem = self._known.authorities_pem
-        if authorities_pem and not is_signed_by_any(certificate, authorities_pem):
+        if authorities_pem and not _has_issuer_in(parsed, authorities_pem):
             raise Unidentified(
                 f"the certificate of {identity.name} is from an authority that has been replaced: "
                 "connect again with a renewed certificate"
@@ -79,10 +90,10 @@ class Identifier:
             )
         return self.principal_named(identity.kind, identity.name)
 
-    def validate_connection(self, certificate: bytes, before: Principal) -> str | None:
+    def validate_connection(self, certificate: ParsedCertificate, before: Principal) -> str | None:
         """Return why an open connection must close, such as a revocation, or None."""
         try:
-            now = self.principal(certificate)
+            now = self.authenticate(certificate)
         except Unidentified as reason:
             return str(reason)
         if now != before:
@@ -102,11 +113,14 @@ class Identifier:
 
 def is_signed_by_any(certificate: bytes, authorities_pem: bytes) -> bool:
     """Return whether one of the authorities in a non-empty bundle has signed a certificate."""
-    parsed = _parse(certificate)
+    return _has_issuer_in(_parse(certificate), authorities_pem)
+
+
+def _has_issuer_in(parsed: ParsedCertificate, authorities_pem: bytes) -> bool:
     authorities = _authorities_by_key(authorities_pem)
     if parsed.issuer_key is None:
         for key, authority in authorities.items():
-            if is_issued_by(_load(certificate), authority):
+            if is_issued_by(_load(parsed.encoded), authority):
                 parsed.issuer_key = key
     return parsed.issuer_key in authorities
 
@@ -129,10 +143,11 @@ def _authorities_by_key(authorities_pem: bytes) -> dict[bytes, x509.Certificate]
 
 
 @lru_cache(maxsize=CERTIFICATES_MAX)
-def _parse(certificate: bytes) -> _ParsedCertificate:
+def _parse(certificate: bytes) -> ParsedCertificate:
     loaded = _load(certificate)
     facts = facts_of(loaded)
-    return _ParsedCertificate(facts.identity, key_digest(loaded.public_key()), facts.not_after)
+    key = key_digest(loaded.public_key())
+    return ParsedCertificate(certificate, facts.identity, key, facts.not_after)
 
 
 def _load(certificate: bytes) -> x509.Certificate:

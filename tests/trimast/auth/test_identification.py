@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from tests.harness.certificates import NOW, Known, authority, issued
 from trimast.auth.authority import Authority
-from trimast.auth.identification import Identifier
+from trimast.auth.identification import Identifier, _parse
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.access import FULL_ACCESS, Grant, Level
 from trimast.model.identity import IdentityKind
@@ -59,4 +59,14 @@ def test_a_connection_ends_with_the_authority_of_its_certificate() -> None:
     certificate = known.add(IdentityKind.USER, "alice").certificate_pem
     alice = identifier(known).principal(certificate)
     known.authorities_pem = new
-    assert "has been replaced" in str(identifier(known).validate_connection(certificate, alice))
+    parsed = Identifier.parse(certificate)
+    assert "has been replaced" in str(identifier(known).validate_connection(parsed, alice))
+
+
+def test_an_open_connection_is_checked_without_the_cache() -> None:
+    known = Known()
+    parsed = Identifier.parse(known.add(IdentityKind.AGENT, "S7").certificate_pem)
+    agent = identifier(known).authenticate(parsed)
+    _parse.cache_clear()
+    assert identifier(known).validate_connection(parsed, agent) is None
+    assert _parse.cache_info().misses == 0
