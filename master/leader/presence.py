@@ -4,7 +4,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, NewType, Self
+from typing import Any, Final, NewType, Self
 
 from msgspec.structs import replace
 
@@ -24,6 +24,8 @@ from trimast.model.agent_link import (
     VerifyResults,
 )
 from trimast.model.ids import AgentId, FrameworkId, JobName, OfferId, TaskId, TaskKey
+
+MANY_AWAITED: Final = 50
 
 
 class LinkStage(Enum):
@@ -259,6 +261,11 @@ class AgentPresence:
         return frozenset(
             a for a, link in self.link_of.items() if link.is_short_of_space and not link.is_stopping
         )
+
+    @property
+    def are_many_awaited(self) -> bool:
+        """Whether this leader is still taking over a large cluster."""
+        return len(self.awaited) > MANY_AWAITED
 
     @property
     def working_count(self) -> int:

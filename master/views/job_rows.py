@@ -486,6 +486,8 @@ def warnings_about(state: LeaderState, name: JobName) -> list[str]:
     match find_lasting_obstacle(Snapshot(state, job.info)):
         case Obstacle.QUOTA_TOO_SMALL:
             return _explain_quotas(state, job.info)
+        case _ if state.agents.are_many_awaited:
+            return []  # They are not indexed yet, and examining them all would delay the failover.
         case Obstacle.NO_AGENT if not can_pools_run(state, job.info, job.info.min_started):
             # An agent that is away at the moment may be able to run it.
             rooms = _all_rooms(state, job.info)
