@@ -317,6 +317,7 @@ def _contexts(path: Path, numbers: range) -> Iterable[ssl.SSLContext]:
         # Verifying the masters would double the time to start, and is no work of theirs.
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
+        context.set_ecdh_curve("prime256v1")  # OpenSSL generates its keys fastest.
         context.load_cert_chain(own)
         context.set_alpn_protocols(["h2"])
         yield context
