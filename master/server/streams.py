@@ -15,6 +15,8 @@ MessageT = TypeVar("MessageT")
 MESSAGES_MAX: Final = 100_000
 BATCH_MAX: Final = 100
 """Encoding takes about 0.03 ms per message, and blocks the other streams."""
+SILENT_BATCH_REST_S: Final = 0.02
+"""The pause after a part of a long response that sent nothing, and so is paced by no reader."""
 
 
 class Outbox(Generic[MessageT]):
@@ -68,8 +70,11 @@ class Outbox(Generic[MessageT]):
             if not self._messages:
                 if self._is_closed:
                     return
-                self._changed = asyncio.get_running_loop().create_future()
-                await self._changed
+                if self._marks:
+                    await asyncio.sleep(SILENT_BATCH_REST_S)
+                else:
+                    self._changed = asyncio.get_running_loop().create_future()
+                    await self._changed
                 continue
             batch = self._messages[:BATCH_MAX]
             del self._messages[:BATCH_MAX]
@@ -78,8 +83,10 @@ class Outbox(Generic[MessageT]):
             self._run_callbacks()
 
     def _run_callbacks(self) -> None:
-        while self._marks and self._marks[0][0] <= self._taken:
-            _, callback = self._marks.pop(0)
+        """Run the callbacks that are due, but not those that they add."""
+        due = [callback for position, callback in self._marks if position <= self._taken]
+        del self._marks[: len(due)]
+        for callback in due:
             callback()
 
     def _wake(self) -> None:

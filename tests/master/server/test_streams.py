@@ -223,3 +223,19 @@ def test_an_open_stream_does_not_keep_its_first_message() -> None:
         assert await anext(messages, None) is None
 
     asyncio.run(main())
+
+
+def test_a_long_response_that_sends_nothing_lets_the_event_loop_run() -> None:
+    steps: list[str] = []
+    outbox = Outbox[str]()
+
+    def examine_first_part() -> None:
+        asyncio.get_running_loop().call_soon(steps.append, "other work")
+        outbox.when_drained(outbox.close)
+
+    async def story() -> None:
+        outbox.when_drained(examine_first_part)
+        assert [batch async for batch in outbox.batches()] == []
+        assert steps == ["other work"]
+
+    asyncio.run(story())
