@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from tests.bench.crowded import FRAMEWORKS, agent_id_of, held_by, incarnation_of
 from tests.bench.scale.build_steps import labelled_info
 from tests.bench.scale.figures import publish
-from tests.bench.scale.light_channel import LightChannel, defer_closing
+from tests.bench.scale.light_channel import LightChannel, defer_closing, until_handshakes_begun
 from trimast.agent.core.events import KillTasks, LinkClosed, LinkOpened, OrderReceived, RunTasks
 from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.agent.server.standby_notice import StandbyNotice
@@ -363,6 +363,7 @@ async def simulate(options: argparse.Namespace) -> None:
         agents[number].link.open(epoch_min=0)
         if number % 10 == 0:
             await asyncio.sleep(10 / STARTED_PER_S)
+            await until_handshakes_begun()
     await publishing
     os._exit(0)  # Closing thousands of connections one by one would take long.
 

@@ -28,13 +28,15 @@ class AgentFleet:
         self._simulators: list[Simulator] = []
 
     async def start(self, stack: AsyncExitStack, masters: Masters, *options: str) -> None:
-        """Register all agents. The processes take turns, or TLS handshakes would time out."""
+        """Register all agents."""
         share_max = STREAMS_PER_PROCESS_MAX // len(masters.cluster.masters)
         for first in range(0, self.size, share_max):
             share = (f"--first={first}", f"--agents={min(share_max, self.size - first)}")
             simulator = Simulator("agents", *options, *masters.agent_options, *share)
             self._simulators.append(await stack.enter_async_context(simulator))
-            if not await simulator.until(lambda f: f["complete_s"] is not None, START_WITHIN_S):
+        timeout_s = START_WITHIN_S * len(self._simulators)
+        for simulator in self._simulators:
+            if not await simulator.until(lambda f: f["complete_s"] is not None, timeout_s):
                 raise TimeoutError(f"the agents did not register: {simulator.figures}")
 
     async def watch(self, prefix: str, doomed: str | None = None) -> None:

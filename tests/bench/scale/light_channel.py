@@ -130,7 +130,15 @@ class LightCall:
             self._waiter.set_result(None)
 
 
+_handshakes: Final = asyncio.Semaphore(32)
+"""Real agents have a CPU each. Thousands of handshakes in one process would all time out."""
 _connected: Final[set["LightChannel"]] = set()
+
+
+async def until_handshakes_begun() -> None:
+    """Wait until no earlier connection waits for its turn."""
+    async with _handshakes:
+        pass
 
 
 def defer_closing(address: str) -> None:
@@ -251,13 +259,16 @@ class LightChannel(asyncio.Protocol):
             if self.address in _closed_ports:
                 await asyncio.shield(_closed_ports[self.address])
                 raise ConnectionRefusedError
-            await loop.create_connection(
-                lambda: self,
-                *self.address,
-                ssl=self._tls,
-                server_hostname=name,
-                local_addr=self._source,
-            )
+            async with _handshakes:
+                if self.address in _closed_ports:
+                    raise ConnectionRefusedError
+                await loop.create_connection(
+                    lambda: self,
+                    *self.address,
+                    ssl=self._tls,
+                    server_hostname=name,
+                    local_addr=self._source,
+                )
         except OSError as error:
             if error.errno == errno.ECONNREFUSED and self.address not in _closed_ports:
                 _closed_ports[self.address] = asyncio.create_task(_wait_for_port(self.address))
