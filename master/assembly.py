@@ -255,7 +255,14 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
     add_backup_metrics(prometheus, config, registry_log.state)
     operator_requests = OperatorRequests()
     admission = Admission(lambda: leadership.leader is not None, leadership.submit, prometheus)
-    deaf_time = DeafTime(monotonic_ms, lambda: bool(admission.backlog), prometheus)
+    links: Streams[Order] = Streams(replica.throttle)
+    replica.warm_up.count_connected = lambda: admission.waiting + len(links)
+
+    def has_backlog() -> bool:
+        is_warming_up = leadership.leader is not None and replica.warm_up.are_agents_arriving()
+        return is_warming_up or bool(admission.backlog)
+
+    deaf_time = DeafTime(monotonic_ms, has_backlog, prometheus)
     leadership.began = admission.begin_epoch
     leadership.count_waiting = lambda: admission.waiting
     leadership.uncounted_ms = deaf_time.total_ms
@@ -276,7 +283,6 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
     hooks = HookRunner(
         registry_log.state, replica.directory, leadership.submit, prometheus, config.local_dir
     )
-    links: Streams[Order] = Streams(replica.throttle)
     streams: Streams[StreamEffect] = Streams(replica.throttle)
     performer = EffectPerformer(
         links=links,

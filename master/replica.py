@@ -13,9 +13,10 @@ from trimast.master.server.leadership import Leadership
 from trimast.master.server.peers import PeerDirectory
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.server.replication_settings import named_masters, replication_config
+from trimast.master.server.warm_up import WarmUp
 from trimast.model.ids import MasterId
 from trimast.net.metrics import new_registry
-from trimast.process.clock import wall_ms
+from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.event_loop import Throttle
 from trimast.process.fatal import abort_process
 from trimast.replication.node.fail_stop import Fatal
@@ -38,6 +39,7 @@ class Replica:
     replicated_log: RaftLog
     directory: PeerDirectory
     leader_check: LeaderCheck
+    warm_up: WarmUp
 
 
 async def start_replica(config: MasterConfig) -> Replica:
@@ -60,7 +62,8 @@ async def start_replica(config: MasterConfig) -> Replica:
     settings = replace(config.leader_settings, token_key=token_key)
     leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
     registry_log.request_failed = leadership.refused_requests.add
-    raft = replication_config(config)
+    warm_up = WarmUp(monotonic_ms, lambda: len(registry_log.state.agents))
+    raft = replace(replication_config(config), is_cold=warm_up.is_cold)
     if raft.tls is not None:
         raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))
     replicated_log = await RaftLog.start(
@@ -87,6 +90,7 @@ async def start_replica(config: MasterConfig) -> Replica:
         replicated_log=replicated_log,
         directory=directory,
         leader_check=leader_check,
+        warm_up=warm_up,
     )
 
 

@@ -73,6 +73,9 @@ class ReplicationConfig:
     until all members support them.
     """
 
+    is_cold: Callable[[], bool] = lambda: False
+    """Returns whether the application would be slow to take over, so that others campaign first."""
+
     advertised: PeerAddress | None = None
     """The address at which peers reach this replica. None means the listening address."""
 

@@ -34,7 +34,7 @@ _EARLY_RETRY_S: Final = 0.15
 _EARLY_TRIES: Final = 3
 _OUTAGE_TIMEOUTS: Final = 2
 _IMPAIRED_DELAY_TIMEOUTS: Final = 3
-"""The number of election timeouts by which an impaired replica waits longer."""
+"""The number of election timeouts by which an impaired or cold replica waits longer."""
 
 
 class Elections:
@@ -70,6 +70,7 @@ class Elections:
     ) -> None:
         self._replica_id = config.replica_id
         self._peers = sorted(voters)
+        self._is_cold = config.is_cold
         self._may_vote = may_vote
         self._may_campaign = may_campaign
         self._heartbeat_interval_s = config.heartbeat_ms / 1000
@@ -351,7 +352,7 @@ class Elections:
         if scale > 1 and not self._early_tries and now_s < scaled_deadline_s:
             return True
         is_impaired = self.is_short_of_space or self._health.report.impairment is not None
-        if not is_impaired or not self._peers:
+        if not (is_impaired or self._is_cold()) or not self._peers:
             return False
         if self._defers_since_s is None:
             self._defers_since_s = now_s

@@ -1,5 +1,7 @@
 """A replica that is short of disk space does not stop the writes of the others."""
 
+import dataclasses
+
 import pytest
 
 from tests.simulation.raft.replica import Replica
@@ -97,3 +99,18 @@ def test_the_only_replica_with_all_entries_leads_until_another_has_them() -> Non
         assert world.run(8.0, until=lambda: leads_with_room(c))
         b.start()
         assert writes_go_on(world)
+
+
+@pytest.mark.parametrize(("cold", "successors"), [("b", "c"), ("c", "b"), ("bc", "bc")])
+def test_a_cold_replica_leads_last_like_a_full_one(cold: str, successors: str) -> None:
+    with simulated(1) as world:
+        leader = world.elect("a")
+        for name in cold:
+            replica = world.replicas[name]
+            replica.crash(power=False)
+            replica.config = dataclasses.replace(replica.config, is_cold=lambda: True)
+            replica.start()
+            world.run(2.0)
+        leader.crash(power=False)
+        assert world.run(5.0, until=lambda: world.leader() is not None)
+        assert world.leader() in [world.replicas[name] for name in successors]
