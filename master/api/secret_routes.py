@@ -154,8 +154,8 @@ async def _find_jobs(registry: RegistryState, key: SecretKey) -> list[str]:
         if number % JOBS_PER_BATCH == 0:
             await asyncio.sleep(0)
         uses = list(job.info.run.secrets)
-        if job.good:
-            uses.extend(job.good.info.run.secrets)
+        for earlier in job.earlier_versions:
+            uses.extend(earlier.info.run.secrets)
         is_unfinished = job.ended_at_ms is None and not job.cancelled
         if is_unfinished and any(use.name == key.name for use in uses):
             secret = find_secret(registry, job.owner, job.info.policy.role, key.name)

@@ -28,11 +28,10 @@ from trimast.master.leader.frameworks.subscription import (
 from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
 from trimast.master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
 from trimast.master.leader.jobs.queue_updates import update_jobs
-from trimast.master.leader.jobs.replacements import keep_room_for_replacements
 from trimast.master.leader.jobs.reports import on_instance_reports_decided
-from trimast.master.leader.jobs.rolling_updates import on_job_changed
+from trimast.master.leader.jobs.rolling_updates import on_job_changed, on_rollout_finished
 from trimast.master.leader.jobs.starts import on_instances_started
-from trimast.master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
+from trimast.master.leader.jobs.stops import on_instances_stopped, on_job_action_decided
 from trimast.master.leader.operator_commands import on_operators_conversion_decided
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import note_use, on_machine_moved, on_machines_requested
@@ -53,6 +52,7 @@ from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.lost_results import MarkResultsLost
+from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.routes import validate_route_labels
 from trimast.master.registry.jobs.starts import PrefetchInstances, RecordPreemption, StartInstances
@@ -199,10 +199,11 @@ def on_command_decided(
             return _respond_to_operator(event) + on_job_action_decided(
                 state, command, event, now_ms
             )
-        case FinishUpdate() as command:
+        case FinishUpdate() | FinishRestart() as command:
+            return on_rollout_finished(state, command, event, now_ms)
+        case RecordProgress() as command:
             update_jobs(state, (command.job,), now_ms)
-            keep_room_for_replacements(state, command.job, now_ms)
-            return kill_tasks(state.agents, _tasks_of(outcome))
+            return []
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)
         case ReleaseHold() as command:

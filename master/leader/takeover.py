@@ -11,6 +11,7 @@ from trimast.master.leader.jobs.stops import restart_instances, stop_later
 from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
@@ -103,7 +104,8 @@ def _resume_jobs(state: LeaderState, now_ms: int) -> None:
     unfinished = [name for name in jobs.records if name not in jobs.finished]
     for name in unfinished:
         if jobs.records[name].preempted_on:
-            resume_preemption(state.jobs.reservations, jobs.records[name], now_ms)
+            version = split_by_version(jobs, jobs.records[name])[0]
+            resume_preemption(state.jobs.reservations, version, now_ms)
     update_jobs(state, unfinished, now_ms)
     for name in jobs.instances:
         job = jobs.records[name]

@@ -19,12 +19,21 @@ from trimast.master.registry import (
     versions,
 )
 from trimast.master.registry.command import Command
-from trimast.master.registry.jobs import cron, lost_results, reports, starts, submission, surges
+from trimast.master.registry.jobs import (
+    cron,
+    lost_results,
+    progress,
+    reports,
+    starts,
+    submission,
+    surges,
+)
 
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, pools, backups),
     *(submission, starts, reports, surges, cron, auth, logins, secrets, failovers, versions),
     lost_results,
+    progress,
 )
 
 

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
-from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.info import JobInfo, JobPolicy
 from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.units import duration_text
@@ -73,6 +73,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "retries": "always" if info.policy.retries is None else info.policy.retries,
         "final_exit_codes": info.policy.final_exit_codes,
         "scale": scale and {"min": scale.min, "max": scale.max, "cpu": scale.cpu_milli / 1000},
+        "update": _describe_update_limits(info.policy),
         "at_most_once": info.policy.is_at_most_once,
         "time_limit": task.max_completion_ms and duration_text(task.max_completion_ms),
         **_describe_options(info.run.options, may_read_output=may_read_output),
@@ -91,6 +92,17 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
     if info.policy.max_failed < COUNT_MAX:
         definition["max_failed"] = info.policy.max_failed
     return definition
+
+
+def _describe_update_limits(policy: JobPolicy) -> dict[str, Any]:
+    described: dict[str, Any] = {}
+    if policy.max_unavailable is not None:
+        described["max_unavailable"] = policy.max_unavailable
+    if policy.progress_deadline_ms is None:
+        described["progress_deadline"] = "never"
+    elif policy.progress_deadline_ms:
+        described["progress_deadline"] = duration_text(policy.progress_deadline_ms)
+    return described
 
 
 def _describe_options(options: ProcessOptions, *, may_read_output: bool) -> dict[str, Any]:

@@ -9,12 +9,14 @@ from itertools import islice
 from msgspec.structs import replace
 
 from trimast.master.leader.agents import brake
+from trimast.master.leader.jobs.deadlines import UNAVAILABLE
 from trimast.master.leader.jobs.explanations import (
     Queue,
     explain,
     explain_cron_job,
     explain_too_few_agents,
     explain_unschedulable,
+    explain_version,
 )
 from trimast.master.leader.jobs.feasibility import (
     Obstacle,
@@ -23,6 +25,7 @@ from trimast.master.leader.jobs.feasibility import (
     assess_limits,
     find_lasting_obstacle,
 )
+from trimast.master.leader.jobs.health import count_stoppable
 from trimast.master.leader.jobs.samples import samples_of
 from trimast.master.leader.jobs.scheduler import WAITING_CHECKED
 from trimast.master.leader.jobs.starts import avoids_until_ms
@@ -33,6 +36,7 @@ from trimast.master.registry.jobs.attempts import Attempt
 from trimast.master.registry.jobs.dependencies import pending_dependencies
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.reports import is_awaited
+from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import (
@@ -198,13 +202,15 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
     jobs = registry.jobs
     info = job.info
     unreachable = registry.number_unreachable(info.name)
-    idle = job.unstarted + jobs.number_idle(info.name)
+    # An instance whose surge waits for its new attempt still runs the outgoing one.
+    outgoing = len(jobs.surging.get(info.name, {}).keys() & jobs.waiting.get(info.name, {}).keys())
+    idle = job.unstarted + jobs.number_idle(info.name) - outgoing
     waiting = 0 if job.cancelled else idle
     return JobRow(
         name=info.name,
         state=jobs.state_of(job).value,
         count=info.count,
-        running=jobs.number_running(info.name) - unreachable,
+        running=jobs.number_running(info.name) + outgoing - unreachable,
         unreachable=unreachable,
         waiting=waiting,
         done=job.done,
@@ -449,20 +455,7 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
         next_run_ms = state.jobs.cron.next_run_ms.get(name, 0)
         lines = list(explain_cron_job(job, job.schedule, next_run_ms))
     else:
-        rooms = _all_rooms(state, job.info)
-        retrying = len(jobs.waiting.get(name, ()))
-        running = jobs.number_running(name)
-        queue = _queue_before(state, job)
-        lines = list(
-            explain(
-                job=job,
-                running=running,
-                retrying=retrying,
-                rooms=rooms,
-                queue=queue,
-                holder_of=partial(holder_of, state),
-            )
-        )
+        lines = list(_explain_versions(state, job))
     if surging := len(jobs.surging.get(name, ())):
         lines.append(
             f"  {surging} of the old instances keep running until their replacements are up"
@@ -476,6 +469,28 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
             failure = failure.without_message()
         lines.insert(1, f"  {failure.reason}")
     return lines
+
+
+def _explain_versions(state: LeaderState, job: JobRecord) -> Iterator[str]:
+    """Explain a job by the version that is most in need, and then any others that wait."""
+    jobs = state.registry.jobs
+    name = job.info.name
+    versions = split_by_version(jobs, job)
+    is_blocked = name in state.jobs.rollouts.without_room
+    first = job if is_blocked else versions[0]
+    yield from explain(
+        job=replace(job, info=first.info),
+        running=jobs.number_running(name),
+        retrying=len(jobs.waiting.get(name, ())),
+        rooms=_all_rooms(state, first.info),
+        queue=_queue_before(state, first),
+        holder_of=partial(holder_of, state),
+    )
+    if is_blocked and not job.info.policy.is_gang and count_stoppable(state, job.info) <= 0:
+        yield f"  {UNAVAILABLE}"
+    for version in versions:
+        if version.version != first.version:
+            yield from explain_version(version, _all_rooms(state, version.info))
 
 
 def warnings_about(state: LeaderState, name: JobName) -> list[str]:

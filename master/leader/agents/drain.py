@@ -15,6 +15,7 @@ from trimast.master.leader.presence import AgentLink
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.records import AgentRecord, MachineId, TaskRecord
 from trimast.master.registry.tasks import RequestKill
 from trimast.model.ids import AgentId, JobName
@@ -162,11 +163,22 @@ def _move(
     if limit <= 0 or job.held or job.cancelled:
         return []
     numbers = sorted((n for n in numbers if n < job.info.count), key=lambda n: n not in moved)
-    chosen, effects = replace_instances(
-        state, job, numbers, limit=limit, reason=StopReason.DRAINED, now_ms=now_ms
-    )
-    moved.update({number: instances[number].attempt for number in chosen})
-    return effects
+    by_version: dict[int, list[int]] = {}
+    for number in numbers:
+        by_version.setdefault(next_version(state.registry.jobs, name, number), []).append(number)
+    for version, candidates in by_version.items():
+        chosen, effects = replace_instances(
+            state,
+            job.at_version(version),
+            candidates,
+            limit=limit,
+            reason=StopReason.DRAINED,
+            now_ms=now_ms,
+        )
+        if chosen:
+            moved.update({number: instances[number].attempt for number in chosen})
+            return effects
+    return []
 
 
 def _down_for_update(state: LeaderState, job: JobRecord) -> set[int]:
@@ -183,5 +195,6 @@ def _down_for_update(state: LeaderState, job: JobRecord) -> set[int]:
             job.is_updating
             and instance.version == job.version
             and (number, job.version) not in proven
+            and not instance.proven_index
         )
     }

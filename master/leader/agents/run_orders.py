@@ -93,7 +93,7 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
         return RunTask(
             JOBS, task.info, task.fence, user="", role=DEFAULT_ROLE, predecessor=task.behind
         )
-    version = _version_of(state.registry, job, number)
+    version = _version_of(state.registry, job, task)
     peers = _peers(state, job, task)
     task_info = run_info(version, number, instance_id.attempt, task.info, peers)
     return RunTask(
@@ -111,12 +111,17 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
     )
 
 
-def _version_of(registry: RegistryState, job: JobRecord, number: int) -> JobInfo:
-    """Return the version that an instance runs: the last good one until an update reaches it."""
-    instance = registry.jobs.instance(job.info.name, number)
-    if job.good is not None and instance is not None and instance.version != job.version:
-        return job.good.info
-    return job.info
+def _version_of(registry: RegistryState, job: JobRecord, task: TaskRecord) -> JobInfo:
+    """Return the specification with which a task was started."""
+    instance = registry.jobs.instance(job.info.name, task.instance_id.number)
+    if instance is None:
+        return job.info
+    version = instance.version
+    if instance.outgoing is not None and registry.jobs.is_outgoing(task.instance_id):
+        version = instance.outgoing.version
+    if job.rejected is not None and version == job.newest_version:
+        return job.rejected
+    return job.at_version(version).info
 
 
 def _select_secrets(

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
+from trimast.master.leader.jobs.deadlines import fails_at_ms
 from trimast.master.leader.jobs.feasibility import (
     Room,
     UnschedulableReason,
@@ -220,6 +221,14 @@ def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
     elif to_restart:
         instances = pluralize(to_restart, "instance")
         yield f"  {instances} left to restart: {_pace_text(job.info.policy.update)}"
+    if (due_ms := fails_at_ms(job)) is not None:
+        yield f"  the rollout fails unless another instance is healthy by {format_clock(due_ms)}"
+
+
+def explain_version(job: JobRecord, rooms: list[Room]) -> Iterator[str]:
+    """Yield the lines for the instances that wait for `job.version`, beside those of another."""
+    yield f"  waiting instances of version {job.version} need {job.info.run.template.resources}"
+    yield from (f"  {line}" for line in _explain_agents(job.info, rooms, starts_soon=False))
 
 
 def _pace_text(pace: UpdatePace) -> str:

@@ -1,8 +1,11 @@
 """Decides whether an instance of a service is up, for rolling updates, drains and surges."""
 
+from trimast.master.leader.jobs.interfaces import Cluster
+from trimast.master.registry.jobs.surges import outgoing_task
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, TaskKey
-from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -12,6 +15,51 @@ def is_instance_up(registry: RegistryState, name: JobName, number: int) -> bool:
     task = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
     if task is None or not instance.is_running or instance.stopping is not None:
         return False
+    return _is_healthy(registry, task)
+
+
+def is_outgoing_up(cluster: Cluster, name: JobName, number: int) -> bool:
+    """Return whether an instance has an outgoing attempt that is known to serve."""
+    task = outgoing_task(cluster.registry, name, number)
+    return task is not None and _is_serving(cluster, task)
+
+
+def count_stoppable(cluster: Cluster, job: JobInfo) -> int:
+    """Return how many healthy instances `max_unavailable` allows to stop. It may be negative."""
+    jobs = cluster.registry.jobs
+    numbers = [number for number in jobs.instances.get(job.name, ()) if number < job.count]
+    down = [number for number in numbers if not _is_available(cluster, job.name, number)]
+    if job.policy.max_unavailable is not None:
+        unstarted = job.count - len(numbers)
+        return job.policy.max_unavailable - len(down) - unstarted
+    # By default, neither instances that never had room nor workers between two runs block a stop.
+    stoppable = job.policy.update.max_parallel
+    for number in down:
+        latest = jobs.attempts.latest(job.name, number)
+        if latest is None or not latest.is_success or jobs.instances[job.name][number].stopping:
+            stoppable -= 1
+    return stoppable
+
+
+def _is_available(cluster: Cluster, name: JobName, number: int) -> bool:
+    if is_outgoing_up(cluster, name, number):
+        return True
+    if not is_instance_up(cluster.registry, name, number):
+        return False
+    task = cluster.registry.task_of_instance(name, number)
+    reservation = cluster.jobs.reservations.by_job.get(name)
+    if reservation is not None and reservation.replaces.get(number) == task.instance_id.attempt:
+        return False  # Its stop is proposed.
+    return _is_serving(cluster, task)
+
+
+def _is_serving(cluster: Cluster, task: TaskRecord) -> bool:
+    if task.kill is not None or not cluster.agents.is_working(task.agent_id):
+        return False
+    return _is_healthy(cluster.registry, task)
+
+
+def _is_healthy(registry: RegistryState, task: TaskRecord) -> bool:
     if task.info.health_check is not None and not (task.latest and task.latest.healthy):
         return False
     return registry.state_of(task) is TaskState.RUNNING

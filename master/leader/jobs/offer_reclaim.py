@@ -22,6 +22,7 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.starts import StartInstances
+from trimast.master.registry.jobs.targets import split_by_version
 from trimast.model.framework import Offer
 from trimast.model.ports import PortPicker
 
@@ -49,14 +50,17 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         checks += CHECKS_PER_JOB
         if job is None or job.info.name not in scheduler.queue:
             continue
-        checks += len(offers)
-        taken, count = _choose_offers(state, job, offers, now_ms)
-        if not taken:
+        for version in split_by_version(state.registry.jobs, job):
+            checks += len(offers)
+            taken, count = _choose_offers(state, version, offers, now_ms)
+            if taken:
+                break
+        else:
             continue
         effects = rescind_unanswered(state, taken, now_ms)
         # Index the freed resources and take them at once, before an allocation offers them again.
         wake_for_changes(state, now_ms)
-        start = try_to_start(state, Snapshot(state, job.info), job, count, now_ms)
+        start = try_to_start(state, Snapshot(state, version.info), version, count, now_ms)
         if isinstance(start, StartInstances):
             effects.append(propose(state, start, now_ms))
     wait_ms = state.settings.tick_ms

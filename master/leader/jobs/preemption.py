@@ -26,6 +26,7 @@ from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.preemption import PreemptionSearch
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation, Reservations
+from trimast.master.leader.jobs.queue_updates import first_in_line
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
@@ -59,6 +60,7 @@ def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     for name in take_batch(scheduler.preemption.claimants, 1):
         job = state.registry.jobs.records.get(name)
         if job is not None and name in scheduler.queue:
+            job = first_in_line(state, job, now_ms)
             stops = _preempt_for(state, scheduler.preemption, job, now_ms)
             effects = [propose(state, stop, now_ms) for stop in stops]
     if state.registry.has_rules_of_1_1 and (effects or not scheduler.preemption.claimants):
@@ -72,23 +74,24 @@ def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def resume_preemption(reservations: Reservations, job: JobRecord, now_ms: int) -> None:
     """Reserve the room that an earlier leader has freed for a job."""
-    _reserve(reservations, job.info, Counter(dict(job.preempted_on)), now_ms)
+    _reserve(reservations, job, Counter(dict(job.preempted_on)), now_ms)
     reservations.by_job[job.info.name].awaits_agents = True
 
 
 def _reserve(
-    reservations: Reservations, job: JobInfo, agents: Counter[AgentId], now_ms: int
+    reservations: Reservations, job: JobRecord, agents: Counter[AgentId], now_ms: int
 ) -> None:
     reservation = Reservation(
         purpose=Purpose.PREEMPTION,
-        role=job.policy.role,
-        per_instance=job.run.template.resources.amounts,
+        version=job.version,
+        role=job.info.policy.role,
+        per_instance=job.info.run.template.resources.amounts,
         instances=agents.total(),
         agents=agents,
         made_ms=now_ms,
     )
-    reservations.put(job.name, reservation)
-    reservations.stored[job.name] = None
+    reservations.put(job.info.name, reservation)
+    reservations.stored[job.info.name] = None
 
 
 def _list_changed_records(
@@ -142,7 +145,11 @@ def _preempt_for(
     scheduler = state.jobs
     wall_ms = state.wall_ms(now_ms)
     current = scheduler.reservations.by_job.get(info.name)
-    if current is not None and current.purpose is not Purpose.STARVATION:
+    if (
+        current is not None
+        and current.purpose is not Purpose.STARVATION
+        and not current.awaits_slot
+    ):
         return []  # Instances were stopped for the job already. It must use that room first.
     waiting = len(scheduler.startable(job, PREEMPTED_FOR_MAX, wall_ms))
     state.update_shares()
@@ -162,7 +169,7 @@ def _preempt_for(
     if not plan.victims or not assess(plan.snapshot, wanted).instances:
         return []
     # Victims exit one by one. Without a reservation, others would take the room piecemeal.
-    _reserve(scheduler.reservations, info, plan.agents, now_ms)
+    _reserve(scheduler.reservations, job, plan.agents, now_ms)
     if plan.agents.total() == PREEMPTED_FOR_MAX:
         search.unfinished.add(info.name)
     numbers: dict[JobName, list[int]] = {}

@@ -23,6 +23,7 @@ from trimast.master.registry.jobs.dependencies import is_blocked, validate_depen
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.jobs.targets import split_by_version
 from trimast.model.ids import JobName
 
 REQUEUED_MAX: Final = 200
@@ -107,15 +108,32 @@ def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
             scheduler.backlog.doomed[name] = None
             state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
         return False
-    if not scheduler.startable(job, 1, state.wall_ms(now_ms)):
+    versions = split_by_version(jobs, job)
+    due = [
+        version for version in versions if scheduler.startable(version, 1, state.wall_ms(now_ms))
+    ]
+    if len(due) < len(versions):
         scheduler.wake_for_retry(job)
+    else:
+        scheduler.waiting.retry_at_ms.pop(name, None)
+    if not due:
         return False
-    scheduler.waiting.retry_at_ms.pop(name, None)
-    is_set_aside = name in scheduler.waiting.blocked_by_services
-    if is_set_aside or find_lasting_obstacle(Snapshot(state, job.info)):
+    # During an update, one version that services leave no room for must not block the others.
+    is_set_aside = name in scheduler.waiting.blocked_by_services and len(versions) == 1
+    if is_set_aside or all(find_lasting_obstacle(Snapshot(state, version.info)) for version in due):
         scheduler.waiting.unschedulable[name] = None
         return False
     return True
+
+
+def first_in_line(state: PlanContext, job: JobRecord, now_ms: int) -> JobRecord:
+    """Return a queued job at the version that has the first claim on room."""
+    versions = split_by_version(state.registry.jobs, job)
+    for version in versions[:-1]:
+        is_due = bool(state.jobs.startable(version, 1, state.wall_ms(now_ms)))
+        if is_due and find_lasting_obstacle(Snapshot(state, version.info)) is None:
+            return version
+    return versions[-1]
 
 
 def _needs_reservation(jobs: JobsState, scheduler: PlanMemory, job: JobRecord | None) -> bool:
@@ -123,13 +141,15 @@ def _needs_reservation(jobs: JobsState, scheduler: PlanMemory, job: JobRecord | 
         return False
     name = job.info.name
     reservation = scheduler.reservations.by_job[name]
-    if reservation.per_instance != job.info.run.template.resources.amounts:
+    planned = job.at_version(reservation.version)
+    if reservation.per_instance != planned.info.run.template.resources.amounts:
         return False  # The room was planned for another version of the job.
-    if name in scheduler.queue:
+    is_awaited = any(waiting.version == planned.version for waiting in split_by_version(jobs, job))
+    if is_awaited and name in scheduler.queue:
         return True
     if reservation.purpose is not Purpose.REPLACEMENT:
         return False
-    if scheduler.is_down_in_update(name):  # A rollback may need the room.
+    if is_awaited and scheduler.is_down_in_update(name):  # A rollback may need the room.
         return True
     # A replacement is not queued while the attempt that it replaces still holds its place.
     for number, attempt in reservation.replaces.items():

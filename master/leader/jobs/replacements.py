@@ -5,6 +5,7 @@ Rolling updates, rolling restarts, drains and moves all use this.
 
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
@@ -20,15 +21,16 @@ from trimast.master.leader.jobs.feasibility import (
     eligible_agents,
     unschedulable_reason,
 )
-from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.health import count_stoppable, is_instance_up, is_outgoing_up
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.needed_offers import find_needed_offers
 from trimast.master.leader.jobs.placement import Placer, find_home
+from trimast.master.leader.jobs.reservations import find_next_slots
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
-from trimast.master.registry.state import RegistryState
+from trimast.master.registry.jobs.targets import next_version
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, JobName
 from trimast.model.ports import PortPicker
@@ -50,10 +52,12 @@ class ReplacementPlan(NamedTuple):
 
 
 class _Option(NamedTuple):
-    """Some instances to replace, either by a surge or by stopping them first."""
+    """Up to `limit` instances to replace, either by a surge or by stopping them first."""
 
     numbers: Sequence[int]
-    surges: bool
+    limit: int
+    surges: bool = False
+    awaits_slot: bool = False
 
 
 def replace_instances(
@@ -64,59 +68,97 @@ def replace_instances(
     reason: StopReason,
     now_ms: int,
 ) -> tuple[list[int], list[LeaderEffect]]:
-    """Replace up to `limit` of these running instances, and return those that are chosen.
+    """Replace up to `limit` of these instances with `job.version`, and return the chosen ones.
 
-    Where there is room, a healthy instance is replaced by a surge, or else it is stopped first.
-    Offers are rescinded only if there is no other room. A gang is replaced as a whole.
+    A healthy instance is replaced by a surge if there is room or will be, and is otherwise stopped
+    first. Offers are rescinded only if there is no other room. A gang is replaced as a whole.
     """
     name = job.info.name
-    offer_choices = [False]
-    if state.ledger.open_offers:
-        offer_choices.append(True)
-    for candidates, surges in _list_options(state.registry, job, numbers):
-        if not candidates:
+    if _is_reserved_for_another_version(state, job):
+        return [], []
+    version = 0
+    if reason is StopReason.UPDATED and job.progress is not None:
+        version = job.version
+    for option in _list_options(state, job, numbers, limit, reason):
+        chosen, agents, offers = _plan_option(state, job, option)
+        if not chosen:
             continue
-        for takes_offers in offer_choices:
-            chosen, agents, offers = find_replaceable(
-                state, job, candidates, limit, takes_offers=takes_offers, surges=surges
-            )
-            if not chosen:
-                continue
-            # The room is reserved before anything is freed, so that no other job takes it.
-            reserve_replacements(state, job, chosen, agents, now_ms)
-            effects = rescind(state, offers, now_ms)
-            command: SurgeInstances | StopInstances
-            if surges:
-                command = SurgeInstances(name, tuple(chosen), SurgeStep.BEGIN, reason)
-            else:
-                command = StopInstances(name, tuple(chosen), reason)
-            effects.append(propose(state, command, now_ms))
-            return chosen, effects
+        # The room is reserved before anything is freed, so that no other job takes it.
+        reserve_replacements(state, job, chosen, agents, now_ms, awaits_slot=option.awaits_slot)
+        effects = rescind(state, offers, now_ms)
+        command: SurgeInstances | StopInstances
+        if option.surges:
+            command = SurgeInstances(name, tuple(chosen), SurgeStep.BEGIN, reason, version)
+        else:
+            command = StopInstances(name, tuple(chosen), reason, version)
+        effects.append(propose(state, command, now_ms))
+        return chosen, effects
     return [], []
 
 
-def _list_options(registry: RegistryState, job: JobRecord, numbers: Sequence[int]) -> list[_Option]:
+def _is_reserved_for_another_version(cluster: Cluster, job: JobRecord) -> bool:
+    """Return whether the job's only reservation is promised to instances of another version."""
+    jobs = cluster.registry.jobs
+    name = job.info.name
+    reservation = cluster.jobs.reservations.by_job.get(name)
+    if reservation is None or reservation.purpose is not Purpose.REPLACEMENT:
+        return False
+    promised = jobs.records[name].at_version(reservation.version)
+    if promised.version == job.version:
+        return False
+    down = _numbers_down(cluster, promised)
+    if job.version == jobs.records[name].version:
+        # The update takes waiting instances first, and must not be blocked by one that crashes.
+        return any(jobs.instances[name][number].is_running for number in down)
+    return bool(down)
+
+
+def _list_options(
+    cluster: Cluster, job: JobRecord, numbers: Sequence[int], limit: int, reason: StopReason
+) -> list[_Option]:
     """Return the ways to replace instances, those that cost the least availability first."""
-    if not job.info.policy.update.surges:
-        return [_Option(numbers, surges=False)]
+    policy = job.info.policy
+    if policy.is_gang:
+        return [_Option(numbers, limit)]
     name = job.info.name
     healthy: list[int] = []
     dispensable: list[int] = []
     for number in numbers:
-        outgoing = outgoing_task(registry, name, number)
-        if outgoing is not None:
-            # The outgoing attempt serves until it is killed. After that, the surge must end first.
-            if outgoing.kill is None:
-                dispensable.append(number)
-        elif is_instance_up(registry, name, number):
-            healthy.append(number)
-        else:
+        is_up = is_instance_up(cluster.registry, name, number)
+        if not is_up or is_outgoing_up(cluster, name, number):
             dispensable.append(number)
-    return [
-        _Option(dispensable, surges=False),
-        _Option(healthy, surges=True),
-        _Option(healthy, surges=False),
-    ]
+        elif outgoing_task(cluster.registry, name, number) is None:  # A surge must end first.
+            healthy.append(number)
+    options = [_Option(dispensable, limit)]
+    stop_first = _Option(healthy, min(limit, count_stoppable(cluster, job.info)))
+    if not policy.update.surges:
+        return [*options, stop_first]
+    options.append(_Option(healthy, limit, surges=True))
+    if job.progress is None or reason is StopReason.DRAINED:
+        return [*options, stop_first]  # Only a rollout has a deadline that ends a wait.
+    wait = _Option(healthy, 1, surges=True, awaits_slot=True)
+    if policy.max_unavailable is None:
+        return [*options, wait, stop_first]
+    return [*options, stop_first, wait]
+
+
+def _plan_option(cluster: Cluster, job: JobRecord, option: _Option) -> ReplacementPlan:
+    nothing = ReplacementPlan([], Counter(), [])
+    if not option.numbers or option.limit <= 0:
+        return nothing
+    if option.awaits_slot:
+        chosen = list(option.numbers[: option.limit])
+        wanted = len({*_numbers_down(cluster, job), *chosen})
+        if agents := find_next_slots(cluster, job.info, wanted):
+            return ReplacementPlan(chosen, agents, [])
+        return nothing
+    find = partial(
+        find_replaceable, cluster, job, option.numbers, option.limit, surges=option.surges
+    )
+    plan = find(takes_offers=False)
+    if not plan.numbers and cluster.ledger.open_offers:
+        return find(takes_offers=True)
+    return plan
 
 
 def find_replaceable(
@@ -160,12 +202,14 @@ def find_replaceable(
         rejected = position - len(chosen)
         if len(chosen) == limit or rejected == TRIED_MAX:
             break
-        task = registry.task_of_instance(info.name, number)
-        trial = snapshot.copy(task.agent_id)
-        if not surges:
+        trial = snapshot
+        gained = 0
+        if instances[number].is_running and not surges:
+            task = registry.task_of_instance(info.name, number)
+            trial = snapshot.copy(task.agent_id)
             trial.release(task)
-        # A stop changes only one agent, so the others need not be counted again.
-        gained = _count_on(trial, task.agent_id) - _count_on(snapshot, task.agent_id)
+            # A stop changes only one agent, so the others need not be counted again.
+            gained = _count_on(trial, task.agent_id) - _count_on(snapshot, task.agent_id)
         wanted = info.count if info.policy.is_gang else len(pending) + len(chosen) + 1
         if fitting + gained >= wanted and assess_limits(trial, wanted).instances == wanted:
             snapshot = trial
@@ -193,6 +237,7 @@ def _assume_offers_rescinded(snapshot: Snapshot) -> list[Offer]:
 
 def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
     """Return whether another agent can take a running instance: at once for a service."""
+    job = job.at_version(next_version(cluster.registry.jobs, job.info.name, number))
     info = job.info
     task = cluster.registry.task_of_instance(job.info.name, number)
     others = [agent_id for agent_id in eligible_agents(cluster, info) if agent_id != task.agent_id]
@@ -217,7 +262,13 @@ def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
 
 
 def reserve_replacements(
-    cluster: Cluster, job: JobRecord, numbers: list[int], agents: Counter[AgentId], now_ms: int
+    cluster: Cluster,
+    job: JobRecord,
+    numbers: list[int],
+    agents: Counter[AgentId],
+    now_ms: int,
+    *,
+    awaits_slot: bool = False,
 ) -> None:
     """Reserve what `find_replaceable` has found, so that no other job takes it in between."""
     info = job.info
@@ -235,7 +286,13 @@ def reserve_replacements(
         agents=agents,
         made_ms=now_ms,
         replaces={number: instances[number].attempt for number in stopped},
+        version=job.version,
     )
+    if awaits_slot:
+        reservation.instances = len(reservation.replaces)
+        # Room that an instance was stopped for must not yield to other services.
+        down = (number for number in stopped if number not in numbers)
+        reservation.awaits_slot = all(instances[number].outgoing for number in down)
     cluster.jobs.reservations.put(info.name, reservation)
 
 
@@ -245,33 +302,54 @@ def keep_room_for_replacements(state: PlanContext, name: JobName, now_ms: int) -
     They lack a reservation after a move, a failover, a failed new version or a change of the job.
     """
     job = state.registry.jobs.records.get(name)
-    jobs = state.registry.jobs
     if job is None or not job.info.policy.is_service or job.held or job.cancelled:
         return
-    down = _numbers_down(state, job)
-    reasons = {jobs.instances[name][number].stopping for number in down}
-    reservation = state.jobs.reservations.by_job.get(name)
+    earlier = (job.at_version(version.number) for version in job.earlier_versions)
+    for version in (job, *earlier):
+        if not _is_reserved_for_another_version(state, version):
+            _keep_room_for_version(state, version, now_ms)
+
+
+def _keep_room_for_version(state: PlanContext, job: JobRecord, now_ms: int) -> None:
+    name = job.info.name
+    jobs = state.registry.jobs
+    down = [jobs.instances[name][number] for number in _numbers_down(state, job)]
+    reasons = {instance.stopping for instance in down}
     # The room of a preempted instance belongs to the job that preempted it.
     is_needed = reasons - {None, StopReason.PREEMPTED} or state.jobs.is_down_in_update(name)
-    if down and is_needed and (reservation is None or reservation.instances < len(down)):
-        agents = find_replaceable(state, job, (), 0, takes_offers=False).agents
-        if agents:
-            reserve_replacements(state, job, [], agents, now_ms)
+    if not down or not is_needed:
+        return
+    reservation = state.jobs.reservations.by_job.get(name)
+    if reservation is not None and reservation.instances >= len(down):
+        promised = jobs.records[name].at_version(reservation.version)
+        if promised.version == job.version or reservation.purpose is Purpose.PREEMPTION:
+            return
+    may_wait = job.progress is not None and all(instance.outgoing for instance in down)
+    if agents := find_replaceable(state, job, (), 0, takes_offers=False).agents:
+        reserve_replacements(state, job, [], agents, now_ms)
+    elif may_wait and (agents := find_next_slots(state, job.info, 1)):
+        reserve_replacements(state, job, [], agents, now_ms, awaits_slot=True)
 
 
 def _numbers_down(cluster: Cluster, job: JobRecord) -> list[int]:
-    """Return the instances that need room for a new attempt, or will shortly."""
+    """Return the instances that need room for an attempt of `job.version`, or will shortly."""
     name = job.info.name
+    jobs = cluster.registry.jobs
     reservation = cluster.jobs.reservations.by_job.get(name)
-    replaces = reservation.replaces if reservation else {}
+    replaces: dict[int, int] = {}
+    if reservation and jobs.records[name].at_version(reservation.version).version == job.version:
+        replaces = reservation.replaces
     starting = cluster.jobs.starts.numbers.get(name, ())
     down: list[int] = []
-    for number, instance in cluster.registry.jobs.instances.get(name, {}).items():
+    for number, instance in jobs.instances.get(name, {}).items():
         if number >= job.info.count or number in starting:
             continue
-        # Until the stop is committed, only the reservation knows of it.
-        is_stop_proposed = replaces.get(number) == instance.attempt
-        if not instance.is_running or instance.stopping or is_stop_proposed:
+        if instance.is_running and not instance.stopping:
+            # Until the stop is committed, only the reservation knows of it.
+            is_down = replaces.get(number) == instance.attempt
+        else:
+            is_down = next_version(jobs, name, number) == job.version
+        if is_down:
             down.append(number)
     return down
 

@@ -126,7 +126,9 @@ def _record_result(
     if update.state is not TaskState.FAILED or job is None:
         return
     rollout = rollouts.by_job.get(name)
-    if rollout is not None and update.message:
+    instance = cluster.registry.jobs.instance(name, instance_id.number)
+    is_current = instance is None or instance.version == job.version
+    if rollout is not None and update.message and is_current:
         rollout.last_error = update.message
     if cluster.jobs.failing.record_failure(name, update.agent_id, now_ms):
         failing = cluster.jobs.failing.of(name)

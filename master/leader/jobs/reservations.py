@@ -24,10 +24,11 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, QueueContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import missing_share
-from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.jobs.queue_updates import first_in_line, update_jobs
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.master.registry.records import Participant, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
@@ -42,6 +43,8 @@ EXAMINED_MAX: Final = 200
 """The most starving jobs to examine in one event loop iteration."""
 ATTEMPTS_MAX: Final = 2
 """The most starving jobs to compare with all agents in one event loop iteration."""
+SLOTS_MAX: Final = 64
+"""The most agents on which a surge waits for the next free slot."""
 STOP_WITHIN_MS: Final = 5_000
 """A replacement whose stop has not been committed after this time loses its reservation."""
 
@@ -71,6 +74,8 @@ def _drop_useless(
             reservation.awaits_agents = is_settling
             continue
         job = state.registry.jobs.records.get(name)
+        if job is not None:
+            job = job.at_version(reservation.version)
         if job is None or not _can_help(state, job.info, reservation, services(), now_ms):
             reservations.drop(name)
 
@@ -99,6 +104,7 @@ def _reserve_for_starving(
         current = reservations.by_job.get(name)
         if current is not None and current.agents:
             continue
+        job = first_in_line(state, job, now_ms)
         verdict = assess_limits(Snapshot(state, job.info), job.info.min_started)
         waits_for_quota = verdict.obstacle is Obstacle.QUOTA
         if waits_for_quota:
@@ -132,8 +138,8 @@ def _set_aside_hopeless(
     # The job is compared with all agents, so each tick examines only one, in rotation.
     tick = now_ms // state.settings.tick_ms
     job = state.registry.jobs.records.get(names[tick % len(names)])
-    if job is None:
-        return
+    if job is None or job.has_mixed_versions:
+        return  # What an updating service needs changes with each instance.
     info = job.info
     best_case = _once_batch_work_ends(state, info, eligible_agents(state, info), services())
     if assess(best_case, info.min_started).obstacle is Obstacle.BUSY:
@@ -183,7 +189,23 @@ def _plan(
         agents=agents,
         made_ms=now_ms,
         priority=info.policy.priority,
+        version=job.version,
     )
+
+
+def find_next_slots(cluster: Cluster, job: JobInfo, wanted: int) -> Counter[AgentId]:
+    """Return the agents that will have room for a surge, or none if waiting cannot help.
+
+    Nobody knows which task finishes first, so these are more agents than the surge needs.
+    """
+    rooms = Snapshot(cluster, job, eligible_agents(cluster, job)).rooms
+    best_case = _once_batch_work_ends(cluster, job, rooms, _service_usage(cluster.registry))
+    best_case.stopped = 0  # The old instances keep running.
+    if assess(best_case, wanted).instances < wanted:
+        return Counter()
+    able = [room.agent_id for room in best_case.rooms.values() if count_placeable(job, room, 1)]
+    able.sort(key=lambda agent_id: (missing_share(job, rooms[agent_id]), agent_id))
+    return Counter(able[:SLOTS_MAX])
 
 
 def _fill_agents(snapshot: Snapshot, count: int) -> Counter[AgentId]:
@@ -274,4 +296,6 @@ def _service_usage(registry: RegistryState) -> _ServiceUsage:
             if instance.is_running and instance.stopping is None:
                 task = registry.task_of_instance(name, number)
                 usage.setdefault(task.agent_id, []).append(task)
+            elif (outgoing := outgoing_task(registry, name, number)) and outgoing.kill is None:
+                usage.setdefault(outgoing.agent_id, []).append(outgoing)
     return usage

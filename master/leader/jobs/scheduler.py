@@ -1,7 +1,7 @@
 """Assembles the scheduler's memory from its parts, and has the operations that span several."""
 
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final
 
 from trimast.master.leader.jobs.memory.agent_index import AgentIndex
@@ -25,6 +25,7 @@ from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.jobs.targets import next_version
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import JobInput
@@ -133,7 +134,8 @@ class JobScheduler:
     def startable(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]:
         """Return the numbers of up to `limit` instances that can start now, retries first.
 
-        For a gang, return all instances or none.
+        For a gang, return all instances or none. Only instances that start `job.version` count; see
+        `split_by_version`.
         """
         if job.held or job.cancelled or job.ended_at_ms is not None:
             return []
@@ -155,17 +157,26 @@ class JobScheduler:
             if number not in starting
             and number < job.info.count
             and not _is_backing_off(self.jobs.instances[name][number], wall_ms)
+            and self._has_version(job, number)
         )
         found = list(islice(due, limit))
         if len(waiting) < WAITING_CHECKED:
             new = (number for number in job.never_tried if number not in starting)
-            found += islice(new, limit - len(found))
+            matching = takewhile(lambda number: self._has_version(job, number), new)
+            found += islice(matching, limit - len(found))
         return found
+
+    def _has_version(self, job: JobRecord, number: int) -> bool:
+        if not job.has_mixed_versions:
+            return True
+        return next_version(self.jobs, job.info.name, number) == job.version
 
     def _startable_gang(self, job: JobRecord, wall_ms: int) -> list[int]:
         name = job.info.name
         waiting = self.jobs.waiting.get(name, {})
         if name in self.starts.numbers or self.jobs.number_running(name):
+            return []
+        if not self._has_version(job, 0):
             return []
         if any(_is_backing_off(self.jobs.instances[name][number], wall_ms) for number in waiting):
             return []
@@ -179,7 +190,11 @@ class JobScheduler:
             self.preemption.unfinished.discard(name)
             self.waiting.end_wait(name)
         counts = self.starts.begin(start, job.run.template.resources)
-        self.reservations.consume(name, counts)
+        reservation = self.reservations.by_job.get(name)
+        if reservation is None:
+            return
+        if self.jobs.records[name].at_version(reservation.version).version == start.version:
+            self.reservations.consume(name, counts)
 
     def wake_for_retry(self, job: JobRecord) -> None:
         """Note when a job that cannot start an instance now has its next retry."""

@@ -32,6 +32,7 @@ from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
+from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
@@ -96,10 +97,8 @@ def take_turn(
         if checks >= checks_max:
             state.allocator.wake(jobs_of(role))
             return [], checks
-        snapshot = Snapshot(state, job.info)
-        limit = _quantum(state.allocator.order, job.info)
-        result = try_to_start(state, snapshot, job, limit, now_ms)
-        checks += CHECKS_PER_JOB + len(snapshot.rooms)
+        result, job_checks = _try_each_version(state, job, now_ms)
+        checks += job_checks
         if isinstance(result, StartInstances):
             # While later jobs keep starting, the round does not end. Restart it after a tick, so
             # that the skipped jobs get their precedence back.
@@ -120,6 +119,24 @@ def take_turn(
         withdraw(state, role, now_ms)
         scheduler.rounds.over_quota[role] = quota_left(state, role)
     return [], checks
+
+
+def _try_each_version(
+    state: StartContext, job: JobRecord, now_ms: int
+) -> tuple[StartInstances | Obstacle, int]:
+    """Start instances of the first version that has room, and count the checks that it took."""
+    checks = 0
+    obstacles: list[Obstacle] = []
+    for version in split_by_version(state.registry.jobs, job):
+        snapshot = Snapshot(state, version.info)
+        limit = _quantum(state.allocator.order, version.info)
+        result = try_to_start(state, snapshot, version, limit, now_ms)
+        checks += CHECKS_PER_JOB + len(snapshot.rooms)
+        if isinstance(result, StartInstances):
+            return result, checks
+        obstacles.append(result)
+    # The job waits for a quota only if all of its versions do.
+    return min(obstacles, key=lambda obstacle: obstacle in _QUOTAS), checks
 
 
 def _quantum(order: RoleTree, job: JobInfo) -> int:

@@ -17,11 +17,12 @@ from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.dependencies import dependents_of
-from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
+from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances, is_awaited
 from trimast.master.registry.jobs.state import JobsState
-from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, uses_rolling_restart
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.jobs.targets import needs_restart
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
@@ -75,7 +76,7 @@ def on_job_action_decided(
 def restart_instances(state: StopContext, name: JobName, now_ms: int) -> None:
     """Restart the instances of a job. A service gets a rolling restart, to stay available."""
     job = state.registry.jobs.records.get(name)
-    if job is not None and _uses_rolling_restart(job):
+    if job is not None and uses_rolling_restart(job):
         state.jobs.rollouts.begin_restart(name)
     else:
         stop_later(state, name, now_ms)
@@ -261,19 +262,7 @@ def _should_stop(registry: RegistryState, job: JobRecord, number: int) -> bool:
         return False
     if job.cancelled or number >= job.info.count:
         return True
-    return not _uses_rolling_restart(job) and needs_restart(registry, job, number, instance)
-
-
-def _uses_rolling_restart(job: JobRecord) -> bool:
-    # The instances of a gang can only start together.
-    return job.info.policy.is_service and not job.info.policy.is_gang
-
-
-def needs_restart(registry: RegistryState, job: JobRecord, number: int, instance: Instance) -> bool:
-    """Return whether the instance started before the job's latest restart."""
-    if not instance.is_running or not job.restart_before:
-        return False
-    return registry.task_of_instance(job.info.name, number).fence < job.restart_before
+    return not uses_rolling_restart(job) and needs_restart(registry, job, number, instance)
 
 
 def number_to_restart(registry: RegistryState, rollouts: Rollouts, job: JobRecord) -> int:

@@ -27,6 +27,8 @@ def advance_surges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         return []
     job = state.registry.jobs.records[name]
     steps = _choose_steps(state.registry, state.agents, clocks, job, now_ms)
+    if job.progress is not None and name in state.jobs.reservations.by_job:
+        steps.pop(SurgeStep.REVERT, None)  # Room is coming, or else the deadline ends the wait.
     return [
         propose(state, SurgeInstances(name, tuple(numbers), step), now_ms)
         for step, numbers in steps.items()

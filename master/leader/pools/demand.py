@@ -20,6 +20,8 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.master.registry.records import AgentRecord, AgentState
 from trimast.model.agent import AgentInfo, AgentTraits
@@ -109,9 +111,21 @@ def _place_job(
 ) -> Iterator[int]:
     yield 5 + len(state.registry.pools)
     record = state.registry.jobs.records.get(name)
+    if record is None or record.held:
+        return
+    versions = [record] if is_update else split_by_version(state.registry.jobs, record)
+    for version in versions:
+        if name in state.registry.jobs.records:  # It may be removed between steps.
+            yield from _place_version(state, trial, version, is_update=is_update)
+
+
+def _place_version(
+    state: LeaderState, trial: _Trial, record: JobRecord, *, is_update: bool
+) -> Iterator[int]:
+    name = record.info.name
     now_ms = state.pools.now_ms
     demand = trial.demand
-    if record is None or record.held or not (pools := find_pools(state, record.info)):
+    if not (pools := find_pools(state, record.info)):
         return
     job = record.info
     wall_ms = state.wall_ms(now_ms)

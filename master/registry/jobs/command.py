@@ -25,12 +25,8 @@ def format_numbers(numbers: tuple[int, ...]) -> str:
 
 def validate_start(user: str, grant: Grant | None, job: JobRecord) -> str | None:
     """Return an error if the user may not start instances of the job, or None."""
-    unix_users = [job.info.run.template.command.user]
     # A retry or a rollback starts another version, which may run as another Unix user.
-    if job.rejected is not None:
-        unix_users.append(job.rejected.run.template.command.user)
-    if job.good is not None:
-        unix_users.append(job.good.info.run.template.command.user)
+    unix_users = [info.run.template.command.user for info in job.versions]
     return validate_permission(user, grant, Verb.RUN) or validate_run(
         user, grant, job.info.policy.role, unix_users
     )

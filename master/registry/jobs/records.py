@@ -77,6 +77,8 @@ class Instance(Value):
         last_failure: How a service instance last failed. It is relevant while there are `failures`.
         restart_reason: Why the previous attempt terminated, or "" if there was none.
         outgoing: The attempt that a surge replaces, until its task has terminated.
+        target: The version of its next attempt, or 0 to keep `version`; see `next_version`.
+        proven_index: The log index at which a rollout last found `version` healthy here, or 0.
     """
 
     attempt: int
@@ -92,11 +94,19 @@ class Instance(Value):
     last_failure: str = ""
     restart_reason: str = ""
     outgoing: Outgoing | None = None
+    target: int = 0
+    proven_index: int = 0
 
     @property
     def has_done_its_work(self) -> bool:
         """Whether the instance exited normally and is about to be restarted."""
         return not (self.is_running or self.failures or self.losses)
+
+    def without_outgoing(self) -> "Instance":
+        """Return the instance after its surge. It gives up a version that has not started yet."""
+        if self.is_running:
+            return replace(self, outgoing=None)
+        return replace(self, outgoing=None, target=0)
 
 
 class CronState(Value):
@@ -120,6 +130,18 @@ class StableVersion(Value):
 
     number: int
     info: JobInfo
+
+
+class RolloutProgress(Value):
+    """The stored part of a rolling update or restart.
+
+    Attributes:
+        at_ms: The wall clock time at which it began, resumed, or last proved an instance.
+        began_empty: Whether the service had no instance then, so that all start the new version.
+    """
+
+    at_ms: int
+    began_empty: bool = False
 
 
 class JobRecord(Value):
@@ -160,6 +182,9 @@ class JobRecord(Value):
         is_cancelled_by_dependency: Whether a retry of a dependency revives the job.
         call_counts: In a job with `calls`, the counts of the deciding attempt of each instance.
         preempted_on: The number of its instances for which others were stopped on each agent.
+        progress: None without a rollout, and for one that follows the rules of release 1.0.
+        superseded: The versions of unfinished earlier updates that instances still had when the
+            current update began.
     """
 
     info: JobInfo
@@ -192,6 +217,34 @@ class JobRecord(Value):
     is_cancelled_by_dependency: bool = False
     call_counts: bytes = b""
     preempted_on: tuple[tuple[AgentId, int], ...] = ()
+    progress: RolloutProgress | None = None
+    superseded: tuple[StableVersion, ...] = ()
+
+    @property
+    def earlier_versions(self) -> tuple[StableVersion, ...]:
+        """The versions that instances may have until the update reaches them."""
+        if self.good is None:
+            return self.superseded
+        return (self.good, *self.superseded)
+
+    @property
+    def has_mixed_versions(self) -> bool:
+        """Whether an instance may start another version than `version`."""
+        return self.progress is not None and self.good is not None
+
+    @property
+    def is_rollout_paused(self) -> bool:
+        return bool(self.held or self.cancelled or self.ended_at_ms) or not self.info.count
+
+    def at_version(self, version: int) -> "JobRecord":
+        """Return the job as the instances of an earlier version see it, or else the job itself.
+
+        The result is for planning and starting these instances, and must never be stored.
+        """
+        for earlier in self.earlier_versions:
+            if earlier.number == version:
+                return replace(self, info=self.info.with_version_of(earlier.info), version=version)
+        return self
 
     @property
     def result(self) -> "JobRecord":
@@ -211,7 +264,7 @@ class JobRecord(Value):
         info = info.with_policy(after=(), constraints=())
         counts = self.call_counts and _CALLS.pack(*astuple(self.calls))
         small = replace(self, info=info, failures=self.failures[-1:], call_counts=counts)
-        return replace(small, good=None, rejected=None, met=())
+        return replace(small, good=None, rejected=None, superseded=(), met=())
 
     @property
     def calls(self) -> CallCounts:
@@ -247,8 +300,8 @@ class JobRecord(Value):
     @property
     def versions(self) -> list[JobInfo]:
         """The specifications that the job may run, also after a rollback or a retry."""
-        good = None if self.good is None else self.good.info
-        return [info for info in (self.info, good, self.rejected) if info is not None]
+        earlier = (version.info for version in self.earlier_versions)
+        return [info for info in (self.info, *earlier, self.rejected) if info is not None]
 
     @property
     def route_claims(self) -> set[str]:
@@ -343,8 +396,11 @@ _STRING_BYTES: Final = 56
 
 def size_of(record: JobRecord) -> int:
     """Return the estimated memory of a job in bytes, including all of its versions."""
-    good = None if record.good is None else record.good.info
-    return size_of_info(record.info) + size_of_strings(good) + size_of_strings(record.rejected)
+    return (
+        size_of_info(record.info)
+        + size_of_strings(record.earlier_versions)
+        + size_of_strings(record.rejected)
+    )
 
 
 def size_of_info(info: JobInfo) -> int:

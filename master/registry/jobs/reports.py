@@ -22,6 +22,7 @@ from trimast.master.registry.jobs.lifecycle import (
 )
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.surges import abandon_outgoing
+from trimast.master.registry.jobs.targets import move_to_version
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.records import Participant, TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -141,7 +142,7 @@ def _finish_attempt(
         state.jobs.attempts.add_earlier(
             name, describe_attempt(task, update, outcome, reason, at_ms)
         )
-        state.jobs.set_instance(name, number, replace(instance, outgoing=None))
+        state.jobs.set_instance(name, number, instance.without_outgoing())
         return []
     record = describe_attempt(task, update, outcome, instance.stopping, at_ms)
     # A failure without a known cause uses up a retry, since it might otherwise repeat forever.
@@ -246,11 +247,23 @@ def fail(job: JobRecord, failure: Attempt, *, is_invalid: bool) -> JobRecord:
 
 
 class StopInstances(JobCommand):
-    """Stops the running attempts of instances, which restart unless they are cancelled."""
+    """Stops the running attempts of instances, which restart unless they are cancelled.
+
+    Attributes:
+        version: The version to which a rollout moves them, even if they are not running, or 0 to
+            keep theirs.
+    """
 
     job: JobName
     numbers: tuple[int, ...]
     reason: StopReason
+    version: int = 0
+
+    @property
+    def since(self) -> int:
+        if self.version:
+            return 2
+        return self.SINCE
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
@@ -263,7 +276,7 @@ class StopInstances(JobCommand):
         if self.reason is StopReason.MOVED and job.info.policy.is_at_most_once:
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
         gives_up = is_withdrawn or self.reason is StopReason.LOST
-        for number in self.numbers:
+        for number in move_to_version(state.jobs, job, self.numbers, self.version):
             if job.cancelled or number >= job.info.count:
                 stopped += abandon_outgoing(state, self.job, number)
             instance = state.jobs.instance(self.job, number)

@@ -11,6 +11,7 @@ from trimast.master.registry.jobs.command import JobCommand, format_numbers, wei
 from trimast.master.registry.jobs.dependencies import is_blocked
 from trimast.master.registry.jobs.lifecycle import is_whole_gang
 from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -41,7 +42,7 @@ class StartInstances(JobCommand):
 
     Attributes:
         starts: At most one assignment per agent.
-        version: The version of the job.
+        version: The version to start. Instances that are to run another one keep waiting.
         role: See `LaunchTask`.
         limits: The limits under which the leader planned this; see `limits_on`.
     """
@@ -61,20 +62,26 @@ class StartInstances(JobCommand):
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
-        if job.version != self.version or not _may_start(state, job, self.limits):
+        planned = job.at_version(self.version)
+        if planned.version != self.version or not _may_start(state, job, self.limits):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot start instances now")
-        if job.info.policy.is_gang and not _starts_whole_gang(state, job, self):
+        if job.info.policy.is_gang and not _starts_whole_gang(state, planned, self):
             detail = f"{self.job} starts all of its instances together, or none"
             return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
         started: list[TaskRecord] = []
         job, waiting = open_instances(state, job, sorted(self.numbers))
+        waiting = {
+            number: instance
+            for number, instance in waiting.items()
+            if next_version(state.jobs, self.job, number) == self.version
+        }
         slots = max(0, job.info.policy.max_parallel - number_active(state, job.info))
         for assignment in self.starts:
             due = [number for number in assignment.numbers if number in waiting]
             del due[slots - len(started) :]
             # `_ports_with_room` stops when the agent is full, so the other instances keep waiting.
             for number, ports in zip(
-                due, _ports_with_room(state, job.info, assignment), strict=False
+                due, _ports_with_room(state, planned.info, assignment), strict=False
             ):
                 task = start_attempt(
                     state,
@@ -161,8 +168,9 @@ def start_attempt(
     role: str,
     behind: TaskId | None = None,
 ) -> TaskRecord:
+    job = job.at_version(next_version(state.jobs, job.info.name, number))
     if instance.version != job.version:  # Earlier failures say nothing about this one.
-        instance = replace(instance, failures=0, forgiven=0, avoid=())
+        instance = replace(instance, failures=0, forgiven=0, avoid=(), proven_index=0)
     attempt = max(instance.attempt + 1, job.first_attempt)
     running = replace(
         instance,
@@ -170,6 +178,7 @@ def start_attempt(
         is_running=True,
         stopping=None,
         version=job.version,
+        target=0,
         is_prefetched=behind is not None,
     )
     state.jobs.set_instance(job.info.name, number, running)
@@ -215,6 +224,8 @@ def open_instances(
             else:
                 continue  # It has a result.
             instance = Instance(attempt=job.first_attempt - 1, is_running=False)
+            if job.has_mixed_versions:
+                instance = replace(instance, target=next_version(state.jobs, name, number))
             state.jobs.set_instance(name, number, instance)
         if not instance.is_running and number < job.info.count:
             waiting[number] = instance

@@ -149,6 +149,9 @@ class JobsState:
         if name not in self.records:
             self._record_dependencies(record)
             self._forget_past(name)
+        elif record.progress is not None and self.records[name].is_rollout_paused:
+            # The time of a pause does not count toward the deadline.
+            record = replace(record, progress=replace(record.progress, at_ms=at_ms))
         self._account(name, record)
         self.records[name] = record
         if has_finished:
@@ -306,4 +309,4 @@ def _intern(instance: Instance) -> Instance:
 
 
 def _spec_ids(record: JobRecord) -> tuple[int, ...]:
-    return id(record.info), id(record.good), id(record.rejected)
+    return id(record.info), id(record.good), id(record.rejected), id(record.superseded)

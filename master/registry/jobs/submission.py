@@ -18,6 +18,7 @@ from trimast.master.registry.jobs.records import (
     CronState,
     JobRecord,
     JobState,
+    RolloutProgress,
     StableVersion,
     numbers_in,
     size_of_info,
@@ -25,7 +26,12 @@ from trimast.master.registry.jobs.records import (
 from trimast.master.registry.jobs.reports import FAILURES_MAX
 from trimast.master.registry.jobs.routes import validate_routes
 from trimast.master.registry.jobs.state import JobsState
-from trimast.master.registry.jobs.surges import revert_surge
+from trimast.master.registry.jobs.surges import revert_surges
+from trimast.master.registry.jobs.targets import (
+    keep_versions_in_use,
+    must_move_instances,
+    next_version,
+)
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.secrets import validate_secrets
@@ -224,6 +230,9 @@ class ControlJob(JobCommand):
             return APPLIED
         if changed == job:
             return refused(RefusalReason.NOTHING_TO_DO, f"nothing to {self.action}")
+        is_rollout = self.action is JobAction.RESTART and uses_rolling_restart(job)
+        if is_rollout and state.has_rules_of_1_1 and not job.is_updating:
+            changed = replace(changed, progress=RolloutProgress(commit.at_ms))
         state.jobs.put(changed, commit.at_ms)
         if self.action is JobAction.RETRY:
             _revive_dependents(state, self.job, commit.at_ms)
@@ -231,6 +240,11 @@ class ControlJob(JobCommand):
 
     def __str__(self) -> str:
         return f"{self.action} job {self.job}"
+
+
+def uses_rolling_restart(job: JobRecord) -> bool:
+    # The instances of a gang can only start together.
+    return job.info.policy.is_service and not job.info.policy.is_gang
 
 
 def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> None:
@@ -352,24 +366,37 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
             schedule = replace(schedule, last_due_ms=max(schedule.last_due_ms, at_ms))
         state.jobs.put(replace(job, info=info, schedule=schedule), at_ms)
         return APPLIED
-    if job.rejected is not None and info.runs_like(job.rejected):
+    if job.rejected is not None and _with_version(state, info, job.rejected) == info:
         detail = f"{job.update_error}. Change it, or try it again: trimast job retry {info.name}"
         return refused(RefusalReason.JOB_EXISTS, detail)
-    if not info.runs_like(job.info):
+    must_move = state.has_rules_of_1_1 and must_move_instances(state, job, info)
+    if must_move or not info.runs_like(job.info):
         version = job.newest_version + 1
-        # An unfinished update has not proven its version, so the rollback target stays.
-        good = job.good if job.is_updating else StableVersion(job.version, job.info)
-        job = replace(job, version=version, newest_version=version, good=good, is_updating=True)
+        if state.has_rules_of_1_1:
+            job = keep_versions_in_use(state.jobs, job, at_ms)
+        else:
+            _reset_backoff(state.jobs, job)
+            if not job.is_updating:
+                job = replace(job, good=StableVersion(job.version, job.info))
+        job = replace(job, version=version, newest_version=version, is_updating=True)
         job = replace(job, again=job.again | job.failed, failed=0, failures=())
-        _reset_backoff(state.jobs, job)
     state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
     return APPLIED
+
+
+def _with_version(state: RegistryState, info: JobInfo, version: JobInfo) -> JobInfo:
+    """Return a specification with another version. In release 1.0, that is only its tasks."""
+    if not state.has_rules_of_1_1:
+        return replace(info, run=version.run)
+    if version.run.items:
+        info = replace(info, count=version.count)
+    return info.with_version_of(version)
 
 
 def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
     """Retry the specification whose rolling update failed."""
     assert job.rejected is not None
-    info = replace(job.info, run=job.rejected.run)
+    info = _with_version(state, job.info, job.rejected)
     return change_job(state, replace(job, rejected=None), info, at_ms)
 
 
@@ -434,6 +461,11 @@ class FinishUpdate(JobCommand):
             )
         stopped: list[TaskRecord] = []
         if not self.error:
+            numbers = state.jobs.instances.get(self.job, ())
+            wanted = (number for number in numbers if number < job.info.count)
+            if any(next_version(state.jobs, self.job, number) != job.version for number in wanted):
+                detail = f"{self.job} has started an instance of an earlier version meanwhile"
+                return refused(RefusalReason.NOTHING_TO_DO, detail)
             job = replace(job, is_updating=False, good=None)
         elif job.good is None:
             error = f"{job.update_error or f'version {job.version}'}; {self.error}, too"
@@ -441,7 +473,7 @@ class FinishUpdate(JobCommand):
         else:
             error = f"version {job.version} has failed: {self.error}"
             good = job.good
-            info = replace(job.info, run=good.info.run)
+            info = _with_version(state, job.info, good.info)
             job = replace(
                 job,
                 info=info,
@@ -450,12 +482,14 @@ class FinishUpdate(JobCommand):
                 update_error=error,
                 rejected=job.info,
             )
-            for number in list(state.jobs.surging.get(self.job, ())):
-                outgoing = state.jobs.instances[self.job][number].outgoing
-                if outgoing is not None and outgoing.version == job.version:
-                    job, newer = revert_surge(state, job, number, commit.at_ms)
-                    stopped += newer
+            job, stopped = revert_surges(state, job, commit.at_ms)
             _reset_backoff(state.jobs, job)
+        if not job.is_updating:
+            if self.error and job.progress is not None:
+                job = replace(job, restart_before=0)  # A restart ends with the update.
+            job = replace(job, progress=None, superseded=())
+        elif job.progress is not None:
+            job = replace(job, progress=RolloutProgress(commit.at_ms))
         state.jobs.put(job, commit.at_ms)
         return Applied(tasks=tuple(stopped))
 

@@ -13,6 +13,7 @@ from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.lifecycle import stop_task
 from trimast.master.registry.jobs.records import Instance, JobRecord, Outgoing, StopReason
+from trimast.master.registry.jobs.targets import move_to_version
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -35,19 +36,27 @@ class SurgeInstances(JobCommand):
 
     Attributes:
         reason: For `BEGIN`, why they are replaced.
+        version: For `BEGIN`, the version to which a rollout moves them, or 0 to keep theirs.
     """
 
     job: JobName
     numbers: tuple[int, ...]
     step: SurgeStep
     reason: StopReason = StopReason.UPDATED
+    version: int = 0
+
+    @property
+    def since(self) -> int:
+        if self.version:
+            return 2
+        return self.SINCE
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         stopped: list[TaskRecord] = []
-        for number in self.numbers:
+        for number in move_to_version(state.jobs, job, self.numbers, self.version):
             instance = state.jobs.instance(self.job, number)
             if instance is None:
                 continue
@@ -62,6 +71,8 @@ class SurgeInstances(JobCommand):
                             not_before_ms=commit.at_ms,
                             version=instance.version,
                             outgoing=outgoing,
+                            target=instance.target,
+                            proven_index=instance.proven_index,
                         )
                         state.jobs.set_instance(self.job, number, waiting)
                 case SurgeStep.RETIRE if task is not None and task.kill is None:
@@ -95,10 +106,24 @@ def abandon_outgoing(state: RegistryState, name: JobName, number: int) -> list[T
     task = outgoing_task(state, name, number)
     instance = state.jobs.instance(name, number)
     if instance is not None and instance.outgoing is not None:
-        state.jobs.set_instance(name, number, replace(instance, outgoing=None))
+        state.jobs.set_instance(name, number, instance.without_outgoing())
     if task is None:
         return []
     return [stop_task(state, task.info.task_id)]
+
+
+def revert_surges(
+    state: RegistryState, job: JobRecord, at_ms: int
+) -> tuple[JobRecord, list[TaskRecord]]:
+    """Return to all outgoing attempts that have the job's version, as `revert_surge` does."""
+    name = job.info.name
+    stopped: list[TaskRecord] = []
+    for number in list(state.jobs.surging.get(name, ())):
+        outgoing = state.jobs.instances[name][number].outgoing
+        if outgoing is not None and outgoing.version == job.version:
+            job, newer = revert_surge(state, job, number, at_ms)
+            stopped += newer
+    return job, stopped
 
 
 def revert_surge(
@@ -129,6 +154,8 @@ def revert_surge(
         )
         state.jobs.attempts.add_earlier(name, replace(record, message="its job was rolled back"))
     restored = Instance(instance.outgoing.attempt, version=instance.outgoing.version)
+    if restored.version == instance.version:
+        restored = replace(restored, proven_index=instance.proven_index)
     state.jobs.set_instance(name, number, restored)
     # The attempt number has gone back, so the next attempt must skip the task ids already used.
     return replace(job, first_attempt=job.highest_attempt + 1), stopped

@@ -98,6 +98,7 @@ class FlatJobRecord(JobRecord):
     info: FlatJob  # type: ignore[assignment]
     good: _FlatVersion | None = None
     rejected: FlatJob | None = None  # type: ignore[assignment]
+    superseded: tuple[_FlatVersion, ...] = ()
 
 
 def flatten_submission(command: SubmitJob) -> FlatSubmitJob:
@@ -119,6 +120,9 @@ def flatten_record(job: JobRecord) -> FlatJobRecord:
         values["good"] = _FlatVersion(job.good.number, _flatten_job(job.good.info))
     if job.rejected is not None:
         values["rejected"] = _flatten_job(job.rejected)
+    values["superseded"] = tuple(
+        _FlatVersion(version.number, _flatten_job(version.info)) for version in job.superseded
+    )
     return FlatJobRecord(**values)
 
 
@@ -130,6 +134,9 @@ def restore_record(job: FlatJobRecord, *, is_evicted: bool) -> JobRecord:
         values["good"] = StableVersion(job.good.number, _restore_job(job.good.info))
     if job.rejected is not None:
         values["rejected"] = _restore_job(job.rejected)
+    values["superseded"] = tuple(
+        StableVersion(version.number, _restore_job(version.info)) for version in job.superseded
+    )
     return JobRecord(**values)
 
 

@@ -7,7 +7,7 @@ import glob
 import posixpath
 from itertools import islice
 from shlex import quote
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network, PortMapping, Volume
 from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.additions import Since
 from trimast.model.jobs.choices import PORTS_MAX, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
@@ -142,7 +143,9 @@ class JobRun(Value):
 
 
 class JobPolicy(Value):
-    """When, where and how often the instances of a job run. A change replaces no instance.
+    """When, where and how often the instances of a job run. A change applies in place.
+
+    The exception is a service whose instances violate its new `constraints` or `max_per_agent`.
 
     Attributes:
         is_service: Instances are restarted whenever they exit.
@@ -163,6 +166,9 @@ class JobPolicy(Value):
             None for no limit.
         update: How a service changes to a new version.
         scale: If set, the leader chooses the job's `count`.
+        progress_deadline_ms: How long a rollout may go without a new healthy instance; 0 for the
+            default, and None for no limit.
+        max_unavailable: How many instances may be down after a planned stop; None for the default.
     """
 
     is_service: bool
@@ -183,6 +189,8 @@ class JobPolicy(Value):
     lost_after_ms: int | None
     update: UpdatePace
     scale: Scale | None
+    progress_deadline_ms: Annotated[int | None, Since(2)] = 0
+    max_unavailable: Annotated[int | None, Since(2)] = None
 
 
 class JobInfo(Value):
@@ -215,6 +223,13 @@ class JobInfo(Value):
     def runs_like(self, other: "JobInfo") -> bool:
         """Return whether both jobs have the same tasks, so that none has to be replaced."""
         return self.run == other.run
+
+    def with_version_of(self, other: "JobInfo") -> "JobInfo":
+        """Return a copy with what belongs to a version: the tasks, and where they may run."""
+        placed = self.with_policy(
+            constraints=other.policy.constraints, max_per_agent=other.policy.max_per_agent
+        )
+        return replace(placed, run=other.run)
 
     def with_run(self, **changes: Any) -> "JobInfo":
         """Return a copy in which these fields of `run` are changed."""

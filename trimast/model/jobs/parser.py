@@ -140,6 +140,8 @@ def _build_policy(spec: JobSpec, template: TaskInfo, array_limit: int | None) ->
         final_exit_codes=tuple(sorted(set(spec.final_exit_codes))),
         max_failed=COUNT_MAX if spec.max_failed is None else spec.max_failed,
         lost_after_ms=parse_duration_or_never(spec.lost_after),
+        progress_deadline_ms=_parse_progress_deadline(spec.update.progress_deadline),
+        max_unavailable=spec.update.max_unavailable,
         update=_build_update(spec, template),
         scale=scale,
     )
@@ -158,7 +160,23 @@ def _build_update(spec: JobSpec, template: TaskInfo) -> UpdatePace:
         raise ValueError("update.surge: a gang is replaced as a whole, so it must be auto or never")
     is_exclusive = spec.gang or has_writable_volume(template)
     surges = update.surge is Surge.ALWAYS or (update.surge is Surge.AUTO and not is_exclusive)
+    if spec.gang and update.max_unavailable is not None:
+        raise ValueError("update.max_unavailable: a gang is replaced as a whole, so leave it out")
+    if update.max_unavailable == 0 and not surges:
+        raise ValueError(
+            "update.max_unavailable: must be at least 1 for a service that does not surge, "
+            "or no instance could ever be replaced"
+        )
     return UpdatePace(update.max_parallel, duration_ms(update.min_healthy_time), surges)
+
+
+def _parse_progress_deadline(text: str | None) -> int | None:
+    if text is None:
+        return 0
+    deadline_ms = parse_duration_or_never(text)
+    if deadline_ms == 0:
+        raise ValueError("update.progress_deadline: must be longer than 0s, or `never`")
+    return deadline_ms
 
 
 def _list_host_ports(container: ContainerInfo | None) -> list[int]:

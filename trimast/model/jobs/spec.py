@@ -184,6 +184,20 @@ class UpdateSpec(Spec, frozen=True, kw_only=True):
             " `never`, or with `auto` unless the service has a writable volume."
         ),
     ] = Surge.AUTO
+    max_unavailable: Annotated[
+        Annotated[int, Meta(ge=0, le=SERVICE_COUNT_MAX)] | None,
+        doc(
+            "Maximum number of instances that may be down after an update, a restart or a drain"
+            " has stopped one. Without it, the limit is `max_parallel`, and a surge waits for room."
+        ),
+    ] = None
+    progress_deadline: Annotated[
+        DurationOrNever | None,
+        doc(
+            "Time without a new healthy instance after which an update is rolled back, or `never`."
+            " Without it, 10 minutes, or more for instances that may take long to start or stop."
+        ),
+    ] = None
 
 
 class ScaleSpec(Spec, frozen=True, kw_only=True):

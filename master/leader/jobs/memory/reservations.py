@@ -31,6 +31,8 @@ class Reservation:
         priority: The priority of the job.
         awaits_agents: Whether it is from the former leader, and agents are still reconnecting.
             Until they have, its job may seem to fit nowhere.
+        version: The version of the instances, for `JobRecord.at_version`.
+        awaits_slot: Whether a surge waits for whichever of the agents has room first.
     """
 
     purpose: Purpose
@@ -42,12 +44,17 @@ class Reservation:
     replaces: dict[int, int] = field(default_factory=dict)
     priority: int = 0
     awaits_agents: bool = False
+    version: int = 0
+    awaits_slot: bool = False
 
     def yields_to(self, job: JobInfo) -> bool:
         """Return whether a job may ignore this reservation.
 
         A long wait does not put a job ahead of services, or of higher priorities in its role.
+        Neither does a surge, whose old instance still serves, keep another service down.
         """
+        if self.awaits_slot:
+            return job.policy.is_service
         is_above = job.policy.role == self.role and job.policy.priority > self.priority
         return self.purpose is Purpose.STARVATION and (job.policy.is_service or is_above)
 
@@ -59,7 +66,7 @@ class Reservations:
     Invariants:
         - A job has at most one reservation.
         - `by_agent` lists a job exactly for the agents of its reservation, also oldest first.
-        - A reservation has no more instances on agents than it has in total.
+        - A reservation has no more instances on agents than it has in total, unless `awaits_slot`.
         - Every release is recorded until `clear_released`. It frees nothing in the ledger, so
           nothing else would wake those who wait for the room.
 

@@ -1,7 +1,7 @@
 """The progress of rolling updates, rolling restarts, drains and surges.
 
-A new leader measures again how long instances have been healthy. That delays a rollout, but never
-lets it advance too early.
+A new leader measures again how long unproven instances have been healthy. That delays a rollout,
+but never lets it advance too early.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -61,7 +61,7 @@ class Rollouts:
     def track(self, job: JobRecord) -> None:
         """Begin or end the rollout of an unfinished job that has changed."""
         name = job.info.name
-        if job.is_updating:
+        if job.is_updating or job.progress is not None:
             self.by_job.setdefault(name, Rollout())
         elif name in self.by_job and not self.by_job[name].is_restart:
             self.end(name)

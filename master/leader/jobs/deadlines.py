@@ -1,0 +1,78 @@
+"""Decides when a rollout has gone too long without progress, and says what it was waiting for."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from trimast.master.leader.jobs.feasibility import Obstacle, Snapshot, assess, eligible_agents
+from trimast.master.leader.jobs.health import count_stoppable
+from trimast.master.leader.jobs.interfaces import Cluster
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.surges import outgoing_task
+from trimast.model.units import duration_text
+
+PROGRESS_DEADLINE_MS: Final = 600_000
+UNAVAILABLE: Final = "`max_unavailable` allows no healthy instance to stop"
+_OBSTACLES: Final = {
+    Obstacle.QUOTA_TOO_SMALL: "a new instance exceeds the quota of its role",
+    Obstacle.NO_AGENT: "no agent is large enough for a new instance and meets its requirements",
+    Obstacle.MAX_PER_AGENT: "all agents have reached `max_per_agent`",
+    Obstacle.MAX_PARALLEL: "`max_parallel` allows no new instance",
+    Obstacle.QUOTA: "the quota of its role is in use",
+    Obstacle.GUARANTEES: "the free resources are guaranteed to other roles",
+    Obstacle.BUSY: "no agent has room for a new instance",
+}
+
+
+def progress_deadline_ms(job: JobRecord) -> int | None:
+    """Return how long a rollout may go without proving an instance, or None for no limit."""
+    chosen_ms = job.info.policy.progress_deadline_ms
+    if chosen_ms != 0:
+        return chosen_ms
+    # The default must not cut short the time that a service asks for to stop and to start.
+    versions = (job.info, *(version.info for version in job.earlier_versions))
+    needed_ms = max(info.run.template.kill_grace_ms or 0 for info in versions)
+    health = job.info.run.template.health_check
+    if health is not None:
+        needed_ms += health.check.delay_ms + health.grace_ms
+    return max(PROGRESS_DEADLINE_MS, needed_ms + PROGRESS_DEADLINE_MS // 4)
+
+
+def fails_at_ms(job: JobRecord) -> int | None:
+    """Return the wall clock time at which a rollout fails without further progress, or None."""
+    deadline_ms = progress_deadline_ms(job)
+    if job.progress is None or deadline_ms is None or job.is_rollout_paused:
+        return None
+    return job.progress.at_ms + deadline_ms
+
+
+def is_overdue(job: JobRecord, wall_ms: int) -> bool:
+    due_ms = fails_at_ms(job)
+    return due_ms is not None and wall_ms >= due_ms
+
+
+def describe_stall(cluster: Cluster, job: JobRecord, awaited: Sequence[int]) -> str:
+    """Return the error of an overdue rollout that waits for these instances, if for any."""
+    deadline = duration_text(progress_deadline_ms(job) or 0)
+    cause = _find_cause(cluster, job, awaited)
+    return f"no progress within its `progress_deadline` of {deadline}: {cause}"
+
+
+def _find_cause(cluster: Cluster, job: JobRecord, awaited: Sequence[int]) -> str:
+    info = job.info
+    jobs = cluster.registry.jobs
+    for number in awaited:
+        instance = jobs.instances[info.name][number]
+        outgoing = outgoing_task(cluster.registry, info.name, number)
+        if instance.stopping or (outgoing is not None and outgoing.kill is not None):
+            return f"instance {number} has not stopped"
+        if instance.is_running or (instance.failures and not instance.target):
+            return f"instance {number} has not become healthy"
+    causes: list[str] = []
+    snapshot = Snapshot(cluster, info, eligible_agents(cluster, info))
+    if obstacle := assess(snapshot, info.min_started).obstacle:
+        causes.append(_OBSTACLES[obstacle])
+    if info.name in jobs.surging:
+        causes.append("a higher `update.max_unavailable` would let an old instance stop first")
+    elif not (awaited or info.policy.is_gang) and count_stoppable(cluster, info) <= 0:
+        causes.append(UNAVAILABLE)
+    return ", and ".join(causes) or "a new instance could not be placed"

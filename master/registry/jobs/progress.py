@@ -1,0 +1,84 @@
+"""Commands that store the progress of a rollout, so that its deadline survives failovers."""
+
+from typing import ClassVar
+
+from msgspec.structs import replace
+
+from trimast.master.registry.command import Commit
+from trimast.master.registry.jobs.command import JobCommand, weight_of
+from trimast.master.registry.jobs.records import RolloutProgress
+from trimast.master.registry.jobs.submission import UPDATE_STOPPED
+from trimast.master.registry.jobs.surges import revert_surges
+from trimast.master.registry.jobs.targets import needs_restart
+from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.model.ids import JobName
+from trimast.model.refusal import RefusalReason
+
+
+class RecordProgress(JobCommand):
+    """Marks instances as proven in a version, and starts the deadline of the rollout again.
+
+    Attributes:
+        numbers: Empty to adopt an update that began under the rules of release 1.0.
+    """
+
+    SINCE: ClassVar[int] = 2
+
+    job: JobName
+    version: int
+    numbers: tuple[int, ...]
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None or not (job.is_updating or job.progress):
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} has no such rollout")
+        for number in self.numbers:
+            instance = state.jobs.instance(self.job, number)
+            if instance is None or needs_restart(state, job, number, instance):
+                continue
+            if instance.version == self.version:
+                proven = replace(instance, proven_index=commit.index)
+                state.jobs.set_instance(self.job, number, proven)
+        began_empty = job.progress is not None and job.progress.began_empty
+        progress = RolloutProgress(commit.at_ms, began_empty)
+        state.jobs.put(replace(job, progress=progress), commit.at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"record the progress of job {self.job} toward version {self.version}"
+
+    @property
+    def weight(self) -> int:
+        return weight_of(len(self.numbers))
+
+
+class FinishRestart(JobCommand):
+    """Finishes the rolling restart of a service.
+
+    Attributes:
+        restart_before: Identifies the restart; see `JobRecord`.
+        error: Why it has failed, or "". After a failure, the remaining instances are left alone.
+    """
+
+    SINCE: ClassVar[int] = 2
+
+    job: JobName
+    restart_before: int
+    error: str = ""
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None or job.is_updating or job.restart_before != self.restart_before:
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} has no such restart")
+        stopped: list[TaskRecord] = []
+        if self.error:
+            error = f"the restart has failed: {self.error}: {UPDATE_STOPPED}"
+            job = replace(job, restart_before=0, update_error=error)
+            job, stopped = revert_surges(state, job, commit.at_ms)
+        state.jobs.put(replace(job, progress=None), commit.at_ms)
+        return Applied(tasks=tuple(stopped))
+
+    def __str__(self) -> str:
+        return f"end the restart of job {self.job}"
