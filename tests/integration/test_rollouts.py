@@ -32,13 +32,15 @@ def finish(process: "subprocess.Popen[str]") -> tuple[int, str]:
     return process.returncode, errors
 
 
-def deploy(cluster: ClusterFile, directory: Path, command: str) -> "subprocess.Popen[str]":
+def deploy(
+    cluster: ClusterFile, directory: Path, command: str, *more: str
+) -> "subprocess.Popen[str]":
     (directory / "web.toml").write_text(
         f'name = "web"\nservice = true\nports = 1\ncommand = "{command}"\n'
         'health = {http = "/", interval = "200ms", delay = "0s"}\n'
         'update = {min_healthy_time = "3s"}\n'
     )
-    options = ["--dir", str(cluster.directory), "--wait", str(directory / "web.toml")]
+    options = ["--dir", str(cluster.directory), "--wait", *more, str(directory / "web.toml")]
     arguments = [sys.executable, "-m", "trimast.cli", "submit", *options]
     return subprocess.Popen(arguments, stderr=subprocess.PIPE, text=True)
 
@@ -102,3 +104,20 @@ def test_a_busy_service_grows(start_cluster: StartCluster) -> None:
     submit("while :; do :; done", name="busy", service=True, scale={"max": 2}, masters=masters)
     assert eventually(lambda: Job("busy", tuple(masters)).progress.running == 2, 90)
     assert "the target is 60%" in json.dumps(connect(masters).explain("busy"))
+
+
+def test_an_unschedulable_update_fails_at_its_deadline_despite_a_failover(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=3, agents=1)
+    client = connect(cluster.master_addresses)
+    program = f"exec {sys.executable} {SERVER} $PORT {tmp_path}/lives 1"
+    assert finish(deploy(cluster, tmp_path, program))[0] == 0
+    mistake = ("--cpus", "999", "--update-progress-deadline", "10s")
+    waiting = deploy(cluster, tmp_path, program, *mistake)
+    eventually(lambda: client.show("web")["job"]["version"] == 2)
+    kill_leader(cluster)
+    code, errors = finish(waiting)
+    assert code == 1
+    assert "`progress_deadline` of 10s" in errors
+    assert "version 1 runs again" in errors

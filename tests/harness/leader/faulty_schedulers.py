@@ -4,11 +4,13 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.invariants import Violation
-from trimast.master.leader.jobs import feasibility, placement, replacements
+from trimast.master.leader.jobs import feasibility, placement, replacements, rolling_updates
 from trimast.master.registry.jobs import lifecycle, reports
 from trimast.master.registry.jobs import starts as start_commands
+from trimast.master.registry.jobs.records import Instance
 
 
 def ignore_max_per_agent(patch: pytest.MonkeyPatch) -> None:
@@ -41,6 +43,24 @@ def forget_avoided_agents(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         placement.Placer, "place_again", lambda self, _, **more: place_again(self, (), **more)
     )
+
+
+def restart_in_the_newest_version(patch: pytest.MonkeyPatch) -> None:
+    def careless(*arguments: Any) -> Any:
+        step = lifecycle.next_step(*arguments)
+        if isinstance(step, Instance):
+            return replace(step, target=step.version + 1)
+        return step
+
+    patch.setattr(reports, "next_step", careless)
+
+
+def ignore_max_unavailable(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(replacements, "count_stoppable", lambda *_: 99)
+
+
+def ignore_deadlines(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(rolling_updates, "is_overdue", lambda *_: False)
 
 
 def is_caught(invariant: str, test: Callable[[int], None]) -> bool:

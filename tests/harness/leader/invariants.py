@@ -9,9 +9,10 @@ from typing import NamedTuple
 
 from trimast.master.leader.jobs import starts as scheduling
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
+from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
+from trimast.master.registry.jobs.targets import next_version, split_by_version
 from trimast.master.registry.records import AgentState, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.container import Network
@@ -20,6 +21,7 @@ from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JOBS, JobInfo, has_writable_volume, host_volumes_of, task_id_of
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import Resources, total_of
+from trimast.model.task_lifecycle import TaskState
 
 VOLUNTARY = {StopReason.UPDATED, StopReason.RESTARTED, StopReason.DRAINED}
 
@@ -94,7 +96,9 @@ def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: 
     """
     tasks = holding(registry)
     for task in started:
-        job = registry.jobs.records[task.instance_id.job].info
+        name = task.instance_id.job
+        version = registry.jobs.instances[name][task.instance_id.number].version
+        job = registry.jobs.records[name].at_version(version).info
         agent = registry.agents[task.agent_id]
         on_agent = [each for each in tasks if each.agent_id == task.agent_id]
         used = total_of(each.info.resources for each in on_agent)
@@ -182,7 +186,7 @@ def check_strategy(
         reserved: The agents that had a reservation before or after the start was proposed.
     """
     registry = state.registry
-    job = registry.jobs.records[start.job].info
+    job = registry.jobs.records[start.job].at_version(start.version).info
     if has_writable_volume(job.run.template):
         return  # Its instances return to their data.
     running = Counter(task.agent_id for task in of_job(holding(registry), job))
@@ -226,11 +230,86 @@ def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) ->
     drains = [registry.agents[task.agent_id].drain for task in stopped]
     if any(d and d.deadline_ms is not None and d.deadline_ms <= wall_ms for d in drains):
         return
+    _check_minimum(registry, job.info, stop)
+    job = job.at_version(stop.version or next_version(registry.jobs, stop.job, stop.numbers[0]))
     wanted = sum(number < job.info.count for number in numbers)
     stopping = [task for task in of_job(holding(registry), job.info) if task.kill is not None]
     others = [task for task in holding(registry) if task not in stopped and task not in stopping]
     room = room_for(state, job.info, others, offers=False)
     require(not wanted or room >= wanted, "availability", f"{stop}, with room for {room}")
+
+
+def _check_minimum(registry: RegistryState, job: JobInfo, stop: StopInstances) -> None:
+    """Check that a stop which takes an instance out of service keeps `max_unavailable`."""
+    instances = registry.jobs.instances[job.name]
+    serving = [
+        task.instance_id
+        for task in of_job(holding(registry), job)
+        if task.kill is None and registry.state_of(task) is TaskState.RUNNING
+        if task.info.health_check is None or (task.latest and task.latest.healthy)
+        if task.instance_id.number < job.count
+    ]
+    left = {
+        attempt.number
+        for attempt in serving
+        if attempt.number not in stop.numbers or registry.jobs.is_outgoing(attempt)
+    }
+    if job.policy.is_gang or left == {attempt.number for attempt in serving}:
+        return
+    down = set(range(job.count)) - left
+    allowed = job.policy.max_unavailable
+    if allowed is None:
+        allowed = job.policy.update.max_parallel
+        for number in down - set(stop.numbers):
+            latest = registry.jobs.attempts.latest(job.name, number)
+            if number not in instances or (latest is not None and latest.is_success):
+                down.remove(number)
+    require(len(down) <= allowed, "minimum", f"{stop} leaves {sorted(down)} down")
+
+
+def check_unproven(registry: RegistryState) -> None:
+    """Check that at most `max_parallel` instances try a version."""
+    for name, job in registry.jobs.records.items():
+        if job.good is None or job.progress is None:
+            continue
+        if job.progress.began_empty or job.info.policy.is_gang:
+            continue
+        trying = [
+            number
+            for number, instance in registry.jobs.instances.get(name, {}).items()
+            if instance.is_running and not instance.stopping
+            if instance.version == job.version and not instance.proven_index
+        ]
+        is_allowed = len(trying) <= job.info.policy.update.max_parallel
+        require(is_allowed, "unproven versions", f"{trying} of {name} try version {job.version}")
+
+
+def list_rollouts(registry: RegistryState) -> list[JobName]:
+    """Return the services with an update or a restart that has to end by itself."""
+    jobs = (job for job in registry.jobs.records.values() if not job.is_rollout_paused)
+    return [job.info.name for job in jobs if job.is_updating or job.progress]
+
+
+def _waiting(registry: RegistryState, job: JobRecord) -> list[Instance]:
+    """Return the open instances that wait to start `job.version`."""
+    name = job.info.name
+    return [
+        instance
+        for number, instance in registry.jobs.instances.get(name, {}).items()
+        if not instance.is_running and number < job.info.count
+        if next_version(registry.jobs, name, number) == job.version
+    ]
+
+
+def _has_unstarted(registry: RegistryState, job: JobRecord) -> bool:
+    if not job.unstarted:
+        return False
+    return next_version(registry.jobs, job.info.name, next(job.never_tried)) == job.version
+
+
+def _all_versions(registry: RegistryState) -> Iterator[JobRecord]:
+    for job in registry.jobs.records.values():
+        yield from split_by_version(registry.jobs, job)
 
 
 def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
@@ -245,25 +324,19 @@ def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
             or not (dependency.may_fail or jobs.state_of(other) is JobState.DONE)
         ):
             return False
-    waiting = [
-        each
-        for number, each in jobs.instances.get(info.name, {}).items()
-        if not each.is_running and number < info.count
-    ]
+    waiting = _waiting(registry, job)
     due = [each for each in waiting if each.not_before_ms <= before_ms]
     running = current(registry, holding(registry), info)
     if info.policy.is_gang:
         return not running and len(due) == len(waiting)
-    return running < info.policy.max_parallel and bool(job.unstarted or due)
+    return running < info.policy.max_parallel and bool(_has_unstarted(registry, job) or due)
 
 
 def is_choosy(registry: RegistryState, job: JobRecord, before_ms: int, patience_ms: float) -> bool:
     """Return whether all due instances may still be waiting for an agent that they do not avoid."""
-    instances = registry.jobs.instances.get(job.info.name, {}).items()
-    return not (job.unstarted or job.info.policy.is_gang) and all(
+    return not (_has_unstarted(registry, job) or job.info.policy.is_gang) and all(
         each.not_before_ms + (patience_ms if each.avoid else 0) > before_ms
-        for number, each in instances
-        if not each.is_running and number < job.info.count
+        for each in _waiting(registry, job)
     )
 
 
@@ -286,7 +359,7 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
         offers: Whether open offers count as used resources.
     """
     registry, tasks = state.registry, holding(state.registry)
-    due = [job for job in registry.jobs.records.values() if is_due(registry, job, before_ms)]
+    due = [job for job in _all_versions(registry) if is_due(registry, job, before_ms)]
     possible = [job for job in due if can_start(state, job.info, [], offers=False)]
     reserving = set(state.jobs.reservations.by_job)
     for name in sorted(reserving):
@@ -318,7 +391,7 @@ def _is_lasting(registry: RegistryState, task: TaskRecord, waiting: JobInfo) -> 
 def _is_withheld(state: LeaderState, job: JobInfo, possible: list[JobRecord]) -> bool:
     """Return whether another role with a guarantee has a use for resources."""
     registry = state.registry
-    retrying = (registry.jobs.records[name].info for name in registry.jobs.waiting)
+    retrying = (other.info for other in _all_versions(registry) if _waiting(registry, other))
     wanting = [each.info.policy.role for each in possible]
     wanting += [each.policy.role for each in retrying if can_start(state, each, [], offers=False)]
     wanting += [role for each in registry.frameworks.values() for role in each.info.roles]

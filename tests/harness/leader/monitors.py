@@ -32,7 +32,7 @@ def shorten_delays(patch: pytest.MonkeyPatch) -> None:
 
 
 class RegistryMonitor:
-    """Checks limits, at most once and no false failures.
+    """Checks limits, at most once, no false failures, unique task ids and unproven versions.
 
     Attributes:
         starts: The number of processes that each instance has had.
@@ -40,6 +40,7 @@ class RegistryMonitor:
 
     def __init__(self) -> None:
         self.starts: Counter[tuple[str, int]] = Counter()
+        self._fences: dict[str, int] = {}
         self._returned_at = 0
         self._unreachable: set[str] = set()
 
@@ -51,6 +52,10 @@ class RegistryMonitor:
             self._returned_at = index
         self._unreachable = set(lost)
         new = [t for t in registry.tasks.values() if t.fence == index and t.framework_id == JOBS]
+        for task in new:
+            first_fence = self._fences.setdefault(task.info.task_id, task.fence)
+            invariants.require(first_fence == task.fence, "unique task ids", task.info.task_id)
+        invariants.check_unproven(registry)
         invariants.check_limits(registry, new, self._returned_at)
         invariants.check_results(registry, self.starts)
 

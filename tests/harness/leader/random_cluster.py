@@ -10,7 +10,16 @@ from tests.harness.leader import invariants
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import FRAMEWORK_INFO, SETTINGS, STREAM
 from tests.harness.leader.monitors import MonitoredLeader, RegistryMonitor
-from tests.harness.leader.random_jobs import ROLES, SET_SECRET, change_fields, draw_fields, parse
+from tests.harness.leader.random_jobs import (
+    ROLES,
+    SERVICES,
+    SET_SECRET,
+    UNHEALTHY,
+    change_fields,
+    draw_fields,
+    draw_service_command,
+    parse,
+)
 from trimast.master.leader import events as ev
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.command import Command, Entry
@@ -138,7 +147,8 @@ class RandomRun:
             if task is None or task.latest is not None:
                 continue
             if cluster.job(task.instance_id.job).info.policy.is_service:
-                cluster.report_from(task.agent_id, cluster.running_report(task, healthy=True))
+                is_healthy = task.info.command.value != UNHEALTHY
+                cluster.report_from(task.agent_id, cluster.running_report(task, healthy=is_healthy))
         if offers := tuple(cluster.leader.state.ledger.open_offers):
             cluster.feed(ev.OffersDeclined(STREAM, offers, refuse_ms=3_000))
 
@@ -242,6 +252,37 @@ class RandomRun:
                 cluster.count_start(task_id, -1)
                 update = cluster.ended(task_id, TaskState.DROPPED, agent_id)
                 cluster.report_from(agent_id, replace(update, reason=StatusReason.AGENT_RESTARTED))
+
+
+class RandomServiceRun(RandomRun):
+    """Updates, restarts and scales two services under the same faults, often on a full cluster."""
+
+    def check_rollouts_end(self) -> None:
+        """Repair nothing: every rollout must end, at the latest by its deadline."""
+        for _ in range(200):
+            if not invariants.list_rollouts(self.cluster.registry):
+                return
+            self._settle(1_000)
+        raise invariants.Violation(
+            f"rollouts end: {invariants.list_rollouts(self.cluster.registry)}"
+        )
+
+    def _submit(self) -> None:
+        self.cluster.decide(draw_service_command(self._random, self._jobs))
+
+    def _resubmit(self) -> None:
+        self._submit()
+
+    def _control(self) -> None:
+        move = StopInstances(self._random.choice(SERVICES), (0,), StopReason.MOVED)
+        self.cluster.decide(move)
+
+    def _end_some(self) -> None:
+        """End few tasks, so that some updates succeed."""
+        self.cluster.release_log()
+        for task_id in self._reachable_tasks():
+            if self._random.random() < 0.15:
+                self.cluster.end(task_id, state=self._random.choice(_ENDS[4:]), wait_ms=0)
 
 
 def place_beside_rivals(seed: int, *, rivals: int) -> list[list[tuple[TaskId, AgentId]]]:

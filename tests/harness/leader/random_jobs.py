@@ -6,8 +6,11 @@ from random import Random
 from typing import Any, Final
 
 from trimast.master.api.job_parser import check_launchable
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.records import SecretKey
 from trimast.master.registry.secrets import SetSecret
+from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 
@@ -105,3 +108,49 @@ def parse(fields: Mapping[str, Any]) -> JobInfo | None:
         check_launchable(job)
         return job
     return None
+
+
+SERVICES: Final = (JobName("web"), JobName("api"))
+UNHEALTHY: Final = "unhealthy"
+"""The program that never passes its health check."""
+_PACES: Final[tuple[dict[str, Any], ...]] = (
+    *({}, {"surge": "never"}, {"max_unavailable": 0}),
+    {"max_parallel": 2, "max_unavailable": 1},
+    {"max_parallel": 2, "surge": "never"},
+)
+_UPDATES: Final[tuple[dict[str, Any], ...]] = (
+    *({"command": ["b"]}, {"command": ["c"], "ports": 1}, {"cpus": 1}),
+    {"command": [UNHEALTHY], "health": {"command": "false"}},
+    *({"cpus": 20}, {"constraints": ["rack=none"]}),
+    *({"constraints": ["rack=a"]}, {"max_per_agent": 1}),
+)
+
+
+def draw_service_command(random: Random, jobs: dict[JobName, dict[str, Any]]) -> Command:
+    """Return an update, restart or scaling of a service, or a job that fills the cluster.
+
+    Args:
+        jobs: The fields of the jobs so far. A new job is added.
+    """
+    name = random.choice(SERVICES)
+    kind = random.choice(("update", "update", "update", "restart", "scale", "fill"))
+    changes: dict[str, Any] = {}
+    if name not in jobs:
+        pace = random.choice(_PACES)
+        jobs[name] = {
+            "service": True,
+            "gang": not pace and random.random() < 0.5,
+            "count": random.randint(1, 4),
+            "update": {"min_healthy_time": "1s", "progress_deadline": "8s", **pace},
+        }
+    elif kind == "restart":
+        return ControlJob(name, JobAction.RESTART)
+    elif kind == "scale":
+        return ScaleJob(name, random.randint(0, 5))
+    elif kind == "update":
+        changes = random.choice(_UPDATES)
+    else:
+        name = JobName(f"job{len(jobs)}")
+        jobs[name] = {"count": 40, "priority": random.choice((0, 0, 50))}
+    jobs[name] |= {"name": name, "command": ["a"], "cpus": 0.5, "memory": 10}
+    return SubmitJob(job_from_fields(jobs[name] | changes))

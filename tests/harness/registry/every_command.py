@@ -54,6 +54,7 @@ from trimast.master.registry.frameworks import (
 )
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
+from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import (
@@ -251,6 +252,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     RecordAgentCopy(AGENT, "10.0.0.2:5051"),
     RecordAbsences(((AGENT, Absence(1, 2, is_confirmed=True)), (AgentId("a2"), None))),
     RecordPreemption(JobName("train"), ((AGENT, 2),)),
+    RecordProgress(JOB, 3, (0, 1)),
+    FinishRestart(JOB, 7, "why"),
     MarkResultsLost(AGENT, JobName("train"), 7, ((0, 1),)),
     FinishResultAudit(AGENT, 7),
 ]

@@ -16,7 +16,14 @@ import pytest
 from tests.harness.leader import faulty_schedulers as variants
 from tests.harness.leader import invariants
 from tests.harness.leader.monitors import MonitoredLeader, RegistryMonitor, shorten_delays
-from tests.harness.leader.random_jobs import ROLES, SET_SECRET, change_fields, draw_fields, parse
+from tests.harness.leader.random_jobs import (
+    ROLES,
+    SET_SECRET,
+    change_fields,
+    draw_fields,
+    draw_service_command,
+    parse,
+)
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import SETTINGS
@@ -27,7 +34,7 @@ from trimast.agent.core.effects import StartProcess
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.command import Command
-from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.jobs.surges import SurgeInstances
@@ -128,12 +135,15 @@ class RandomJobs(Story):
         else:
             commands = [DrainAgent(name, None) for name, a in registry.agents.items() if a.drain]
             for name, job in registry.jobs.records.items():
-                if (job.info.policy.is_service or job.schedule or job.held) and not job.cancelled:
+                if self._must_cancel(job) and not job.cancelled:
                     commands.append(ControlJob(name, JobAction.CANCEL))
         for command in commands if leader is not None else ():
             assert leader is not None
             self.masters.feed(leader, CommandRequested(1, command))
         self.world.after(self.world.random.randint(100, 1_500), self._act)
+
+    def _must_cancel(self, job: JobRecord) -> bool:
+        return bool(job.info.policy.is_service or job.schedule or job.held)
 
     def _draw_command(self) -> Command:
         random, agents = self.world.random, list(self.masters.registry_log.state.agents)
@@ -162,6 +172,22 @@ class RandomJobs(Story):
         return SubmitJob(info)
 
 
+class RandomServices(RandomJobs):
+    """Updates, restarts and scales two services. Each is cancelled once its rollout has ended."""
+
+    def _must_cancel(self, job: JobRecord) -> bool:
+        rollouts = invariants.list_rollouts(self.masters.registry_log.state)
+        return job.info.policy.is_service and job.info.name not in rollouts
+
+    def _draw_command(self) -> Command:
+        random = self.world.random
+        agents = list(self.masters.registry_log.state.agents)
+        if agents and random.random() < 0.3:
+            drain = random.choice((None, None, Drain(None), Drain(0)))
+            return DrainAgent(random.choice(agents), drain)
+        return draw_service_command(random, self.jobs)
+
+
 @pytest.fixture(autouse=True)
 def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     shorten_delays(monkeypatch)
@@ -173,6 +199,17 @@ def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_invariants_of_scheduling_hold(seed: int) -> None:
     story = RandomJobs(seed)
     story.tell()
+    story.check_progress()
+
+
+@pytest.mark.parametrize(
+    "seed", with_long(range(SEEDS // 2) if SEED is None else [int(SEED)], short=1, step=3)
+)
+def test_the_invariants_of_rollouts_hold(seed: int) -> None:
+    story = RandomServices(seed)
+    story.tell()
+    story.until(lambda: not invariants.list_rollouts(story.masters.registry_log.state), FINISH_MS)
+    story.wait(2_000)  # The last service is cancelled.
     story.check_progress()
 
 

@@ -372,6 +372,23 @@ JOB_OPTIONS: Final = (
         choices=("auto", "always", "never"),
     ),
     JobOption(
+        "--update-max-unavailable",
+        "max_unavailable",
+        "Maximum number of instances that may be down after an update, a restart or a drain has"
+        " stopped one. Without it, the limit is max_parallel, and a surge waits for room.",
+        parent="update",
+        kind="integer",
+        bounds=(0, 10000),
+    ),
+    JobOption(
+        "--update-progress-deadline",
+        "progress_deadline",
+        "Time without a new healthy instance after which an update is rolled back, or never. "
+        "Without it, 10 minutes, or more for instances that may take long to start or stop.",
+        parent="update",
+        metavar="DURATION",
+    ),
+    JobOption(
         "--scale-min",
         "min",
         "Minimum number of instances.  [default: 1]",

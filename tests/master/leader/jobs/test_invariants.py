@@ -12,16 +12,19 @@ import pytest
 
 from tests.harness.leader.faulty_schedulers import (
     forget_avoided_agents,
+    ignore_deadlines,
     ignore_max_per_agent,
+    ignore_max_unavailable,
     is_caught,
     miss_freed_resources,
     never_return_to_an_agent,
     restart_everything,
+    restart_in_the_newest_version,
     stop_without_room,
 )
 from tests.harness.leader.invariants import require
 from tests.harness.leader.monitors import shorten_delays
-from tests.harness.leader.random_cluster import RandomRun, place_beside_rivals
+from tests.harness.leader.random_cluster import RandomRun, RandomServiceRun, place_beside_rivals
 from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY
 from tests.simulation.seeds import with_long
 from trimast.master.leader.jobs import feasibility, queue_updates, starts
@@ -109,3 +112,27 @@ def test_a_broken_variant_is_caught(
 ) -> None:
     variant(monkeypatch)
     assert is_caught(invariant, test_the_invariants_hold)
+
+
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=2))
+def test_the_invariants_of_rollouts_hold(seed: int) -> None:
+    run = RandomServiceRun(seed)
+    run.run()
+    run.check_rollouts_end()
+    run.check_progress()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("invariant", "variant"),
+    [
+        ("unproven versions", restart_in_the_newest_version),
+        ("minimum", ignore_max_unavailable),
+        ("rollouts end", ignore_deadlines),
+    ],
+)
+def test_a_broken_rollout_is_caught(
+    invariant: str, variant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    variant(monkeypatch)
+    assert is_caught(invariant, test_the_invariants_of_rollouts_hold)

@@ -133,8 +133,8 @@ def test_an_update_goes_on_under_the_next_leader() -> None:
 def test_a_start_that_an_update_has_overtaken_gives_back_what_it_was_promised() -> None:
     cluster = Service()
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
-    cluster.deploy(count=1, cpus=1)
-    cluster.end("web.0.0", state=TaskState.FAILED)
+    cluster.deploy(count=0, cpus=1)
+    cluster.decide(ScaleJob(WEB, 1))
     cluster.holds_log = True
     cluster.deploy(count=2, cpus=3)
     cluster.wait(2_000)
@@ -148,7 +148,7 @@ def test_a_start_that_an_update_has_overtaken_gives_back_what_it_was_promised() 
     cluster.release_log()
     cluster.wait(1_000)
     cpus = [run.task.resources.scalar_milli("cpus") for run in cluster.started]
-    assert cpus == [1_000, 3_000, 3_000]
+    assert cpus == [3_000, 3_000]
     cluster.leader.state.ledger.accounts[AgentId("a1")].assert_balanced()
 
 
@@ -225,7 +225,7 @@ def test_an_agent_that_fails_the_old_version_may_run_the_new_one() -> None:
     cluster.deploy("bad", cpus=1, count=1)
     cluster.settle(60_000, fails="bad")
     cluster.deploy("v2", cpus=1, count=1)
-    cluster.settle(1_000)
+    cluster.settle(2_000)
     assert cluster.count("v2") == 1
 
 
@@ -346,7 +346,9 @@ def test_neither_old_failures_nor_an_earlier_lack_of_room_block_an_update() -> N
     cluster = before_the_first_step()
     cluster.change_instance(WEB, 0, failures=1)
     cluster.scheduler.rollouts.without_room.add(WEB)
-    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+    assert cluster.step(advance_rolling_updates) == [
+        StopInstances(WEB, (0,), StopReason.UPDATED, 2)
+    ]
     assert not cluster.scheduler.rollouts.without_room
 
 
@@ -398,7 +400,9 @@ def test_a_larger_version_takes_its_room_from_offers() -> None:
     cluster = before_the_first_step(cpus=2)
     cluster.framework_subscribes()
     assert cluster.offers_within(30)
-    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+    assert cluster.step(advance_rolling_updates) == [
+        StopInstances(WEB, (0,), StopReason.UPDATED, 2)
+    ]
 
 
 @pytest.mark.parametrize("cpus", [(2,), (2, 1)])
@@ -409,7 +413,9 @@ def test_a_larger_version_takes_its_quota_from_offers(cpus: tuple[int, ...]) -> 
     cluster.deploy("v2", count=1, cpus=2)
     cluster.framework_subscribes()
     assert cluster.offers_within(30)
-    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+    assert cluster.step(advance_rolling_updates) == [
+        StopInstances(WEB, (0,), StopReason.UPDATED, 2)
+    ]
     assert not cluster.leader.state.ledger.open_offers
 
 
@@ -428,7 +434,9 @@ def test_a_surplus_instance_does_not_delay_an_update() -> None:
     cluster = with_agents(2)
     cluster.deploy(count=2)
     cluster.deploy("v2", count=1)
-    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+    assert cluster.step(advance_rolling_updates) == [
+        StopInstances(WEB, (0,), StopReason.UPDATED, 2)
+    ]
 
 
 def test_a_gang_that_fills_the_cluster_is_updated_in_its_own_room() -> None:

@@ -285,7 +285,9 @@ def test_a_new_attempt_is_replaced_at_once_while_the_old_one_serves() -> None:
     cluster = in_a_surge()
     cluster.settle()
     cluster.deploy("v2", count=1, update={"surge": "auto"})
-    assert cluster.step(advance_rolling_updates) == [StopInstances(WEB, (0,), StopReason.UPDATED)]
+    assert cluster.step(advance_rolling_updates) == [
+        StopInstances(WEB, (0,), StopReason.UPDATED, 2)
+    ]
 
 
 def test_a_rollout_lasts_until_the_outgoing_attempt_has_exited() -> None:
