@@ -115,7 +115,7 @@ def test_an_unschedulable_update_fails_at_its_deadline_despite_a_failover(
     assert finish(deploy(cluster, tmp_path, program))[0] == 0
     mistake = ("--cpus", "999", "--update-progress-deadline", "10s")
     waiting = deploy(cluster, tmp_path, program, *mistake)
-    eventually(lambda: client.show("web")["job"]["version"] == 2)
+    assert eventually(lambda: client.show("web")["job"]["version"] == 2)
     kill_leader(cluster)
     code, errors = finish(waiting)
     assert code == 1

@@ -18,7 +18,7 @@ from trimast.master.leader.jobs.feasibility import Snapshot, assess, jobs_of
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemory
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
-from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.jobs.queue_updates import first_in_line, update_jobs
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
@@ -187,7 +187,8 @@ def _is_next(state: PlanContext, job: JobRecord, task: TaskRecord, now_ms: int) 
         if len(names) > RIVALS_MAX:
             return True
         rivals = filter(None, map(state.registry.jobs.records.get, names))
-        return any(_could_follow(state, rival.info, task) for rival in rivals)
+        versions = (first_in_line(state, rival, now_ms) for rival in rivals)
+        return any(_could_follow(state, version.info, task) for version in versions)
 
     state.update_shares()
     offered = {

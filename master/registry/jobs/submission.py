@@ -366,7 +366,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
             schedule = replace(schedule, last_due_ms=max(schedule.last_due_ms, at_ms))
         state.jobs.put(replace(job, info=info, schedule=schedule), at_ms)
         return APPLIED
-    if job.rejected is not None and _with_version(state, info, job.rejected) == info:
+    if job.rejected is not None and _repeats(state, info, job.rejected):
         detail = f"{job.update_error}. Change it, or try it again: trimast job retry {info.name}"
         return refused(RefusalReason.JOB_EXISTS, detail)
     must_move = state.has_rules_of_1_1 and must_move_instances(state, job, info)
@@ -391,6 +391,19 @@ def _with_version(state: RegistryState, info: JobInfo, version: JobInfo) -> JobI
     if version.run.items:
         info = replace(info, count=version.count)
     return info.with_version_of(version)
+
+
+def _repeats(state: RegistryState, info: JobInfo, rejected: JobInfo) -> bool:
+    """Return whether a submission changes nothing that may have made an update fail."""
+    if _with_version(state, info, rejected) != info:
+        return False
+    if not state.has_rules_of_1_1:
+        return True
+    return (
+        info.policy.update.surges == rejected.policy.update.surges
+        and info.policy.max_unavailable == rejected.policy.max_unavailable
+        and info.policy.progress_deadline_ms == rejected.policy.progress_deadline_ms
+    )
 
 
 def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:

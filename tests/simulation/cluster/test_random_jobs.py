@@ -203,7 +203,7 @@ def test_the_invariants_of_scheduling_hold(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", with_long(range(SEEDS // 2) if SEED is None else [int(SEED)], short=1, step=3)
+    "seed", with_long(range(SEEDS // 2) if SEED is None else [int(SEED)], short=3, step=3)
 )
 def test_the_invariants_of_rollouts_hold(seed: int) -> None:
     story = RandomServices(seed)

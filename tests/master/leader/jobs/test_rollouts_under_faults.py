@@ -207,6 +207,9 @@ def test_a_surge_that_gets_no_slot_fails_and_names_the_remedy() -> None:
     assert "web.0.0" in cluster.all_running
     assert "max_unavailable" in cluster.job(WEB).update_error
     assert not cluster.scheduler.reservations.by_job
+    cluster.deploy("v2", count=1, update={**PACE, "surge": "auto", "max_unavailable": 1})
+    cluster.settle(3_000)
+    assert cluster.count("v2") == 1
 
 
 def test_max_unavailable_lets_an_instance_stop_instead_of_waiting() -> None:
