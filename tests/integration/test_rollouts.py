@@ -37,7 +37,7 @@ def deploy(
 ) -> "subprocess.Popen[str]":
     (directory / "web.toml").write_text(
         f'name = "web"\nservice = true\nports = 1\ncommand = "{command}"\n'
-        'health = {http = "/", interval = "200ms", delay = "0s"}\n'
+        'health = {http = "/", interval = "200ms", delay = "0s", grace = "10s"}\n'
         'update = {min_healthy_time = "3s"}\n'
     )
     options = ["--dir", str(cluster.directory), "--wait", *more, str(directory / "web.toml")]

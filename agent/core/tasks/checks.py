@@ -8,8 +8,10 @@ from trimast.agent.core.tasks.reports import make_report, write_report
 from trimast.agent.core.tasks.task import Phase, ProbePurpose, ProbeState, Task, TaskMonitoring
 from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model.checks import Check, CheckResult, HealthCheck
+from trimast.model.ids import JOBS
 from trimast.model.status_update import StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import duration_text
 
 TICK_MS = 10
 """The unit of `start_ticks`: Linux reports start times in hundredths of a second."""
@@ -38,7 +40,7 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: 
     for purpose in ProbePurpose:
         check = _check_of(watch, purpose)
         if check is not None:
-            task.probes[purpose] = ProbeState(started_ms)
+            task.probes[purpose] = ProbeState(started_ms, was_healthy=bool(task.healthy))
             delay_ms = 0 if is_recovered else check.delay_ms
             state.timers.set(Timer(TIMER_OF[purpose], task.key), now_ms + delay_ms)
 
@@ -131,8 +133,14 @@ def _record_failure(
 ) -> list[AgentEffect]:
     probe_state = task.probes[ProbePurpose.HEALTH]
     # The grace period covers only the startup, so the first success cuts it short.
-    if not probe_state.was_healthy and now_ms - probe_state.started_ms <= health.grace_ms:
-        return []
+    if not probe_state.was_healthy:
+        if now_ms - probe_state.started_ms <= health.grace_ms:
+            return []
+        if task.key.framework_id == JOBS:
+            detail += (
+                f"; no check has passed within {duration_text(health.grace_ms)}, so if it needs"
+                " longer to start, raise --health-grace or `health.grace`"
+            )
     probe_state.failures += 1
     effects = _record_health(state, task, False, detail, stamps)
     if probe_state.failures >= health.failures_max:

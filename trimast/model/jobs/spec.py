@@ -137,8 +137,13 @@ class HealthSpec(Spec, frozen=True, kw_only=True):
     interval: Annotated[Duration, doc("Time between two checks.", option=None)] = "10s"
     timeout: Annotated[Duration, doc("Timeout of one check.", option=None)] = "20s"
     grace: Annotated[
-        Duration, doc("Time after the start in which failures are ignored.", option=None)
-    ] = "10s"
+        Duration,
+        doc(
+            "Time that an instance has to pass its first health check. Until then, failures are"
+            " ignored.",
+            option="health-grace",
+        ),
+    ] = "5m"
 
 
 class CronSpec(Spec, frozen=True, kw_only=True):
