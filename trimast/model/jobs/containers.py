@@ -2,6 +2,7 @@
 
 import posixpath
 import re
+from collections.abc import Sequence
 
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping, Volume
 from trimast.model.jobs.image_reference import parse_image_reference
@@ -15,7 +16,7 @@ def build_container(spec: JobSpec) -> ContainerInfo | None:
     A port mapping with the host port 0 gets an allocated one; see `task_of`.
     """
     with field_errors("publish"):
-        mappings = tuple(_parse_port(str(entry)) for entry in spec.publish)
+        mappings = _parse_ports(spec.publish)
         for ports in (
             [mapping.host_port for mapping in mappings if mapping.host_port],
             [mapping.container_port for mapping in mappings],
@@ -41,8 +42,20 @@ def build_container(spec: JobSpec) -> ContainerInfo | None:
     return container
 
 
+def _parse_ports(entries: Sequence[str | int]) -> tuple[PortMapping, ...]:
+    """Parse published ports. Each is mapped for both protocols, so 53/tcp and 53/udp are one."""
+    texts = [str(entry) for entry in entries]
+    tcp = {_parse_port(text) for text in texts if not text.endswith("/udp")}
+    mappings: list[PortMapping] = []
+    for text in texts:
+        mapping = _parse_port(text)
+        if not (text.endswith("/udp") and mapping in tcp):
+            mappings.append(mapping)
+    return tuple(mappings)
+
+
 def _parse_port(text: str) -> PortMapping:
-    found = re.fullmatch("(?:([1-9][0-9]{0,4}):)?([1-9][0-9]{0,4})", text)
+    found = re.fullmatch("(?:([1-9][0-9]{0,4}):)?([1-9][0-9]{0,4})(?:/tcp|/udp)?", text)
     if found is None or max(int(port or 0) for port in found.groups()) > 65_535:
         raise ValueError(f"{text[:40]!r} is not a valid port (examples: 6379, 8080:80)")
     return PortMapping(int(found[1] or 0), int(found[2]))

@@ -68,7 +68,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     """
     spec = load_spec(JobSpec, fields)
     container = build_container(spec)
-    ports = len(spec.publish) + spec.ports
+    ports = len(_list_host_ports(container)) + spec.ports
     health: HealthCheck | None = None
     health_port: int | None = None
     if spec.health:

@@ -73,8 +73,8 @@ def test_an_instance_with_a_writable_volume_stays_with_its_data() -> None:
     ("fields", "message"),
     [
         (
-            {"publish": ["80/udp"]},
-            r"publish: '80/udp' is not a valid port \(examples: 6379, 8080:80",
+            {"publish": ["80/sctp"]},
+            r"publish: '80/sctp' is not a valid port \(examples: 6379, 8080:80",
         ),
         ({"publish": [70_000]}, "publish: '70000' is not a valid port"),
         ({"publish": ["80:80", "80:81"]}, "publish: names the port 80 twice"),

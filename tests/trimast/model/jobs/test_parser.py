@@ -335,3 +335,16 @@ def test_a_sum_of_resources_above_the_limit_is_refused() -> None:
     fields = {"command": "x", "resources": "cpus:1000000000000;ids:[1-2]", "publish": ["80:80"]}
     with pytest.raises(ValueError, match="an amount must be at most"):
         job_from_fields(fields)
+
+
+@pytest.mark.parametrize("publish", [["53/udp"], ["53/tcp", "53/udp"], ["53/udp", 53]])
+def test_a_published_port_may_name_its_protocols(publish: list[str | int]) -> None:
+    fields = {"name": "dns", "command": "x"}
+    plain = job_from_fields({**fields, "publish": [53]})
+    assert job_from_fields({**fields, "publish": publish}) == plain
+
+
+def test_a_server_has_five_minutes_for_its_first_check() -> None:
+    job = job_from_fields({"name": "web", "command": "x", "ports": 1, "health": {"http": "/"}})
+    assert job.run.template.health_check is not None
+    assert job.run.template.health_check.grace_ms == 300_000
