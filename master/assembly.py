@@ -35,6 +35,7 @@ from trimast.master.api.secret_routes import SecretRoutes
 from trimast.master.api.session_routes import SessionRoutes
 from trimast.master.api.status_routes import StatusRoutes
 from trimast.master.api.task_routes import TaskRoutes
+from trimast.master.api.version_routes import VersionRoutes
 from trimast.master.api.web.routes import WebUi, is_from_web_ui
 from trimast.master.api.web.watch import WatchApi
 from trimast.master.api.web.watch_hub import WatchHub
@@ -503,6 +504,7 @@ def _mount_api(
         AgentRoutes(),
         FrameworkRoutes(),
         JobRoutes(waits, config.default_store),
+        VersionRoutes(),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
         RoleRoutes(),

@@ -11,8 +11,9 @@ from trimast.agent.core.tasks.reports import resend_all
 from trimast.agent.core.timers import Timer, TimerKind
 from trimast.agent.core.write_ahead import write
 from trimast.model import agent_link
-from trimast.model.agent import HeldTask, inventory_digest
+from trimast.model.agent import SERVICE_TASKS_MAX, HeldTask, ServiceTask, inventory_digest
 from trimast.model.agent_link import Welcome
+from trimast.model.task_lifecycle import TaskState
 
 
 def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx.AgentEffect]:
@@ -73,7 +74,7 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
     effects.append(LogRegistered(order.agent_id, order.master_id, epoch, order.distrusted))
     # A new agent sends its inventory in `on_id_written`, once its id is durable.
     if order.send_inventory and not is_new:
-        effects.append(agent_link.Inventory(link.link_id, inventory(state)))
+        effects.append(agent_link.Inventory(link.link_id, inventory(state), _list_services(state)))
     return effects + resend_all(state, now_ms)
 
 
@@ -81,7 +82,7 @@ def on_id_written(state: AgentState, written: IdWritten) -> list[fx.AgentEffect]
     """Send the inventory now that the agent id is on disk. The master may then send tasks."""
     if state.link is None or state.link.link_id != written.link_id:
         return []
-    return [agent_link.Inventory(written.link_id, inventory(state))]
+    return [agent_link.Inventory(written.link_id, inventory(state), _list_services(state))]
 
 
 def on_master_timeout(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
@@ -111,6 +112,21 @@ def inventory(state: AgentState) -> tuple[HeldTask, ...]:
         HeldTask(task.key.framework_id, task.key.task_id, task.fence)
         for task in state.tasks.values()
     )
+
+
+def _list_services(state: AgentState) -> tuple[ServiceTask, ...]:
+    """Describe the tasks with addresses, of which restored masters may know nothing."""
+    services: list[ServiceTask] = []
+    for task in state.tasks.values():
+        ports = task.metadata.service_ports
+        if not ports or not task.is_live or task.kill is not None:
+            continue
+        watch = task.metadata.watch
+        is_checked = watch is not None and watch.health_check is not None
+        is_running = task.state is TaskState.RUNNING and not task.is_paused
+        is_ready = is_running and (bool(task.healthy) or not is_checked)
+        services.append(ServiceTask(task.key.task_id, ports, is_checked, is_ready))
+    return tuple(services[:SERVICE_TASKS_MAX])
 
 
 def _reconnect(state: AgentState) -> list[fx.AgentEffect]:

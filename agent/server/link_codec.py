@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
 from trimast.auth.codec import access_rules_from_proto, client_grant_from_proto
-from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, hello_to_proto
+from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, SERVICE_TASK, hello_to_proto
 from trimast.link.compat.mesos_messages import (
     FRAMEWORK_CHANGED,
     RUN_TASK,
@@ -164,6 +164,8 @@ def message_to_protos(
             parts = list(in_batches(held)) or [[]]
             for part in parts:
                 inventory = pb.Inventory(tasks=part, has_more=part is not parts[-1])
+                if not inventory.has_more:
+                    inventory.services.extend(map(SERVICE_TASK.write, message.services))
                 yield pb.AgentMessage(inventory=inventory)
         case Hello():
             yield pb.AgentMessage(hello=hello_to_proto(message, link_version))

@@ -47,7 +47,9 @@ from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import LOST_MAX
+from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
+from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
@@ -73,6 +75,7 @@ class Submission:
         version: The version that the job has after this submission.
         is_changed: False if an identical job was already waiting or running.
         warnings: Why no agent can ever run the job. It is empty if one can.
+        notes: Warnings about fields that probably do not have the intended effect.
     """
 
     name: str
@@ -80,6 +83,7 @@ class Submission:
     version: int
     is_changed: bool
     warnings: list[str]
+    notes: tuple[str, ...] = ()
 
 
 class JobActionRequest(Body, frozen=True):
@@ -249,18 +253,7 @@ class JobRoutes:
         if job.policy.role == DEFAULT_ROLE and principal.grant is not None:
             job = job.with_policy(role=principal.grant.default_role(principal.name))
         job = bind_stored_files(call.registry, job, principal.uploader)
-        state = call.leader.state
-        response = await call.commit(SubmitJob(job, request_id))
-        log.info("job_submitted", job=job.name, instances=job.count)
-        is_changed = not isinstance(response.outcome, Refused)
-        stored = find_job(call, job.name)
-        return Submission(
-            job.name,
-            stored.index,
-            stored.version,
-            is_changed,
-            warnings_about(state, job.name),
-        )
+        return await commit_job(call, job, request_id)
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
     async def get_job_states(
@@ -506,6 +499,22 @@ class JobRoutes:
         return JobActionResult(
             name, instance is not None and instance.is_running, item_of(job, index)
         )
+
+
+async def commit_job(call: Call, job: JobInfo, request_id: str = "") -> Submission:
+    """Submit a parsed job in the name of the caller."""
+    state = call.leader.state
+    response = await call.commit(SubmitJob(job, request_id))
+    log.info("job_submitted", job=job.name, instances=job.count)
+    stored = find_job(call, job.name)
+    return Submission(
+        name=job.name,
+        index=stored.index,
+        version=stored.version,
+        is_changed=not isinstance(response.outcome, Refused),
+        warnings=warnings_about(state, job.name),
+        notes=tuple(list_notes(job)),
+    )
 
 
 async def _control(

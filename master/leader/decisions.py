@@ -56,7 +56,13 @@ from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.routes import validate_route_labels
 from trimast.master.registry.jobs.starts import PrefetchInstances, RecordPreemption, StartInstances
-from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.submission import (
+    ControlJob,
+    FinishUpdate,
+    JobAction,
+    ScaleJob,
+    SubmitJob,
+)
 from trimast.master.registry.jobs.surges import SurgeInstances
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pools import MoveMachine, RequestMachines, SetPool
@@ -134,9 +140,12 @@ def on_command_decided(
     state: LeaderState, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     outcome = event.outcome
-    if _should_retry(event):
-        state.postponed[event.command] = None
-        return []
+    if isinstance(outcome, Refused) and _is_required(event):
+        if outcome.reason is RefusalReason.OVERLOADED:
+            state.postponed[event.command] = None
+            return []
+        if outcome.reason is RefusalReason.INTERNAL_ERROR:
+            return []  # See `failed_commands.py`.
     match event.command:
         case AdmitAgent() as command:
             return on_agent_admitted(state, command, event, now_ms)
@@ -235,17 +244,11 @@ def _tasks_of(outcome: Outcome) -> tuple[TaskRecord, ...]:
     return outcome.tasks
 
 
-def _should_retry(event: CommandDecided) -> bool:
-    """Return whether the leader must retry a command that no client would send again.
-
-    This applies to required commands that were refused because of overload or a bug.
-    """
-    return (
-        isinstance(event.outcome, Refused)
-        and event.outcome.reason in {RefusalReason.OVERLOADED, RefusalReason.INTERNAL_ERROR}
-        and isinstance(event.command, _RETRIED)
-        and not event.correlation_id
-    )
+def _is_required(event: CommandDecided) -> bool:
+    """Return whether a command must take effect, although no client would send it again."""
+    command = event.command
+    is_hold = isinstance(command, ControlJob) and command.action is JobAction.HOLD
+    return (is_hold or isinstance(command, _RETRIED)) and not event.correlation_id
 
 
 def _respond_to_operator(event: CommandDecided) -> list[LeaderEffect]:

@@ -25,6 +25,7 @@ from trimast.master.leader.agents.standby import (
 from trimast.master.leader.decisions import on_command_decided, on_command_requested
 from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
+from trimast.master.leader.failed_commands import note_outcome, refuse_repetitions
 from trimast.master.leader.frameworks.accept import on_offers_accepted
 from trimast.master.leader.frameworks.accept_steps import on_volumes_destroyed
 from trimast.master.leader.frameworks.decline import (
@@ -56,6 +57,7 @@ from trimast.master.leader.operator_commands import on_conversion_requested, on_
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import on_hook_finished
 from trimast.master.leader.requests import request_number, respond_to_request
+from trimast.master.leader.restore_hold import publish_survivors
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
 from trimast.master.leader.timers import next_deadline_ms, on_deadline_passed
@@ -72,6 +74,7 @@ class Leader:
 
     def handle(self, event: ev.LeaderEvent, now_ms: int) -> list[LeaderEffect]:
         effects = self._react(event, now_ms)
+        effects = refuse_repetitions(self.state, effects, now_ms)
         effects = put_rules_first(self.state, effects)
         return hold_orders(self.state, effects, now_ms)
 
@@ -79,7 +82,8 @@ class Leader:
         state = self.state
         match event:
             case ev.CommandDecided():
-                return on_command_decided(state, event, now_ms)
+                hold = note_outcome(state, event, now_ms)
+                return hold + on_command_decided(state, event, now_ms)
             case agent_link.StatusReports():
                 return on_agent_reported(state, event, now_ms)
             case ev.ReportAcknowledged():
@@ -146,7 +150,8 @@ class Leader:
                 return on_goodbye(state, event, now_ms)
             case agent_link.Pong():
                 refusal = refuse_challenger(state, event, now_ms)
-                return refusal + on_pong_received(state, event, now_ms)
+                addresses = publish_survivors(state, event.link_id, now_ms)
+                return refusal + addresses + on_pong_received(state, event, now_ms)
             case ev.AgentDisconnected():
                 withdraw_challenge(state, event.link_id)
                 return on_agent_disconnected(state, event, now_ms)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from trimast.master.leader.settings import MS_PER_AGENT
 from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.records import TaskRecord
-from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation
+from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation, ServiceTask
 from trimast.model.agent_link import (
     DEFAULT_GRACE_MS,
     NO_MACHINE_REPORT,
@@ -55,6 +55,7 @@ class AgentLink:
         volume_roots: The directories that images may mount there.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
+        unknown_services: The tasks of services among `unknown_tasks`.
         unknown_tasks, missing_tasks: The fences of the tasks that only the agent has, and of those
             that only the registry has, while the hold after a restore leaves them alone.
         incarnation: That of its hello, without the ancestors.
@@ -82,6 +83,7 @@ class AgentLink:
     broken_gpus: tuple[BrokenGpu, ...] = ()
     samples: dict[TaskId, TaskSample] = field(default_factory=dict)
     unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)
+    unknown_services: dict[TaskId, ServiceTask] = field(default_factory=dict)
     missing_tasks: dict[TaskKey, int] = field(default_factory=dict)
     incarnation: Incarnation = NO_INCARNATION
     is_stopping: bool = False

@@ -7,18 +7,27 @@ differ from the registry sends its inventory whenever it connects.
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from trimast.master.leader.agents.missing_tasks import report_task_gone
-from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink
+from trimast.master.leader.presence import AgentLink, LinkStage
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.backups import ReleaseHold
+from trimast.master.registry.jobs.records import Survivor
+from trimast.master.registry.jobs.survivors import RecordSurvivors
 from trimast.master.registry.records import TaskRecord
-from trimast.model.agent_link import KillTask
+from trimast.master.registry.state import RegistryState
+from trimast.model.agent import ServiceTask
+from trimast.model.agent_link import KillTask, LinkId
 from trimast.model.ids import AgentId, TaskKey
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.choices import PORTS_MAX
+from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.status_update import StatusUpdate
+from trimast.model.task_lifecycle import TaskState
 
 
 def must_postpone_loss(state: LeaderState, task: TaskRecord) -> bool:
@@ -45,12 +54,60 @@ def may_run_unknown(state: LeaderState, key: TaskKey, agent_id: AgentId | None) 
     return link is None or key in link.unknown_tasks
 
 
-def forget_finished(link: AgentLink, reports: Iterable[StatusUpdate]) -> None:
-    """Remove the unknown tasks that have terminated by themselves."""
+def follow_unknown_tasks(link: AgentLink, reports: Iterable[StatusUpdate]) -> None:
+    """Remove the unknown tasks that have terminated, and note which of the others are ready."""
     for update in reports:
         key = TaskKey(update.framework_id, update.task_id)
-        if update.state.is_terminal and link.unknown_tasks.get(key) == update.fence:
+        if link.unknown_tasks.get(key) != update.fence:
+            continue
+        if update.state.is_terminal:
             del link.unknown_tasks[key]
+        service = link.unknown_services.get(update.task_id)
+        if service is not None and update.framework_id == JOBS:
+            is_running = update.state is TaskState.RUNNING and not update.is_paused
+            is_ready = is_running and (bool(update.healthy) or not service.is_checked)
+            link.unknown_services[update.task_id] = replace(service, is_ready=is_ready)
+
+
+def publish_survivors(state: LeaderState, link_id: LinkId, now_ms: int) -> list[LeaderEffect]:
+    """Propose the addresses of an agent's unknown tasks, if the registry has others.
+
+    Each pong calls this too, which makes up for a proposal that was refused or overtaken.
+    """
+    registry = state.registry
+    if not (registry.restore.is_held and registry.has_rules_of_1_1):
+        return []
+    link = state.agents.links.get(link_id)
+    if link is None or link.stage is not LinkStage.ACTIVE:
+        return []
+    tasks = link.unknown_services.values()
+    survivors = tuple(filter(None, (_as_survivor(registry, link.agent_id, task) for task in tasks)))
+    if survivors == registry.jobs.survivors_on.get(link.agent_id, ()):
+        return []
+    return [propose(state, RecordSurvivors(link.agent_id, survivors), now_ms)]
+
+
+def _as_survivor(registry: RegistryState, agent_id: AgentId, task: ServiceTask) -> Survivor | None:
+    """Return a task that gets an address. Its agent must be one that may run the service."""
+    try:
+        instance = InstanceId.parse(task.task_id)
+    except ValueError:
+        return None
+    job = registry.jobs.records.get(instance.job)
+    agent = registry.agents.get(agent_id)
+    if job is None or agent is None or not task.is_ready:
+        return None
+    if job.cancelled or job.index > registry.restore.base_index or not job.info.policy.is_service:
+        return None
+    is_valid = (
+        0 <= instance.number < SERVICE_COUNT_MAX
+        and 0 <= instance.attempt < 2**32
+        and 0 < len(task.ports) <= 2 * PORTS_MAX
+        and all(0 < port < 2**16 for port in task.ports)
+    )
+    if not (is_valid and agent.satisfies(job.info)):
+        return None
+    return Survivor(instance.job, instance.number, instance.attempt, agent_id, task.ports)
 
 
 def on_hold_released(state: LeaderState, command: ReleaseHold, now_ms: int) -> None:
@@ -80,4 +137,5 @@ def resolve_differences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     ]
     link.missing_tasks = {}
     link.unknown_tasks = {}
+    link.unknown_services = {}
     return effects

@@ -8,6 +8,7 @@ from typing import Final
 from trimast.master.leader.allocator.allocator import Allocator
 from trimast.master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
 from trimast.master.leader.allocator.role_tree import RoleTree
+from trimast.master.leader.failure_memory import FailureMemory
 from trimast.master.leader.frameworks.deliveries import Deliveries
 from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.scheduler import JobScheduler
@@ -81,6 +82,7 @@ class LeaderState:
         retiring: The tasks of removed frameworks that must still be killed or forgotten.
         removing: The tasks of removed agents that must still be reported as gone.
         postponed: The commands to propose again because the log was overloaded.
+        failures: The commands that have raised, and are not proposed again.
         due_ms: The next run of each periodic task.
         past_usage: The past usage by role and user, as far as it has been recomputed.
         days_to_count: The days that are still missing from `past_usage`.
@@ -102,6 +104,7 @@ class LeaderState:
     deliveries: Deliveries[TaskKey] = field(default_factory=Deliveries)
     operation_deliveries: Deliveries[OperationKey] = field(default_factory=Deliveries)
     postponed: dict[Command, None] = field(default_factory=dict)
+    failures: FailureMemory = field(default_factory=FailureMemory)
     retiring: dict[FrameworkId, deque[TaskId]] = field(default_factory=dict)
     removing: dict[AgentId, deque[TaskKey]] = field(default_factory=dict)
     due_ms: dict[PeriodicTask, int] = field(default_factory=dict)

@@ -11,6 +11,7 @@ from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 from trimast.master.leader.agents import brake
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agent_lifecycle import AgentPhase
+from trimast.master.registry.ownership import owner_of_job
 from trimast.master.registry.pool_records import Stage
 from trimast.master.registry.records import AgentRecord, FrameworkState
 from trimast.master.registry.state import RegistryState
@@ -18,6 +19,7 @@ from trimast.master.views.cluster_counts import offered_resources, total_resourc
 from trimast.master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
 from trimast.master.views.pools import find_kept_results
 from trimast.master.views.roles import role_rows
+from trimast.model.ids import JobName
 from trimast.model.impairment import Impairment
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING
@@ -326,6 +328,9 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
     )
     for job in summary.failing:
         named.add_metric([job.name, job.owner, job.kind], 1)
+    for name in summary.set_aside:
+        owner = owner_of_job(registry, JobName(name))
+        named.add_metric([name, owner, "set_aside"], 1)
     yield from (counts, named)
 
 

@@ -96,6 +96,8 @@ class ReleaseHold(JobCommand):
             if job is not None and job.held == HELD_BY_RESTORE:
                 ControlJob(name, JobAction.RELEASE).apply(state, commit)
         if self.is_last:
+            state.jobs.survivors_on.clear()
+            state.jobs.survivors_of.clear()
             state.restore = replace(state.restore, is_held=False)
         return APPLIED
 

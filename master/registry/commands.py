@@ -27,6 +27,7 @@ from trimast.master.registry.jobs import (
     starts,
     submission,
     surges,
+    survivors,
 )
 
 _SUBJECTS: Final = (
@@ -34,6 +35,7 @@ _SUBJECTS: Final = (
     *(submission, starts, reports, surges, cron, auth, logins, secrets, failovers, versions),
     lost_results,
     progress,
+    survivors,
 )
 
 

@@ -30,6 +30,7 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
         kept,
         epoch=max(kept.epoch + 1, now_ms // EPOCH_MS),
         leader_id=None,
+        survivors=[],
         tasks=[_restore_task(task) for task in kept.tasks],
         jobs=[(job.starting_at(first_attempt), instances) for job, instances in kept.jobs],
         restore=replace(kept.restore, first_attempt=first_attempt),

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field, fields
 
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.jobs.attempts import JobAttempts
-from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
     AgentRecord,
@@ -20,7 +20,7 @@ from trimast.master.registry.records import (
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.usage import UsageKey
 from trimast.model.agent import VolumeRecord
-from trimast.model.ids import AgentId, MasterId
+from trimast.model.ids import AgentId, JobName, MasterId
 from trimast.model.resources import Resources
 
 
@@ -50,6 +50,8 @@ class RegistrySnapshot:
     backups: BackupRecord = field(default_factory=BackupRecord)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
     attempts: list[JobAttempts] = field(default_factory=list)
+    unused_attempts: list[tuple[JobName, int]] = field(default_factory=list)
+    survivors: list[tuple[AgentId, tuple[Survivor, ...]]] = field(default_factory=list)
     secrets: list[SecretRecord] = field(default_factory=list)
     pools: list[PoolRecord] = field(default_factory=list)
     pool_machines: list[PoolMachine] = field(default_factory=list)
@@ -82,6 +84,8 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         backups=state.backups,
         restore=state.restore,
         attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
+        unused_attempts=list(state.jobs.unused_attempts.items()),
+        survivors=list(state.jobs.survivors_on.items()),
         secrets=list(state.secrets.values()),
         pools=list(state.pools.values()),
         pool_machines=list(state.pool_machines.values()),

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.attempt_numbers import record_earlier_attempts
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
@@ -31,6 +32,7 @@ class AdoptRules(Command):
             detail = f"version {state.rules_version} of the rules already applies"
             return refused(RefusalReason.NOTHING_TO_DO, detail)
         state.rules_version = self.version
+        record_earlier_attempts(state)
         return APPLIED
 
     def __str__(self) -> str:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from trimast.auth.codec import access_rules_to_proto, split_access_rules
 from trimast.auth.principal import Principal, current_principal
-from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, hello_from_proto
+from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, SERVICE_TASK, hello_from_proto
 from trimast.link.compat.mesos_messages import FRAMEWORK_CHANGED, RUN_TASK, salvage_status_report
 from trimast.link.compat.option_variables import downgrade_order
 from trimast.link.launches import put_launch
@@ -37,7 +37,7 @@ from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.streams import IdleStreams, ReadAhead, Streams
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
-from trimast.model.agent import HeldTask
+from trimast.model.agent import SERVICE_TASKS_MAX, HeldTask
 from trimast.model.agent_link import (
     Hello,
     KeepVolumes,
@@ -350,7 +350,8 @@ def event_from_message(
                 HeldTask(FrameworkId(t.framework_id), TaskId(t.task_id), t.fence)
                 for t in message.inventory.tasks
             )
-            return agent_link.Inventory(link_id, tuple(held))
+            services = map(SERVICE_TASK.read, message.inventory.services[:SERVICE_TASKS_MAX])
+            return agent_link.Inventory(link_id, tuple(held), tuple(services))
         case "volumes_destroyed":
             check_text(message.volumes_destroyed)
             gone = map(held_volume_from_proto, message.volumes_destroyed.volumes)

@@ -17,7 +17,7 @@ from trimast.master.registry.auth_state import BrowserSession
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.jobs.attempts import JobAttempts
-from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord
@@ -172,6 +172,8 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "jobs": list[_StoredJob],
     "instances": list[tuple[JobName, int, Instance]],
     "past_jobs": list[_StoredJob],
+    "unused_attempts": list[tuple[JobName, int]],
+    "survivors": list[tuple[AgentId, tuple[Survivor, ...]]],
     "attempts": list[JobAttempts],
     "attempt_pages": list[tuple[JobName, int, bytes]],
     "end": list[None],
@@ -244,6 +246,8 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
             for number, instance in instances
         ),
         "past_jobs": map(_StoredJob.from_record, snapshot.past_jobs),
+        "unused_attempts": snapshot.unused_attempts,
+        "survivors": snapshot.survivors,
         "attempts": (replace(attempts, pages={}) for attempts in snapshot.attempts),
         "attempt_pages": (
             (attempts.job, number, page)
@@ -362,6 +366,11 @@ class SnapshotDecoder:
                 state.jobs.restore(record.to_record(is_evicted=False))
             case "past_jobs":
                 state.jobs.put_past(record.to_record(is_evicted=True))
+            case "unused_attempts":
+                name, attempt = record
+                state.jobs.unused_attempts[name] = attempt
+            case "survivors":
+                state.jobs.set_survivors(*record)
             case "attempts":
                 state.jobs.attempts.restore(record)
             case "attempt_pages":

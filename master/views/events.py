@@ -47,7 +47,7 @@ from trimast.master.registry.tasks import (
     UpdateTaskStatus,
 )
 from trimast.model.ids import AgentId, TaskKey
-from trimast.model.refusal import Refused
+from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.value import Value
 
@@ -91,10 +91,13 @@ def log_events(
     registry: RegistryState, index: int, entry: Entry, outcome: Outcome
 ) -> Sequence[LogEvent]:
     """Return the events that a command causes. Call this right after applying it."""
-    if isinstance(outcome, Refused):
-        return ()
     command = entry.command
     at = (index, entry.at_ms)
+    if isinstance(outcome, Refused):
+        if outcome.reason is not RefusalReason.INTERNAL_ERROR:
+            return ()
+        leader_id = registry.leader_id or ""
+        return [LogEvent(*at, Subject.LEADER, leader_id, "internal error", outcome.detail)]
     match command:
         case UpdateTaskStatus() | MarkTaskGone() | UpdateInstanceStatuses():
             return [_reported(at, update) for update in outcome.reports]

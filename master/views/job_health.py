@@ -4,12 +4,19 @@ from collections import Counter
 from itertools import takewhile
 from typing import Final
 
+from trimast.master.leader.failure_memory import FailureMemory, Scope
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS
 from trimast.master.registry.jobs.records import CronState, Instance, JobRecord, JobState
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
-from trimast.model.status import FailingJob, FailureKind, JobSummary, WaitingJob
+from trimast.model.status import (
+    FailingJob,
+    FailureKind,
+    JobSummary,
+    WaitingJob,
+    advise_on_set_aside,
+)
 
 CRASH_LOOP_FAILURES: Final = 3
 """A service instance is in a crash loop after this many consecutive failures."""
@@ -27,11 +34,14 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
     states: Counter[JobState] = Counter()
     running = unreachable = waiting = 0
     failing: list[FailingJob] = []
+    set_aside: list[str] = []
     kinds: Counter[FailureKind] = Counter()
     longest: WaitingJob | None = None
     for name, job in jobs.records.items():
         if name in jobs.finished:
             continue
+        if job.is_set_aside:
+            set_aside.append(name)
         if failure := find_failure(registry, job, now_ms):
             kinds[failure.kind] += 1
             if kinds[failure.kind] <= FAILING_JOBS_MAX:
@@ -56,7 +66,19 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
         longest_waiting=longest,
         failing_counts={kind: kinds[kind] for kind in FailureKind},
         failing=failing,
+        set_aside=tuple(set_aside[:FAILING_JOBS_MAX]),
     )
+
+
+def explain_set_aside(failures: FailureMemory, job: JobRecord) -> list[str]:
+    """Return the lines about a command of the leader that has raised for this job, if one has."""
+    name = job.info.name
+    error = failures.describe(Scope("job", name))
+    if job.is_set_aside:
+        return [f"  the leader has set it aside; {advise_on_set_aside(name)}"]
+    if error:  # Even the hold has raised.
+        return [f"  {error}; report this bug, and submit the job under another name"]
+    return []
 
 
 def find_failure(registry: RegistryState, job: JobRecord, now_ms: int | None) -> FailingJob | None:

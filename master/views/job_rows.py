@@ -48,7 +48,7 @@ from trimast.master.views.attempts import (
     first_successes,
 )
 from trimast.master.views.failure_groups import hostname_of, item_of
-from trimast.master.views.job_health import find_failure
+from trimast.master.views.job_health import explain_set_aside, find_failure
 from trimast.master.views.job_report import started_at_ms
 from trimast.master.views.pools import can_pools_run, explain_pools
 from trimast.master.views.resource_holders import holder_of
@@ -468,7 +468,7 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
         if not with_messages:
             failure = failure.without_message()
         lines.insert(1, f"  {failure.reason}")
-    return lines
+    return lines + explain_set_aside(state.failures, job)
 
 
 def _explain_versions(state: LeaderState, job: JobRecord) -> Iterator[str]:

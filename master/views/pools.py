@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from trimast.master.leader.failure_memory import Scope
 from trimast.master.leader.jobs.feasibility import count_possible
 from trimast.master.leader.pools.demand import find_pools
 from trimast.master.leader.pools.machines import list_jobs
@@ -73,10 +74,13 @@ def pool_row(pool: PoolRecord, machines: list[PoolMachine], state: LeaderState |
         status = "backing_off"
     else:
         status = "ready"
+    error = pool.error
+    if state is not None and (bug := state.failures.describe(Scope("pool", info.name))):
+        error = f"{bug}; report this bug, and set the pool again to retry"
     return PoolRow(
         name=info.name,
         state=status,
-        error=pool.error,
+        error=error,
         hook=info.hook,
         resources=str(info.resources),
         attributes=format_attributes(info.attributes),

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.records import JobRecord, Survivor
 from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -38,12 +38,18 @@ def numbers_of(registry: RegistryState, name: JobName) -> list[int]:
     job = registry.jobs.records.get(name)
     if job is None or not job.info.port_count:
         return []
-    return sorted(registry.jobs.instances.get(name, ()))
+    jobs = registry.jobs
+    return sorted({*jobs.instances.get(name, ()), *jobs.survivors_of.get(name, ())})
 
 
 def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceAddress | None:
     """Return the address of an instance, or None if it cannot serve requests."""
     task = serving_task(registry, name, number)
+    survivor = _find_survivor(registry, name, number)
+    if survivor is not None and (task is None or task.instance_id.attempt < survivor.attempt):
+        hostname = registry.agents[survivor.agent_id].info.hostname
+        task_id = task_id_of(name, number, survivor.attempt)
+        return InstanceAddress(number, hostname, survivor.ports, task_id, survivor.agent_id)
     if task is None:
         return None
     ports = ports_of(task.info)
@@ -51,6 +57,17 @@ def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceA
         return None
     hostname = registry.agents[task.agent_id].info.hostname
     return InstanceAddress(number, hostname, ports, task.info.task_id, task.agent_id)
+
+
+def _find_survivor(registry: RegistryState, name: JobName, number: int) -> Survivor | None:
+    """Return the newest reachable attempt of an instance that a restored backup does not know."""
+    if name not in registry.jobs.survivors_of:
+        return None
+    for survivor in sorted(registry.jobs.survivors_of[name].get(number, ()), reverse=True):
+        agent = registry.agents.get(survivor.agent_id)
+        if agent is not None and agent.rules.is_discoverable:
+            return survivor
+    return None
 
 
 def serving_task(registry: RegistryState, name: JobName, number: int) -> TaskRecord | None:

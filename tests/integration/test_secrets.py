@@ -39,7 +39,7 @@ def read(address, path, call=None):
     return text
 paths = "secrets jobs?completed=true tasks events audit audit/attempts agents timeline".split()
 for job in ("plain", "leaky"):
-    parts = ("", "/definition", "/attempts", "/instances", "/report", "/explanation")
+    parts = ("", "/definition", "/versions", "/attempts", "/instances", "/report", "/explanation")
     paths += [f"jobs/{job}{part}" for part in parts]
 for path in paths:
     read(MASTER, "/v1/" + path)

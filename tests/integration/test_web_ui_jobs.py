@@ -210,3 +210,37 @@ def test_the_pages_of_jobs_are_accessible_and_fit_a_phone(shared_cluster: Cluste
                 found = [(each["help"], each["nodes"][0]["html"]) for each in violations]
                 assert found == [], (view, width)
                 assert page.evaluate("document.documentElement.scrollWidth") <= width, view
+
+
+@pytest.mark.long
+def test_a_service_is_rolled_back_and_scaled_from_its_page(shared_cluster: ClusterFile) -> None:
+    fields = {"service": True, "update": {"min_healthy_time": "2s"}}
+    client = connect(shared_cluster.master_addresses)
+    with (
+        a_job(shared_cluster, "shop", "sleep 601", **fields),
+        a_page(shared_cluster.masters[0].http) as page,
+    ):
+
+        def version(number: int) -> Locator:
+            return page.get_by_role("row", name=f"version {number} ")
+
+        def confirm(title: str) -> None:
+            page.get_by_role("button", name=title).click()
+            page.get_by_role("group", name=title).get_by_role("button", name=title).click()
+
+        go(page, "job/shop")
+        list(client.follow_rollout("shop"))
+        update = {"name": "shop", "cpus": 0.1, "memory": 32, **fields}
+        client.submit({**update, "command": "false"})
+        expect(version(2)).to_contain_text("exit 1")
+        expect(version(1)).to_contain_text("current")
+        client.submit({**update, "command": "sleep 603"})
+        expect(version(3)).to_contain_text("current")
+        expect(version(3)).not_to_contain_text("exit 1")
+
+        confirm("Roll back to version 1")
+        expect(version(4)).to_contain_text("sleep 601")
+        expect(version(4)).to_contain_text("current")
+        page.get_by_label("New count").fill("2")
+        confirm("Scale to 2")
+        expect(figure(page, "Healthy")).to_have_text("2")

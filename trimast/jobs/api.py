@@ -32,6 +32,7 @@ from trimast.net.responses import (
     JobRow,
     JobStates,
     OutputLocations,
+    ServiceVersions,
     Submission,
 )
 
@@ -139,6 +140,17 @@ class JobApi:
         submission: Submission = self.api.write(
             "POST", path, {"count": count}, find_outcome=find_outcome
         )
+        return submission
+
+    def versions(self, name: str) -> ServiceVersions:
+        """Return the recent versions of a service."""
+        history: ServiceVersions = self.api.get(f"{_path(name)}/versions")
+        return history
+
+    def roll_back(self, name: str, version: int) -> Submission:
+        """Submit an earlier version of a service again, and return the `Submission`."""
+        path = f"{_path(self._resolve(name))}/rollback"
+        submission: Submission = self.api.write("POST", path, {"version": version})
         return submission
 
     def follow_rollout(self, name: str, version: int | None = None) -> Iterator[JobDetails]:

@@ -43,7 +43,9 @@ class NeverStarts(UserWarning):
 
 
 def warn_about(submission: Submission) -> None:
-    """Warn the caller of the calling function if the job cannot start."""
+    """Warn the caller of the calling function if the job cannot start, or looks mistaken."""
+    for note in submission.get("notes", ()):
+        warnings.warn(f"{submission['name']}: {note}", stacklevel=3)
     if submission["warnings"]:
         reason = "; ".join(submission["warnings"])
         warnings.warn(f"{submission['name']}: {reason}", NeverStarts, stacklevel=3)

@@ -11,7 +11,7 @@ from trimast.link.compat.mesos_messages import agent_info_of, put_agent_info
 from trimast.link.orders import LINK_VERSION, OWN_MESSAGES_SINCE
 from trimast.link.values import REPORTED_RESOURCES
 from trimast.model import agent_link
-from trimast.model.agent import ANCESTORS_MAX, AgentInfo, BrokenGpu, Incarnation
+from trimast.model.agent import ANCESTORS_MAX, AgentInfo, BrokenGpu, Incarnation, ServiceTask
 from trimast.model.agent_link import Hello, LinkId
 from trimast.model.ids import validate_id
 from trimast.model.resources import Resources
@@ -95,6 +95,7 @@ NOTICES: Final = {
 """The messages that are never split, by field of `AgentMessage`. Their `read` needs a `link_id`."""
 
 MACHINE_REPORT: Final = MessageMap(agent_link.MachineReport, pb.MachineReport, _CHECKED)
+SERVICE_TASK: Final = MessageMap(ServiceTask, pb.ServiceTask, _CHECKED)
 _DESCRIPTION: Final = MessageMap(AgentInfo, pb.AgentDescription, _CHECKED)
 _HELLO: Final = MessageMap(
     Hello,

@@ -167,6 +167,25 @@ class HeldTask(Value, order=True):
     fence: int
 
 
+SERVICE_TASKS_MAX: Final = 1_000
+"""The most tasks of services that an inventory describes."""
+
+
+class ServiceTask(Value):
+    """A live task of a service, as its agent describes it to masters that may not know it.
+
+    Attributes:
+        ports: The ports of the agent that lead to its PORT, PORT1 and so on.
+        is_checked: Whether it has a health check.
+        is_ready: Whether it can serve requests.
+    """
+
+    task_id: TaskId
+    ports: tuple[int, ...]
+    is_checked: bool
+    is_ready: bool
+
+
 def inventory_digest(tasks: Iterable[HeldTask]) -> bytes:
     """Return a 32-byte digest that does not depend on the order of the tasks.
 

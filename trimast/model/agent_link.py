@@ -15,6 +15,7 @@ from trimast.model.agent import (
     HeldVolume,
     Incarnation,
     MachineUsage,
+    ServiceTask,
     VolumeRecord,
 )
 from trimast.model.framework import FrameworkInfo
@@ -317,6 +318,7 @@ class Inventory(Value):
 
     link_id: LinkId
     tasks: tuple[HeldTask, ...]
+    services: tuple[ServiceTask, ...] = ()
 
 
 class StatusReports(Value):

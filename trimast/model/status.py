@@ -134,6 +134,7 @@ class JobSummary:
         longest_waiting: The job that has waited longest for its first start, if any.
         failing_counts: The number of failing jobs of each kind.
         failing: The 20 oldest failing jobs of each kind.
+        set_aside: The 20 oldest jobs that the leader holds because a command about them has raised.
     """
 
     running: int
@@ -144,6 +145,15 @@ class JobSummary:
     longest_waiting: WaitingJob | None
     failing_counts: dict[FailureKind, int]
     failing: list[FailingJob]
+    set_aside: tuple[str, ...] = ()
+
+
+def advise_on_set_aside(name: str) -> str:
+    """Return the remedy for a job that the leader has set aside."""
+    return (
+        "report the bug with the event `command_failed` from a master's log; to try again: "
+        f"trimast job release {name}"
+    )
 
 
 @dataclass(frozen=True, slots=True)

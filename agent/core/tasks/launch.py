@@ -24,7 +24,7 @@ from trimast.model.agent_link import RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, ports_of_launch
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
@@ -249,6 +249,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         kill_signal=int(Signals[options.kill_signal]),
         counts_calls=options.counts_calls,
         is_service=options.is_service,
+        service_ports=ports_of_launch(info) if options.is_service else (),
         merges_stderr=has_terminal or options.merges_stderr,
     )
     executor = info.executor

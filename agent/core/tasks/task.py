@@ -189,6 +189,7 @@ class TaskMetadata(Value):
         is_service: True if the task belongs to a service.
         merges_stderr: True if a terminal or an output file makes its stderr a part of its stdout.
         incarnation: The id of the agent's incarnation that has accepted the task.
+        service_ports: The ports of the agent at which the task of a service is reached.
     """
 
     boot_id: str = ""
@@ -209,6 +210,7 @@ class TaskMetadata(Value):
     is_service: bool = False
     merges_stderr: bool = False
     incarnation: str = ""
+    service_ports: tuple[int, ...] = ()
 
 
 NO_METADATA: Final = TaskMetadata()

@@ -25,12 +25,14 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "ClusterSummary": {"lost_results", "master_identities", "master_tokens"},
     "InstanceRow": {"agent_key"},
     "JobRow": {"lost_results"},
+    "JobSummary": {"set_aside"},
     "KnownName": {"expires_at_ms"},
     "KnownToken": {"author", "digest", "login_ms"},
     "MasterStatus": {"can_commit", "impairment"},
     "MemberHealth": {"impairment"},
     "MissingAgent": {"stall"},
     "OutputLocation": {"agent_key", "is_interrupted"},
+    "Submission": {"notes"},
 }
 """The keys that masters of release 1.0.0 do not send, by class. They become `NotRequired`."""
 

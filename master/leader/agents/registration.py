@@ -13,7 +13,7 @@ from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw
 from trimast.master.leader.frameworks.status_updates import announce_tasks
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import AgentLink, LinkStage, ResultAudit
-from trimast.master.leader.restore_hold import must_postpone_loss
+from trimast.master.leader.restore_hold import must_postpone_loss, publish_survivors
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import AdmitAgent, TrustAgent, validate_capacity
 from trimast.master.registry.outcome import Outcome
@@ -31,6 +31,7 @@ from trimast.model.agent_link import (
     Welcome,
 )
 from trimast.model.ids import AgentId, MasterId, TaskKey
+from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
@@ -175,6 +176,9 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
             link.unknown_tasks[key] = extra.fence
         else:
             effects.append(SendOrder(link.link_id, KillTask(*key, grace_ms=None)))
+    for service in event.services:
+        if TaskKey(JOBS, service.task_id) in link.unknown_tasks:
+            link.unknown_services[service.task_id] = service
     return effects + _activate(state, link, tasks, now_ms)
 
 
@@ -228,6 +232,7 @@ def _activate(
         offer_resources_of(state, link.agent_id, now_ms)
     record = state.registry.agents[link.agent_id]
     effects = resend_kills(link, record, tasks)
+    effects += publish_survivors(state, link.link_id, now_ms)
     if record.is_audit_due and link.incarnation.id:
         state.agents.audits[link.agent_id] = ResultAudit(link.link_id)
         state.schedule_by(PeriodicTask.AUDIT_RESULTS, now_ms, now_ms)

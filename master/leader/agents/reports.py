@@ -8,12 +8,13 @@ from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrde
 from trimast.master.leader.events import ReportAcknowledged
 from trimast.master.leader.frameworks.status_updates import deliver, state_known_to
 from trimast.master.leader.jobs.reports import on_instances_reported
-from trimast.master.leader.restore_hold import forget_finished
+from trimast.master.leader.restore_hold import follow_unknown_tasks, publish_survivors
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.outcome import Applied, Outcome
+from trimast.master.registry.ownership import name_of_job
 from trimast.master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from trimast.model.agent_link import ReportsTaken, StatusReports
-from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason, StatusUpdate
@@ -32,15 +33,29 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
         reason = f"{link.agent_id} sent reports for another agent"
         return [CloseAgentLink(link.link_id, reason)]
     if link.unknown_tasks:
-        forget_finished(link, event.reports)
+        follow_unknown_tasks(link, event.reports)
     reports = [_with_drain_reason(state, update) for update in event.reports]
     reports = [_with_machine_loss(state, update) for update in reports]
     job_reports = [update for update in reports if update.framework_id == JOBS]
     others = [update for update in reports if update.framework_id != JOBS]
-    effects: list[LeaderEffect] = []
-    if job_reports:
-        effects += on_instances_reported(state, link.link_id, job_reports, now_ms)
+    effects = publish_survivors(state, link.link_id, now_ms)
+    for batch in _separate_suspects(state.failures.suspects, job_reports):
+        effects += on_instances_reported(state, link.link_id, batch, now_ms)
     return [*effects, *(propose(state, report, now_ms) for report in _by_launch(others))]
+
+
+def _separate_suspects(
+    suspects: set[JobName], reports: list[StatusUpdate]
+) -> Iterable[list[StatusUpdate]]:
+    """Return one batch of reports for each job that may make `apply` raise, and one of the rest."""
+    if reports and not suspects:
+        return [reports]
+    batches: dict[JobName | None, list[StatusUpdate]] = {}
+    for update in reports:
+        name = name_of_job(update.task_id)
+        suspect = name if name in suspects else None
+        batches.setdefault(suspect, []).append(update)
+    return batches.values()
 
 
 def _with_machine_loss(state: LeaderState, update: StatusUpdate) -> StatusUpdate:

@@ -12,6 +12,7 @@ from trimast.master.leader.agents.drain import follow_drain
 from trimast.master.leader.agents.loss import dismiss_agent
 from trimast.master.leader.effects import LeaderEffect, RunHook, propose
 from trimast.master.leader.events import HookFinished
+from trimast.master.leader.failure_memory import Scope
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.demand import measure_demand
 from trimast.master.leader.pools.memory import Demand
@@ -152,6 +153,8 @@ def _examine(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[Leade
     machine = state.registry.pool_machines.get(machine_id)
     if machine is None or machine_id in memory.moving or state.registry.restore.is_held:
         return []
+    if state.failures.find(Scope("pool", machine.pool), machine_id):
+        return []  # Its hook would run again and again, since the result cannot be recorded.
     if machine_id in memory.hooks.get(machine.pool, ()):
         return []
     pool = state.registry.pools[machine.pool]

@@ -17,6 +17,8 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import CallCounts
 from trimast.model.value import Value
 
+SET_ASIDE: Final = "set aside because of a bug in Trimast"
+"""How `JobRecord.held` begins if a command of the leader about the job has raised."""
 _SHOWN_CHARS: Final = 100
 """How many characters of the command are kept in a job's result."""
 _CALLS: Final = Struct("<II")
@@ -109,6 +111,16 @@ class Instance(Value):
         return replace(self, outgoing=None, target=0)
 
 
+class Survivor(Value, order=True):
+    """A ready task of a service that is newer than the backup; see `survivors.py`."""
+
+    job: JobName
+    number: int
+    attempt: int
+    agent_id: AgentId
+    ports: tuple[int, ...]
+
+
 class CronState(Value):
     """The runs of a cron job.
 
@@ -142,6 +154,29 @@ class RolloutProgress(Value):
 
     at_ms: int
     began_empty: bool = False
+
+
+class VersionRecord(Value):
+    """One entry in the history of a service; see `history.py`. An unknown time is None.
+
+    Attributes:
+        info: The definition as it was last in force. For the current version, see the job.
+        is_proven: Whether its rollout was over without an error.
+        decided_at_ms: When its rollout completed or failed.
+        replaced_at_ms: When it last ceased to be the current version.
+        error: Why its rollout has failed, or "".
+        failures: The latest of the `failure_count` attempts that have failed, oldest first.
+    """
+
+    number: int
+    info: JobInfo
+    submitted_at_ms: int | None
+    is_proven: bool = False
+    decided_at_ms: int | None = None
+    replaced_at_ms: int | None = None
+    error: str = ""
+    failure_count: int = 0
+    failures: tuple[Attempt, ...] = ()
 
 
 class JobRecord(Value):
@@ -185,6 +220,7 @@ class JobRecord(Value):
         progress: None without a rollout, and for one that follows the rules of release 1.0.
         superseded: The versions of unfinished earlier updates that instances still had when the
             current update began.
+        history: The recent versions of a service, oldest first.
     """
 
     info: JobInfo
@@ -219,6 +255,7 @@ class JobRecord(Value):
     preempted_on: tuple[tuple[AgentId, int], ...] = ()
     progress: RolloutProgress | None = None
     superseded: tuple[StableVersion, ...] = ()
+    history: tuple[VersionRecord, ...] = ()
 
     @property
     def earlier_versions(self) -> tuple[StableVersion, ...]:
@@ -264,7 +301,7 @@ class JobRecord(Value):
         info = info.with_policy(after=(), constraints=())
         counts = self.call_counts and _CALLS.pack(*astuple(self.calls))
         small = replace(self, info=info, failures=self.failures[-1:], call_counts=counts)
-        return replace(small, good=None, rejected=None, superseded=(), met=())
+        return replace(small, good=None, rejected=None, superseded=(), history=(), met=())
 
     @property
     def calls(self) -> CallCounts:
@@ -312,8 +349,13 @@ class JobRecord(Value):
     @property
     def stored_uris(self) -> list[Uri]:
         """The files on the masters that the job may need, also for a rollback or a retry."""
-        uris = (uri for info in self.versions for uri in info.run.template.command.uris)
+        infos = (*self.versions, *(version.info for version in self.history))
+        uris = (uri for info in infos for uri in info.run.template.command.uris)
         return [uri for uri in uris if uri.is_stored]
+
+    @property
+    def is_set_aside(self) -> bool:
+        return self.held.startswith(SET_ASIDE)
 
     @property
     def number_failed(self) -> int:
@@ -390,6 +432,7 @@ def numbers_in(bits: int) -> Iterator[int]:
         yield lowest.bit_length() - 1
 
 
+_VERSION_BYTES: Final = 4_096
 _STRING_BYTES: Final = 56
 """Python's overhead for a string, in addition to its characters."""
 
@@ -401,6 +444,11 @@ def size_of(record: JobRecord) -> int:
         + size_of_strings(record.earlier_versions)
         + size_of_strings(record.rejected)
     )
+
+
+def size_of_history(history: Iterable[VersionRecord]) -> int:
+    """Return the estimated memory of these versions in bytes, with an allowance for failures."""
+    return sum(size_of_strings(version.info) + _VERSION_BYTES for version in history)
 
 
 def size_of_info(info: JobInfo) -> int:

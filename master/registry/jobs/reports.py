@@ -8,6 +8,7 @@ from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.end_reasons import describe_attempt, explain_loss
+from trimast.master.registry.jobs.history import note_attempt
 from trimast.master.registry.jobs.lifecycle import (
     NEVER_AGAIN,
     NEVER_STARTED,
@@ -139,9 +140,9 @@ def _finish_attempt(
     finished = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     if instance.outgoing is not None and instance.outgoing.attempt == attempt:
         reason = None if task.kill is None else instance.outgoing.reason
-        state.jobs.attempts.add_earlier(
-            name, describe_attempt(task, update, outcome, reason, at_ms)
-        )
+        record = describe_attempt(task, update, outcome, reason, at_ms)
+        state.jobs.attempts.add_earlier(name, record)
+        state.jobs.put(note_attempt(state, job, instance.outgoing.version, record), at_ms)
         state.jobs.set_instance(name, number, instance.without_outgoing())
         return []
     record = describe_attempt(task, update, outcome, instance.stopping, at_ms)
@@ -173,6 +174,7 @@ def _finish_attempt(
     if is_final and not job.is_updating and instance.outgoing is None:
         step = Result.FAILED
     if outcome not in NEVER_STARTED:
+        job = note_attempt(state, job, instance.version, record)
         state.jobs.attempts.add(name, record)
     elif not instance.is_prefetched:
         state.jobs.attempts.add_earlier(name, record)

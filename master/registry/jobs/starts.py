@@ -7,6 +7,7 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.attempt_numbers import record_attempt
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.dependencies import is_blocked
 from trimast.master.registry.jobs.lifecycle import is_whole_gang
@@ -172,6 +173,7 @@ def start_attempt(
     if instance.version != job.version:  # Earlier failures say nothing about this one.
         instance = replace(instance, failures=0, forgiven=0, avoid=(), proven_index=0)
     attempt = max(instance.attempt + 1, job.first_attempt)
+    record_attempt(state, job, attempt)
     running = replace(
         instance,
         attempt=attempt,
@@ -219,6 +221,9 @@ def open_instances(
         if instance is None:
             if job.again >> number & 1 and number < job.info.count:
                 job = replace(job, again=job.again & ~(1 << number))
+                if job.info.policy.is_service and state.has_rules_of_1_1:
+                    # The instance's own counter was dropped when it closed.
+                    job = job.starting_at(job.highest_attempt + 1)
             elif number == job.first_new < job.info.count:
                 job = replace(job, next=number + 1)
             else:

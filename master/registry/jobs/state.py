@@ -9,7 +9,14 @@ from msgspec.structs import replace
 
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
 from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, AttemptTable
-from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, size_of
+from trimast.master.registry.jobs.records import (
+    Instance,
+    JobRecord,
+    JobState,
+    Survivor,
+    size_of,
+    size_of_history,
+)
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import InstanceId
 
@@ -41,6 +48,8 @@ class JobsState:
         open_of: The number of unfinished jobs of each owner.
         route_claims: The services with each claim of `Routes`, by owner.
         attempts: The finished attempts of the jobs in `records`, and of small ones in `past`.
+        unused_attempts: The next attempt number of recent job names; see `attempt_numbers.py`.
+        survivors_on, survivors_of: The survivors of a restore, by agent and by instance.
     """
 
     records: dict[JobName, JobRecord] = field(default_factory=dict)
@@ -59,6 +68,9 @@ class JobsState:
     open_of: Counter[str] = field(default_factory=Counter)
     route_claims: dict[str, dict[str, dict[JobName, None]]] = field(default_factory=dict)
     attempts: AttemptTable = field(default_factory=AttemptTable)
+    survivors_on: dict[AgentId, tuple[Survivor, ...]] = field(default_factory=dict)
+    survivors_of: dict[JobName, dict[int, dict[Survivor, None]]] = field(default_factory=dict)
+    unused_attempts: dict[JobName, int] = field(default_factory=dict)
 
     def is_producing(self, name: JobName, fence: int) -> bool:
         """Return whether a launch belongs to an unfinished job that is not a service."""
@@ -252,7 +264,7 @@ class JobsState:
                 if not self.route_claims[claim]:
                     del self.route_claims[claim]
         if after is not None:
-            self.sizes[name] = size_of(after)
+            self.sizes[name] = size_of(after) + size_of_history(after.history)
             add(self.bytes_of, after.owner, self.sizes[name])
             if after.ended_at_ms is None:
                 add(self.open_of, after.owner, 1)
@@ -297,6 +309,17 @@ class JobsState:
         if instance is not None and instance.is_prefetched and instance.attempt == attempt:
             self.set_instance(name, number, replace(instance, is_prefetched=False))
 
+    def set_survivors(self, agent_id: AgentId, survivors: tuple[Survivor, ...]) -> None:
+        """Replace the survivors on an agent."""
+        for survivor in dict.fromkeys(self.survivors_on.pop(agent_id, ())):
+            drop_key(self.survivors_of[survivor.job], survivor.number, survivor)
+            if not self.survivors_of[survivor.job]:
+                del self.survivors_of[survivor.job]
+        if survivors:
+            self.survivors_on[agent_id] = survivors
+        for survivor in survivors:
+            add_key(self.survivors_of.setdefault(survivor.job, {}), survivor.number, survivor)
+
     def count_task(self, job: JobName, agent_id: AgentId, by: int) -> None:
         """Count a task of the job as started (1) or finished (-1) on this agent."""
         add_to(self.running, job, agent_id, by)
@@ -309,4 +332,5 @@ def _intern(instance: Instance) -> Instance:
 
 
 def _spec_ids(record: JobRecord) -> tuple[int, ...]:
-    return id(record.info), id(record.good), id(record.rejected), id(record.superseded)
+    history = [id(version.info) for version in record.history]
+    return id(record.info), id(record.good), id(record.rejected), id(record.superseded), *history

@@ -6,12 +6,14 @@ from itertools import islice
 from msgspec.structs import replace
 
 from trimast.master.registry.command import Commit
+from trimast.master.registry.jobs.attempt_numbers import choose_first_attempt
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.dependencies import (
     dependents_of,
     validate_dependencies,
     validate_inputs,
 )
+from trimast.master.registry.jobs.history import note_submission, note_verdict
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from trimast.master.registry.jobs.records import (
@@ -123,7 +125,7 @@ class SubmitJob(JobCommand):
             is_enrolled=commit.is_enrolled,
             request_id=self.request_id,
         )
-        job = job.starting_at(state.restore.first_attempt)
+        job = job.starting_at(choose_first_attempt(state, self.info))
         if state.jobs.running_on(name):
             # An earlier job of this name still has tasks, whose ids must not be reused.
             highest = max(job.highest_attempt, _highest_attempt(state, name))
@@ -257,7 +259,10 @@ def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> None:
             continue
         grant = state.grant_of(job.owner)
         if not (job.is_enrolled and validate_start(job.owner, grant, job)):
-            jobs.put(replace(job, cancelled="", is_cancelled_by_dependency=False), at_ms)
+            revived = replace(job, cancelled="", is_cancelled_by_dependency=False)
+            if job.next and state.has_rules_of_1_1:
+                revived = revived.starting_at(job.highest_attempt + 1)
+            jobs.put(revived, at_ms)
 
 
 def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
@@ -371,6 +376,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
         return refused(RefusalReason.JOB_EXISTS, detail)
     must_move = state.has_rules_of_1_1 and must_move_instances(state, job, info)
     if must_move or not info.runs_like(job.info):
+        job = note_submission(state, job, info)
         version = job.newest_version + 1
         if state.has_rules_of_1_1:
             job = keep_versions_in_use(state.jobs, job, at_ms)
@@ -472,6 +478,7 @@ class FinishUpdate(JobCommand):
             return refused(
                 RefusalReason.NOTHING_TO_DO, f"{self.job} has no rolling update to finish"
             )
+        job = note_verdict(state, job, self.error)
         stopped: list[TaskRecord] = []
         if not self.error:
             numbers = state.jobs.instances.get(self.job, ())

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct, defstruct
 from msgspec.structs import asdict
 
-from trimast.master.registry.jobs.records import JobRecord, StableVersion
+from trimast.master.registry.jobs.records import JobRecord, StableVersion, VersionRecord
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.ids import JobName
 from trimast.model.jobs.additions import list_added_fields
@@ -94,11 +94,16 @@ class _FlatVersion(StableVersion):
     info: FlatJob  # type: ignore[assignment]
 
 
+class _FlatVersionRecord(VersionRecord):
+    info: FlatJob  # type: ignore[assignment]
+
+
 class FlatJobRecord(JobRecord):
     info: FlatJob  # type: ignore[assignment]
     good: _FlatVersion | None = None
     rejected: FlatJob | None = None  # type: ignore[assignment]
     superseded: tuple[_FlatVersion, ...] = ()
+    history: tuple[_FlatVersionRecord, ...] = ()
 
 
 def flatten_submission(command: SubmitJob) -> FlatSubmitJob:
@@ -123,6 +128,7 @@ def flatten_record(job: JobRecord) -> FlatJobRecord:
     values["superseded"] = tuple(
         _FlatVersion(version.number, _flatten_job(version.info)) for version in job.superseded
     )
+    values["history"] = tuple(map(_flatten_version, job.history))
     return FlatJobRecord(**values)
 
 
@@ -137,7 +143,20 @@ def restore_record(job: FlatJobRecord, *, is_evicted: bool) -> JobRecord:
     values["superseded"] = tuple(
         StableVersion(version.number, _restore_job(version.info)) for version in job.superseded
     )
+    values["history"] = tuple(map(_restore_version, job.history))
     return JobRecord(**values)
+
+
+def _flatten_version(version: VersionRecord) -> _FlatVersionRecord:
+    values = asdict(version)
+    values["info"] = _flatten_job(version.info)
+    return _FlatVersionRecord(**values)
+
+
+def _restore_version(version: _FlatVersionRecord) -> VersionRecord:
+    values = asdict(version)
+    values["info"] = _restore_job(version.info)
+    return VersionRecord(**values)
 
 
 def _flatten_job(job: JobInfo) -> FlatJob:

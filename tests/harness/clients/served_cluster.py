@@ -26,6 +26,7 @@ from trimast.master.api.report_routes import ReportRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.sandbox_routes import SandboxRoutes
 from trimast.master.api.task_routes import TaskRoutes
+from trimast.master.api.version_routes import VersionRoutes
 from trimast.master.views.history import ClusterHistory
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -61,6 +62,7 @@ class ServedCluster:
         reports = ReportRoutes(ClusterHistory(), lambda: self.core.now_ms + WALL_OFFSET_MS)
         routes = [
             JobRoutes(edge.waits),
+            VersionRoutes(),
             reports,
             AgentRoutes(),
             TaskRoutes(ClusterHistory()),

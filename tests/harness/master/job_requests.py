@@ -11,6 +11,7 @@ from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.job_routes import JobRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.task_routes import TaskRoutes
+from trimast.master.api.version_routes import VersionRoutes
 from trimast.master.views.history import ClusterHistory
 from trimast.net.http_server import new_application
 
@@ -25,7 +26,8 @@ def served(story: Story) -> Callable[[], None]:
         edge: Any = JobEdge()
         app = new_application()
         Router(edge.leader_check, edge.cluster.registry, edge).mount(
-            app, [JobRoutes(edge.waits), AgentRoutes(), TaskRoutes(ClusterHistory())]
+            app,
+            [JobRoutes(edge.waits), VersionRoutes(), AgentRoutes(), TaskRoutes(ClusterHistory())],
         )
         async with TestClient(TestServer(app)) as client:
 

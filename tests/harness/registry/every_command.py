@@ -55,7 +55,7 @@ from trimast.master.registry.frameworks import (
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
-from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.records import StopReason, Survivor
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import (
     AgentAssignment,
@@ -72,6 +72,7 @@ from trimast.master.registry.jobs.submission import (
     SubmitJob,
 )
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.jobs.survivors import RecordSurvivors
 from trimast.master.registry.logins import CreateLink, ExpireLogins, ExpireSessions, OpenSession
 from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from trimast.master.registry.pool_records import PoolInfo, Stage
@@ -120,7 +121,7 @@ FULL_JOB: Final = job_from_fields(
         "secrets": [{"name": "PASSWORD", "env": "PW", "file": "pw"}],
         "gang": True,
         "update": {"max_parallel": 3, "min_healthy_time": "1m"},
-        "health": {"http": "/", "port": "PORT1"},
+        "health": {"http": "/", "port": "PORT1", "grace": "10s"},
     }
 )
 _SERVICE: Final = job_from_fields(
@@ -256,4 +257,5 @@ EVERY_COMMAND: Final[list[Command]] = [
     FinishRestart(JOB, 7, "why"),
     MarkResultsLost(AGENT, JobName("train"), 7, ((0, 1),)),
     FinishResultAudit(AGENT, 7),
+    RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
 ]

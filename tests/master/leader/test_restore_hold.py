@@ -1,6 +1,7 @@
 """After a restore, nothing is repeated or killed until the hold is released."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import (
@@ -32,9 +33,11 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.master.views.job_rows import explanation
 from trimast.master.views.restore_hold import hold_rows
-from trimast.model.agent import HeldTask
+from trimast.master.views.service_addresses import address_of
+from trimast.model.agent import HeldTask, ServiceTask
 from trimast.model.agent_link import Inventory, KillTask, LinkId
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
 
 BASE_INDEX = 1_000_000
@@ -269,3 +272,27 @@ def test_the_loss_of_an_instance_is_postponed_only_for_a_gang_that_should_run(
     cluster = restore(back_up(lost), lost)
     task = cluster.registry.task_of_instance(name, 0)
     assert must_postpone_loss(cluster.leader.state, task) is is_postponed
+
+
+def test_a_service_keeps_the_address_of_a_newer_task_while_that_is_ready() -> None:
+    lost = JobCluster()
+    info = an_agent(ports=(31_000, 31_009))
+    lost.connect(AGENT, info)
+    lost.submit(name="web", service=True, ports=1)
+    cluster = LedCluster(registry=back_up(lost), index=BASE_INDEX)
+    newer = HeldTask(JOBS, TaskId("web.0.1"), 99)
+    cluster.agent_connects(info=info, holding=[newer])
+    service = ServiceTask(newer.task_id, (31_005,), is_checked=True, is_ready=True)
+    cluster.feed(Inventory(LINK, (newer,), (service,)))
+
+    def has_address() -> bool:
+        address = address_of(cluster.registry, JobName("web"), 0)
+        return address is not None and address.ports == service.ports
+
+    assert has_address()
+    running = a_report(TaskState.RUNNING, 2, fence=99, task_id=newer.task_id, framework_id=JOBS)
+    for is_healthy in (False, True):
+        cluster.report(replace(running, healthy=is_healthy))
+        assert has_address() is is_healthy
+    release(cluster)
+    assert not has_address()

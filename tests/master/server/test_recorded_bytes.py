@@ -31,7 +31,7 @@ from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget
-from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.jobs.records import JobRecord, StopReason, Survivor, VersionRecord
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
@@ -300,6 +300,9 @@ def a_full_registry() -> RegistryState:
     state.index_task(TaskRecord(FRAMEWORK, a_task(TaskId("t9")), 99, 1_099, role="eng/ml"))
     failure = Attempt(70, 1, AGENT, EndReason.EXITED, 2, exit_code=3, message="why")
     failed = JobRecord(replace(jobs[0], name=JobName("past")), 4, 5, failed=1 << 70)
+    failed = replace(failed, history=(VersionRecord(1, jobs[0], 5, failures=(failure,)),))
+    state.jobs.unused_attempts[JobName("past")] = 2
+    state.jobs.set_survivors(AGENT, (Survivor(JobName("web"), 0, 1, AGENT, (31_000,)),))
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
     state.access.revoked_users["carl"] = 7
     state.access.login_expiries[b"key"] = 8

@@ -16,6 +16,7 @@ from trimast.model.status import (
     MasterStatus,
     MemberHealth,
     MissingAgent,
+    advise_on_set_aside,
     failure_tolerance,
     majority_of,
 )
@@ -456,6 +457,8 @@ def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
             f"{len(summary.lost_results)} jobs in total have lost results",
             "trimast jobs --completed --json",
         )
+    for name in jobs.set_aside[:NAMED_MAX]:
+        yield Problem(f"job {name} is set aside after an internal error", advise_on_set_aside(name))
     for job in jobs.failing[:NAMED_MAX]:
         kind = "cron job" if job.kind is FailureKind.CRON else "service"
         yield Problem(

@@ -183,6 +183,8 @@ def _submit(client: JobApi, fields: Mapping[str, Any]) -> Submission:
     if submission["warnings"]:
         lines = "\n  ".join(map(printable, submission["warnings"]))
         click.echo(f"trimast: {name}: {lines}", err=True)
+    for note in submission.get("notes", ()):
+        click.echo(f"trimast: warning: {printable(note)}", err=True)
     _note_numbering(name, fields)
     return submission
 
@@ -217,7 +219,7 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
             overrides["name"] = new_name(command)
     if isinstance(fields.get("cron"), str):
         fields["cron"] = {"schedule": fields["cron"]}
-    if "health" in overrides and isinstance(fields.get("health"), dict):
+    if "http" in overrides.get("health", ()) and isinstance(fields.get("health"), dict):
         fields["health"].pop("command", None)  # A check is either a command or a request.
     for table in _MAPPINGS:
         if isinstance(fields.get(table), dict) and table in overrides:

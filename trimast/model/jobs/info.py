@@ -296,6 +296,17 @@ def ports_of(task: TaskInfo) -> tuple[int, ...]:
     return tuple(_map_ports(task))
 
 
+def ports_of_launch(task: TaskInfo) -> tuple[int, ...]:
+    """Return `ports_of` an instance, given the result of `run_info`."""
+    ports = ports_of(task)
+    if network_of(task) is Network.BRIDGE:
+        return ports
+    # Without a bridge, the mappings are gone, and only the variables have the order.
+    variables = dict(task.command.environment)
+    positions = {variables.get(variable_of(position)): position for position in range(len(ports))}
+    return tuple(sorted(ports, key=lambda port: positions.get(str(port), len(ports))))
+
+
 def _map_ports(task: TaskInfo) -> dict[int, int]:
     """Return the port on which a task listens for each of its agent's ports."""
     if not task.resources.ranges:

@@ -9,7 +9,7 @@ import { durations, failures, sizing } from "./job-report.js";
 import { failedCallsSource, isExplained, logSource, tabOf, tabsOf } from "./job-requests.js";
 import { logViewer } from "./logs.js";
 import { buttons, jobOperations } from "./operations.js";
-import { replicas, rollout, serviceBadge, serviceFigures } from "./service.js";
+import { replicas, rollout, serviceBadge, serviceFigures, serviceInputs, serviceOperations, versions } from "./service.js";
 import { hashOf } from "./state.js";
 import { timeline } from "./timeline.js";
 
@@ -46,7 +46,8 @@ function summary(state, actions, details) {
     // The first line begins with the counts, which are shown already.
     lines.length > 1 && h("ul", { class: "explanation", "aria-label": "why instances wait" }, [...lines.slice(1), lines[0].replace(/^.*?; /, "")].map((line) => h("li", {}, line.trim()))),
     row.results && h("p", { class: "sum" }, "Results are in ", h("code", {}, row.results)),
-    may_control && buttons(state, jobOperations(row), actions)));
+    may_control && serviceInputs(state, actions, row),
+    may_control && buttons(state, [...serviceOperations(state, row), ...jobOperations(row)], actions)));
 }
 
 /** Returns `[name, value, note, tone]` for each figure. A job with calls counts those. */
@@ -92,7 +93,7 @@ function overview(state, actions, details) {
     responses.report?.error && !responses.job.error && panel("Report", { wide: true }, errorMessage(responses.report.error)),
     row.is_service && replicas(state, row),
     row.is_cron && runs(details.schedule, state.now),
-    report && failures(state, actions, row, report),
+    row.is_service ? versions(state) : report && failures(state, actions, row, report),
     calls && panel("Failed calls", { wide: true, aside: "stderr, with the index of the item on each line" }, logViewer(state, actions, calls)),
     panel("Timeline", { wide: true }, loaded(responses.timeline, (data) => timeline(data, route.query, actions.search, options))),
     is_array && durations(row, report),

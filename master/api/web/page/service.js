@@ -1,9 +1,11 @@
-// The parts of a job's page that only services have: health, addresses and rolling updates.
+// The parts of a job's page that only services have: health, addresses, rolling updates and versions.
 
+import { api } from "./api-path.js";
 import { agentName, duration } from "./chart.js";
-import { badge, bar, count, link, loaded, number, pages, panel, table } from "./components.js";
+import { ago, badge, bar, count, link, loaded, number, pages, panel, quoted, table } from "./components.js";
 import { h } from "./dom.js";
 import { instanceLink } from "./job-instances.js";
+import { describeCause } from "./job-report.js";
 
 export function serviceBadge({ healthy, count: total }) {
   return badge(healthy >= total ? "healthy" : healthy > 0 ? "degraded" : "unhealthy");
@@ -43,4 +45,60 @@ export function replicas(state, row) {
     listing.items.some((each) => each.restart_reason) && ["Last restart", (each) => each.restart_reason],
   ], listing.items.filter((each) => each.number < row.count || each.version !== null), { key: (each) => each.number, label: "instances", empty: "The service has no instances." }), pages(state, listing)];
   return panel("Instances", { wide: true }, loaded(state.responses.instances, show));
+}
+
+export function versions({ responses, now }) {
+  const when = (at_ms) => at_ms && h("span", { title: new Date(at_ms).toLocaleString("en-GB") }, ago(at_ms, now));
+  const failure = (attempt) => {
+    const [title, detail] = describeCause(attempt);
+    return h("div", { key: attempt.task_id }, link(title, "attempt", attempt.task_id, { file: "stderr" }), " ", when(attempt.ended_at_ms), " ", detail && h("code", {}, detail));
+  };
+  const show = (history) => table([
+    ["Version", (row) => `version ${row.version}`],
+    ["State", (row) => badge(row.state)],
+    ["Runs", ({ fields }) => h("code", {}, [fields.image, fields.command ?? fields.args].flat().filter(Boolean).join(" ").slice(0, 120))],
+    ["Submitted", (row) => when(row.submitted_at_ms)],
+    ["Rollout ended", (row) => when(row.decided_at_ms)],
+    ["Failures", (row) => number(row.failure_count), true],
+    ["Last failures", (row) => [row.error && h("div", { class: "error" }, row.error), row.failures.map(failure).reverse()]],
+  ], history.versions, { key: (row) => row.version, label: "versions" });
+  return panel("Versions", { wide: true }, loaded(responses.versions, show));
+}
+
+/** Returns the choices for scaling and rolling back, or null if the job allows neither. */
+function choicesOf({ route, responses }, row) {
+  if (!row.is_service || row.ended_at_ms !== null) return null;
+  const history = responses.versions?.data;
+  const earlier = (history?.versions ?? []).filter(({ state }) => state === "replaced").map(({ version }) => version);
+  const version = earlier.find((known) => known === Number(route.query.version)) ?? history?.rollback_target ?? earlier[0];
+  return { earlier, version, size: route.query.count ?? "" };
+}
+
+export function serviceInputs(state, actions, row) {
+  const choices = choicesOf(state, row);
+  if (!choices) return null;
+  const choose = (name) => ({ input: (event) => actions.search({ [name]: event.target.value }) });
+  return h("div", { class: "operations", key: "choices" },
+    h("label", {}, "New count ", h("input", { inputmode: "numeric", size: 5, placeholder: row.count, value: choices.size, on: choose("count") })),
+    choices.earlier.length > 1 && h("label", {}, "Earlier version ",
+      h("select", { value: String(choices.version), on: choose("version") }, choices.earlier.map((version) => h("option", { key: version }, version)))));
+}
+
+export function serviceOperations(state, row) {
+  const choices = choicesOf(state, row);
+  if (!choices) return [];
+  const { version } = choices;
+  const size = /^\d+$/.test(choices.size) ? Number(choices.size) : row.count;
+  return [
+    size !== row.count && {
+      title: `Scale to ${size}`, danger: size < row.count, command: `trimast job scale ${quoted(row.name)} ${size}`,
+      effect: `The service changes from ${number(row.count)} to ${count(size, "instance")}.`,
+      request: { path: api`/v1/jobs/${row.name}/scale`, body: { count: size } },
+    },
+    version && {
+      title: `Roll back to version ${version}`, danger: true, command: `trimast job rollback ${quoted(row.name)} --to ${version}`,
+      effect: `Version ${version} is submitted again, and replaces the instances a few at a time.`,
+      request: { path: api`/v1/jobs/${row.name}/rollback`, body: { version } },
+    },
+  ];
 }

@@ -68,7 +68,7 @@ def test_a_job_that_has_succeeded_can_be_forgotten_before_others_start() -> None
     cluster.submit(name="first", command=["false"])
     cluster.elect("m2")
     cluster.connect("a1")
-    cluster.end("first.0.0", state=TaskState.FAILED)
+    cluster.end("first.0.1", state=TaskState.FAILED)
     cluster.wait(2_000)
     assert cluster.state("report") is JobState.WAITING
     cluster.end("long.0.0", wait_ms=2_000)

@@ -30,7 +30,7 @@ def test_the_new_job_starts() -> None:
     cluster = with_a_task_of_an_earlier_job()
     cluster.submit(command=["new"])
     assert cluster.started[-1].task.command.value == "new"
-    assert cluster.all_running == ["job.0.0", "job.0.1"]
+    assert cluster.all_running == ["job.0.0", "job.0.2"]
 
 
 @pytest.mark.parametrize("state", [TaskState.FINISHED, TaskState.FAILED])

@@ -1,0 +1,85 @@
+"""Keeps the recent versions of a service, for users to compare and to roll back to.
+
+No rollout depends on the history. An entry is stored only once something happens to its version,
+so services of release 1.0 need no conversion.
+"""
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame
+from trimast.master.registry.jobs.records import JobRecord, VersionRecord, size_of_history
+from trimast.master.registry.state import RegistryState
+from trimast.model.jobs.info import JobInfo
+
+VERSIONS_MAX: Final = 10
+HISTORY_BYTES_MAX: Final = 1024 * 1024
+"""Large definitions shorten the history, so that it does not use up its owner's budget."""
+FAILURES_KEPT: Final = 3
+
+
+def history_of(job: JobRecord) -> tuple[VersionRecord, ...]:
+    """Return the known versions, oldest first. They include the current and the last good one."""
+    versions = {version.number: version for version in job.history}
+    implied = [(job.version, job.info, not job.is_updating)]
+    if job.good is not None:
+        implied.append((job.good.number, job.good.info, True))
+    for number, info, is_proven in implied:
+        submitted_at_ms = job.submitted_at_ms if number == 1 else None
+        versions.setdefault(number, VersionRecord(number, info, submitted_at_ms, is_proven))
+    return tuple(versions[number] for number in sorted(versions))
+
+
+def find_version(job: JobRecord, number: int) -> VersionRecord | None:
+    return next((version for version in history_of(job) if version.number == number), None)
+
+
+def find_rollback_target(job: JobRecord) -> int | None:
+    """Return the newest proven version before the current one, or None."""
+    proven = (version.number for version in history_of(job) if version.is_proven)
+    return max((number for number in proven if number < job.version), default=None)
+
+
+def note_submission(state: RegistryState, job: JobRecord, info: JobInfo) -> JobRecord:
+    """Return the job with an entry for its next version. Call this before the version changes."""
+    if not state.has_rules_of_1_1:
+        return job
+    job = _change(job, job.version, info=job.info, replaced_at_ms=state.at_ms)
+    history = [*job.history, VersionRecord(job.newest_version + 1, info, state.at_ms)]
+    # A series of bad versions must not displace the last good one.
+    last_good = max((version.number for version in history if version.is_proven), default=None)
+    for version in job.history:
+        is_full = len(history) > VERSIONS_MAX or size_of_history(history) > HISTORY_BYTES_MAX
+        if not is_full:
+            break
+        if version.number != last_good:
+            history.remove(version)
+    return replace(job, history=tuple(history))
+
+
+def note_verdict(state: RegistryState, job: JobRecord, error: str) -> JobRecord:
+    """Return the job with the outcome of its rollout. Call this before it rolls back."""
+    if not state.has_rules_of_1_1:
+        return job
+    version = find_version(job, job.version)
+    if not error and version is not None and version.is_proven:
+        return job  # The job has returned to this version.
+    return _change(job, job.version, is_proven=not error, decided_at_ms=state.at_ms, error=error)
+
+
+def note_attempt(state: RegistryState, job: JobRecord, number: int, attempt: Attempt) -> JobRecord:
+    """Return the job with a finished attempt of version `number`, if the task itself has failed."""
+    if not (job.info.policy.is_service and state.has_rules_of_1_1):
+        return job
+    version = find_version(job, number)
+    if version is None or attempt.is_success or BLAME[attempt.reason] is not Blame.TASK:
+        return job
+    failures = (*version.failures, attempt)[-FAILURES_KEPT:]
+    return _change(job, number, failure_count=version.failure_count + 1, failures=failures)
+
+
+def _change(job: JobRecord, number: int, **changes: Any) -> JobRecord:
+    versions = {version.number: version for version in history_of(job)}
+    versions[number] = replace(versions[number], **changes)
+    return replace(job, history=tuple(versions.values()))

@@ -1,0 +1,29 @@
+"""The history of a service is bounded, and each version has its own failures."""
+
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.service import Service
+from tests.harness.leader.service_addresses import WEB
+from trimast.master.registry.jobs.history import VERSIONS_MAX, find_rollback_target
+from trimast.master.registry.jobs.records import size_of
+
+
+def test_each_version_has_its_own_failures() -> None:
+    cluster = Service()
+    cluster.connect("a1", an_agent())
+    for program in ("v1", "bad", "v3"):
+        cluster.deploy(program, count=1, update={"min_healthy_time": "1s"})
+        cluster.settle(8_000, fails="bad")
+    job = cluster.job(WEB)
+    assert [bool(version.failures) for version in job.history] == [False, True, False]
+    assert [version.is_proven for version in job.history] == [True, False, True]
+    assert find_rollback_target(job) == 1
+
+
+def test_the_history_is_bounded_and_keeps_the_last_good_version() -> None:
+    cluster = Service()
+    for number in range(2 * VERSIONS_MAX):
+        cluster.deploy(f"v{number}", count=0)
+    job = cluster.job(WEB)
+    assert len(job.history) == VERSIONS_MAX
+    assert find_rollback_target(job) == 1
+    assert cluster.registry.jobs.sizes[WEB] > size_of(job)
