@@ -10,7 +10,13 @@ from urllib.parse import unquote
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from trimast.master.content.store import ContentStore, NoSpace, files_of, find_references
+from trimast.master.content.store import (
+    ALL_BYTES_MAX,
+    ContentStore,
+    NoSpace,
+    files_of,
+    find_references,
+)
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import SubmitJob
@@ -122,7 +128,17 @@ class ContentReplicator:
         for name in missing:
             await self._copy(name, references.jobs[name])
         if collect and self._is_scanned:
-            await self._store.collect(needed)
+            await self._store.collect(needed.keys() | references.earlier)
+            await self._copy_earlier(references.earlier)
+
+    async def _copy_earlier(self, names: set[str]) -> None:
+        """Copy the files of earlier versions, while there is room and nothing more urgent."""
+        for name in names:
+            if self._missing or self._store.held_bytes > ALL_BYTES_MAX // 2:
+                return
+            if not self._store.has(name):
+                with suppress(ContentMissing, ContentUnavailable, NoSpace):
+                    await self._fetch(name)
 
     async def _catch_up(self) -> None:
         """Wait until this master knows every job that was submitted before it met a leader."""
@@ -131,7 +147,7 @@ class ContentReplicator:
             target = target or self._status().leader_commit_index
             await asyncio.sleep(POLL_S)
 
-    async def _copy(self, name: str, job: JobName) -> None:
+    async def _fetch(self, name: str) -> None:
         directory = self._directory
         others = {
             str(master_id): open_channel(master.grpc, directory.identity)
@@ -143,6 +159,13 @@ class ContentReplicator:
         try:
             if await self._store.put(copy_content(others, name), uploader=uploader) != sha256:
                 raise ContentUnavailable("the copy of another master is corrupt")
+        finally:
+            for channel in others.values():
+                await channel.close()
+
+    async def _copy(self, name: str, job: JobName) -> None:
+        try:
+            await self._fetch(name)
         except ContentMissing:
             # Waiting cannot help, and must not keep all masters from being ready.
             log.error("content_lost", job=job, remedy="submit the job again")
@@ -156,7 +179,4 @@ class ContentReplicator:
                 log.warning("content_copy_failed", job=job, error=reason)
             self._missing[name] = reason
             return
-        finally:
-            for channel in others.values():
-                await channel.close()
         del self._missing[name]

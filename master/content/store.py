@@ -78,11 +78,14 @@ class ContentReferences:
         owners: The owners of the unfinished jobs that need each file.
         jobs: One of the unfinished jobs that need each file.
         submitted_ms: The submission time of the latest job with each file, finished or not.
+        earlier: The files in the histories of unfinished services. They are charged to nobody and
+            evicted last, so that a history never keeps its service from being updated.
     """
 
     owners: dict[str, set[str]] = field(default_factory=dict)
     jobs: dict[str, JobName] = field(default_factory=dict)
     submitted_ms: dict[str, int] = field(default_factory=dict)
+    earlier: set[str] = field(default_factory=set)
 
 
 async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
@@ -94,6 +97,8 @@ async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReference
             if job.ended_at_ms is None:
                 references.owners.setdefault(name, set()).add(job.owner)
                 references.jobs[name] = job.info.name
+        if job.history and job.ended_at_ms is None:
+            references.earlier.update(uri.content_name for uri in job.earlier_uris)
         if number % JOBS_PER_BATCH == 0:
             await asyncio.sleep(0)
     return references
@@ -385,7 +390,8 @@ class ContentStore:
         if excess > 0:
             # Make room for the rest of the file too, so that not every chunk triggers a scan.
             excess += CONTENT_BYTES_MAX - size - more
-            removed_bytes = await self._writers.run(self._remove, sorted(unused), excess)
+            unused.sort(key=lambda file: (file[1] in references.earlier, file))
+            removed_bytes = await self._writers.run(self._remove, unused, excess)
             self.held_bytes -= removed_bytes
             await self._measure_free_space()
 

@@ -97,6 +97,8 @@ def bind_stored_files(state: RegistryState, info: JobInfo, uploader: str) -> Job
 def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str | None:
     """Return an error if a job would get a file that another user has uploaded, or None."""
     kept = {uri.content_name for uri in _stored_uris_of(state, info.name)}
+    if job := state.jobs.records.get(info.name):
+        kept.update(uri.content_name for uri in job.earlier_uris)
     for uri in info.run.template.command.uris:
         if uri.is_stored and uri.uploader not in ("", user) and uri.content_name not in kept:
             return f"uris: {user} may not use files of {uri.uploader}; send your own with --file"

@@ -74,7 +74,13 @@ def test_responses_have_the_described_form(ask: Ask) -> None:
         ask("GET", f"/v1/prometheus/targets?role={role}", "/v1/prometheus/targets")
     submitted = ask("POST", "/v1/jobs", body=JOB)
     assert submitted.pop("index") > 0
-    assert submitted == {"name": "described", "version": 1, "is_changed": True, "warnings": []}
+    assert submitted == {
+        "name": "described",
+        "version": 1,
+        "is_changed": True,
+        "warnings": [],
+        "notes": [],
+    }
     job = "/v1/jobs/{name}"
     ask("POST", "/v1/jobs/described/hold", f"{job}/hold", {"reason": "x"})
     assert len(ask("GET", "/v1/jobs?completed=true", "/v1/jobs")["items"]) >= 1

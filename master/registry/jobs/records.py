@@ -349,9 +349,14 @@ class JobRecord(Value):
     @property
     def stored_uris(self) -> list[Uri]:
         """The files on the masters that the job may need, also for a rollback or a retry."""
-        infos = (*self.versions, *(version.info for version in self.history))
-        uris = (uri for info in infos for uri in info.run.template.command.uris)
+        uris = (uri for info in self.versions for uri in info.run.template.command.uris)
         return [uri for uri in uris if uri.is_stored]
+
+    @property
+    def earlier_uris(self) -> list[Uri]:
+        """The stored files of the history, which the masters keep while they have room."""
+        commands = (version.info.run.template.command for version in self.history)
+        return [uri for command in commands for uri in command.uris if uri.is_stored]
 
     @property
     def is_set_aside(self) -> bool:

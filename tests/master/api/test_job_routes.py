@@ -25,7 +25,13 @@ async def counts(send: Send) -> tuple[Any, ...]:
 async def test_a_job_can_be_submitted_shown_held_and_cancelled(edge: JobEdge, send: Send) -> None:
     submitted = await send("POST /v1/jobs", {**JOB, "cpus": 1})
     assert submitted.pop("index") > 0
-    assert submitted == {"name": "job", "version": 1, "is_changed": True, "warnings": []}
+    assert submitted == {
+        "name": "job",
+        "version": 1,
+        "is_changed": True,
+        "warnings": [],
+        "notes": [],
+    }
     shown = await send("GET /v1/jobs/last")
     assert [each["task_id"] for each in shown["instances"]] == ["job.0.0", "job.1.0"]
     assert await send("GET /v1/jobs/last?brief=true") == {**shown, "instances": []}

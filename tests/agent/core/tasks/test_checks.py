@@ -33,7 +33,7 @@ from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
-from trimast.model.ids import TaskKey
+from trimast.model.ids import JOBS, TaskKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
@@ -278,3 +278,16 @@ def test_a_time_limit_is_not_blamed_for_an_earlier_kill() -> None:
     said(agent, ev.KillTasks((KillTask(*KEY, 60_000),)))
     feed(agent, ev.DeadlinePassed(), ev.ProcessExited(KEY, FENCE, 3, None), now_ms=2_000)
     assert last_report(agent).message == "Command exited with status 3"
+
+
+def test_an_instance_that_was_never_healthy_is_told_how_to_get_more_time() -> None:
+    key = TaskKey(JOBS, KEY.task_id)
+    agent = welcomed_agent()
+    said(agent, ev.RunTasks((RunTask(JOBS, healthy_task(), FENCE, "user"),)))
+    on_disk(agent)
+    agent.handle(replace(started(), key=key), 0)
+    on_disk(agent)
+    tries(agent, 4_000)
+    result = CheckResult(ProbeKind.HTTP)
+    agent.handle(ProbeCompleted(key, FENCE, ProbePurpose.HEALTH, 1, result, False, "why"), 4_000)
+    assert "--health-grace" in agent.state.tasks[key].stream.statuses[-1].message
