@@ -6,6 +6,7 @@ import math
 import os
 import re
 import signal
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -17,7 +18,15 @@ from playwright.sync_api import Page, Route, expect
 from tests.bench.scale.masters import Masters, start_masters
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.programs.browser import a_page, needs_browser, open_view
-from trimast.jobs import Job, submit
+from trimast.framework import (
+    Offer,
+    Scheduler,
+    SchedulerDriver,
+    StatusUpdate,
+    TaskState,
+    command_task,
+)
+from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down
@@ -108,12 +117,16 @@ def test_the_files_of_a_finished_job_are_found_on_its_page(shared_cluster: Clust
 
 @pytest.mark.long
 def test_each_run_of_a_task_has_its_own_page(shared_cluster: ClusterFile) -> None:
-    masters = tuple(shared_cluster.master_addresses)
-    for word in ("first", "second"):
-        submit(["echo", word], name="again", masters=masters).wait()
-        Job("again", tuple(masters)).forget()
+    scheduler = Repeater()
+    masters = ",".join(shared_cluster.master_addresses)
+
+    async def run() -> None:
+        await SchedulerDriver(scheduler, "repeater", masters).run()
+
+    asyncio.run(asyncio.wait_for(run(), 60))
+    view = f"task/again?framework={scheduler.framework_id}"
     with a_page(shared_cluster.masters[0].http) as page:
-        page.goto(f"http://{shared_cluster.masters[0].http}/#/task/again.0.0?framework=jobs")
+        page.goto(f"http://{shared_cluster.masters[0].http}/#/{view}")
         page.locator("pre", has_text="second").wait_for()
         page.get_by_text(", the newest. Others with this id: ").wait_for()
         page.locator(".sum").get_by_role("link").click()
@@ -256,3 +269,30 @@ def test_an_election_does_not_look_like_good_news(start_cluster: StartCluster) -
         open_view(page, "Events")
         badge = page.locator(".event.heading .badge", has_text="leading").first
         assert badge.get_attribute("class") == "badge busy"
+
+
+class Repeater(Scheduler):
+    """Runs two tasks with the same id, one after the other."""
+
+    def __init__(self) -> None:
+        self.framework_id = ""
+        self._words = ["first", "second"]
+        self._is_launched = False
+
+    def offers(self, driver: SchedulerDriver, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            self.framework_id = offer.framework_id
+            if self._is_launched or not self._words:
+                driver.decline(offer)
+                continue
+            task = command_task("again", ["echo", self._words[0]], cpus=0.1, mem_mib=32)
+            driver.launch(offer, [task])
+            self._is_launched = True
+
+    def status_update(self, driver: SchedulerDriver, update: StatusUpdate) -> None:
+        if update.state.is_terminal:
+            self._is_launched = False
+        if update.state is TaskState.FINISHED:
+            del self._words[0]
+        if not self._words:
+            driver.stop()

@@ -423,6 +423,7 @@ class JobSummary(TypedDict):
     longest_waiting: WaitingJob | None
     failing_counts: dict[str, int]
     failing: list[FailingJob]
+    set_aside: NotRequired[list[str]]
 
 # trimast.master.api.access_routes.KnownName
 class KnownName(TypedDict):
@@ -668,6 +669,12 @@ class Secret(TypedDict):
 class SecretChange(TypedDict):
     jobs: list[str]
 
+# trimast.master.api.version_routes.ServiceVersions
+class ServiceVersions(TypedDict):
+    name: str
+    versions: list[VersionRow]
+    rollback_target: int | None
+
 # trimast.master.views.job_report.Sizing
 class Sizing(TypedDict):
     cpus: float
@@ -692,6 +699,7 @@ class Submission(TypedDict):
     version: int
     is_changed: bool
     warnings: list[str]
+    notes: NotRequired[list[str]]
 
 # trimast.master.api.status_routes.TargetGroup
 class TargetGroup(TypedDict):
@@ -774,6 +782,18 @@ class UsageRow(TypedDict):
     cpu_hours: float
     mem_gib_hours: float
     gpu_hours: float
+
+# trimast.master.api.version_routes.VersionRow
+class VersionRow(TypedDict):
+    version: int
+    state: str
+    submitted_at_ms: int | None
+    decided_at_ms: int | None
+    replaced_at_ms: int | None
+    error: str
+    failure_count: int
+    failures: list[AttemptRow]
+    fields: dict[str, Any]
 
 # trimast.master.views.details.VolumeRow
 class VolumeRow(TypedDict):

@@ -273,6 +273,14 @@ JOB_OPTIONS: Final = (
         metavar="PATH",
     ),
     JobOption(
+        "--health-grace",
+        "grace",
+        "Time that an instance has to pass its first health check. Until then, failures are "
+        "ignored.  [default: 5m]",
+        parent="health",
+        metavar="DURATION",
+    ),
+    JobOption(
         "--priority",
         "priority",
         "Jobs with a higher priority are scheduled first within their role.  [default: 0]",

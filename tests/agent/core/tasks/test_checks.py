@@ -285,7 +285,7 @@ def test_an_instance_that_was_never_healthy_is_told_how_to_get_more_time() -> No
     agent = welcomed_agent()
     said(agent, ev.RunTasks((RunTask(JOBS, healthy_task(), FENCE, "user"),)))
     on_disk(agent)
-    agent.handle(replace(started(), key=key), 0)
+    agent.handle(started(key), 0)
     on_disk(agent)
     tries(agent, 4_000)
     result = CheckResult(ProbeKind.HTTP)
