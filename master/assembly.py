@@ -36,6 +36,7 @@ from trimast.master.api.session_routes import SessionRoutes
 from trimast.master.api.status_routes import StatusRoutes
 from trimast.master.api.task_routes import TaskRoutes
 from trimast.master.api.version_routes import VersionRoutes
+from trimast.master.api.volume_routes import VolumeRoutes
 from trimast.master.api.web.routes import WebUi, is_from_web_ui
 from trimast.master.api.web.watch import WatchApi
 from trimast.master.api.web.watch_hub import WatchHub
@@ -509,6 +510,7 @@ def _mount_api(
         LogRoutes(sandboxes),
         RoleRoutes(),
         SecretRoutes(leader.cipher),
+        VolumeRoutes(),
         SessionRoutes(leader_check),
         PoolRoutes(config.default_store, access.identity is None or replica.has_token_key),
         TaskRoutes(registry_log.history),

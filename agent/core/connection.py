@@ -31,6 +31,7 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
 
 def describe_agent(state: AgentState) -> agent_link.Hello:
     """Return the part of a hello that rarely changes, which followers keep for a failover."""
+    volumes = dict.fromkeys(state.rules.job_volumes, True) | state.job_volumes
     return agent_link.Hello(
         link_id=agent_link.LinkId(0),
         agent_id=state.agent_id,
@@ -40,6 +41,8 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         is_short_of_space=bool(state.launch_obstacle),
         can_bridge=state.rules.can_bridge,
         volume_roots=state.rules.volume_roots,
+        keeps_job_volumes=state.rules.keeps_job_volumes,
+        job_volumes=tuple(volume_id for volume_id, exists in volumes.items() if exists),
         broken_gpus=state.broken_gpus,
         stall=state.stall,
         incarnation=state.incarnation,

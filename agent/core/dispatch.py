@@ -111,6 +111,7 @@ from trimast.model.agent_link import (
     Welcome,
 )
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
+from trimast.model.jobs.volumes import VOLUME_ROLE
 
 
 def executor_at(
@@ -311,7 +312,10 @@ def on_stall_changed(state: AgentState, event: ev.StallChanged) -> list[AgentEff
     ]
 
 
-def on_keep_volumes(order: KeepVolumes) -> list[AgentEffect]:
+def on_keep_volumes(state: AgentState, order: KeepVolumes) -> list[AgentEffect]:
+    for record in order.volumes:
+        if record.volume.role == VOLUME_ROLE:
+            state.job_volumes[record.volume.persistence_id] = not record.is_doomed
     return [ReconcileVolumes(order.volumes)]
 
 
@@ -395,7 +399,7 @@ def _execute(
         case ExecutorMessage() | ShutDownExecutor() | KeepVolumes() if not is_registered:
             return [RefuseOrder(OrderRefusal.NOT_WELCOMED, event.epoch)]
         case KeepVolumes() as order:
-            return on_keep_volumes(order)
+            return on_keep_volumes(state, order)
         case AccessRules() as order:
             return [fx.SaveAccessRules(order)]
         case agent_link.FrameworkChanged() as order:

@@ -59,6 +59,7 @@ class StartProcess(Value):
         outputs: The patterns of the job's `outputs`.
         owner: The user who started the job or framework, whose results the task may fetch.
         inputs: The results of other jobs to download first.
+        volume_directories: Where the volumes of `options.mounts` are. The runtime fills it in.
     """
 
     agent_id: AgentId
@@ -75,6 +76,7 @@ class StartProcess(Value):
     inputs: tuple[JobInput, ...] = ()
     secrets: tuple[TaskSecret, ...] = ()
     options: ProcessOptions = DEFAULT_OPTIONS
+    volume_directories: tuple[str, ...] = ()
 
 
 class FindProcess(Value):

@@ -54,6 +54,9 @@ class AgentRules(Value):
     """True if the machine has GPUs, even if they belong to other agents."""
     can_bridge: bool = False
     volume_roots: tuple[str, ...] = ()
+    keeps_job_volumes: bool = False
+    job_volumes: tuple[str, ...] = ()
+    """The ids of the named volumes that were on the disk when the agent started."""
 
 
 @dataclass(slots=True)
@@ -144,6 +147,7 @@ class AgentState:
     Attributes:
         described: The recorded resources and attributes.
         epoch_seen, epoch_written: The highest epoch received, and the highest epoch on disk.
+        job_volumes: Whether each named volume exists, if that has changed since the start.
         held_orders: Orders whose epoch is not on disk yet.
         held_exits: Exits whose cause is not known yet; see `agent/core/exit_hold.py`.
         tasks: Live tasks, and finished tasks with unacknowledged reports, oldest first.
@@ -181,6 +185,7 @@ class AgentState:
     disk_shortage: str = ""
     stall: str = ""
     broken_gpus: tuple[BrokenGpu, ...] = ()
+    job_volumes: dict[str, bool] = field(default_factory=dict)
     gpu_topology: dict[str, tuple[str, ...]] = field(default_factory=dict)
     endpoint: str = ""
     address: str = ""

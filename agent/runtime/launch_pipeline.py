@@ -115,7 +115,7 @@ class LaunchPreparerPool:
         task = start_critical_task(self._prepare(user, batch))
         self._in_progress.add(task)
         task.add_done_callback(self._in_progress.discard)
-        if any(volumes_in(order.task.resources) for order in batch):
+        if any(order.options.mounts or volumes_in(order.task.resources) for order in batch):
             self._with_volumes.add(task)
             task.add_done_callback(self._with_volumes.discard)
 

@@ -189,7 +189,7 @@ class LaunchPreparer:
         shared: Path | None = None
         if order.group is not None:
             shared = self._share(order, order.group, sandbox, user)
-        self._link_volumes(order, sandbox, user)
+        order = self._link_volumes(order, sandbox, user)
         program, arguments = program_and_arguments(order.task.command)
         paths = (order.options.output, order.options.error, order.options.workdir or "")
         strings = (program, *arguments, *variables, *variables.values(), *paths)
@@ -272,15 +272,19 @@ class LaunchPreparer:
             capabilities=self._isolation.capabilities,
         )
 
-    def _link_volumes(self, order: StartProcess, sandbox: Path, user: User | None) -> None:
-        """Symlink the task's volumes into its sandbox, and give it write access."""
+    def _link_volumes(self, order: StartProcess, sandbox: Path, user: User | None) -> StartProcess:
+        """Give the task its volumes, and return the order with their directories."""
         wanted = volumes_in(order.task.resources)
-        if not wanted:
-            return
+        mounts = order.options.mounts
+        if not wanted and not mounts:
+            return order
         if self._volumes is None:
             raise CannotStart("this agent keeps no persistent volumes")
         owner = (os.geteuid(), os.getegid()) if user is None else (user.uid, user.gid)
         self._volumes.link(sandbox, wanted, owner)
+        linked_in = None if has_image(order.task) else sandbox
+        directories = [self._volumes.attach(mount, owner, linked_in) for mount in mounts]
+        return replace(order, volume_directories=tuple(map(str, directories)))
 
     def _share(
         self, order: StartProcess, group: ExecutorId, sandbox: Path, user: User | None

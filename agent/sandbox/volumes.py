@@ -4,6 +4,9 @@ Their directories are `volumes/roles/<role>/<persistence id>` in the work direct
 with spaces for the slashes of a role. For each, a file below `made/` records the fence of the
 volume that exists there. Destroyed volumes are moved to `trash/` first, and unexpected files to
 `aside/`.
+
+The task of a job gets only the directory `data` inside its volume. Whatever owner and mode an image
+gives that, the directory around it keeps other users out.
 """
 
 import asyncio
@@ -24,6 +27,8 @@ from trimast.agent.sandbox.collector.trash import remove_trees
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE
 from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
+from trimast.model.jobs.process_options import VolumeMount
+from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
 from trimast.model.resource_kind import VolumeName
 from trimast.process.durable_files import replace_file, sync_directory
 from trimast.process.fair_threads import FairThreads
@@ -35,6 +40,7 @@ log = structlog.get_logger()
 Owner = tuple[int, int]
 """A uid and a gid."""
 _Change = Future[tuple[HeldVolume, ...]]
+DATA: Final = "data"
 _NEW: Final = ".new"
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
@@ -114,6 +120,34 @@ class Volumes:
             self._link_all(sandbox, wanted, owner)
         self._hand_over_all(wanted, owner)
 
+    def attach(self, mount: VolumeMount, owner: Owner, sandbox: Path | None) -> Path:
+        """Give a user a named volume, in a worker thread, and return the parent of its `DATA`.
+
+        Args:
+            sandbox: Where to link it, or None for a container, whose files keep their owners.
+
+        Raises:
+            VolumeMissing, OSError: It does not exist, or cannot be used.
+        """
+        parsed = parse_volume_id(mount.volume_id)
+        if parsed is None:
+            raise VolumeMissing(f"its volume at {mount.path} has been deleted")
+        key, _ = parsed
+        if change := self._last_changes.get((VOLUME_ROLE, mount.volume_id)):
+            change.result()
+        volume_path = self._path("roles", VOLUME_ROLE, mount.volume_id)
+        marker = self._path("made", VOLUME_ROLE, mount.volume_id)
+        if not (marker.is_file() and os.path.lexists(volume_path / DATA)):
+            raise VolumeMissing(
+                f"its volume {key.name} is missing from {self._root}; bring it back, or give up its"
+                f" data: trimast volume delete {key.name} --instance {key.number}"
+            )
+        _hand_over_data(volume_path, owner)
+        self._hand_over(volume_path, owner, keeps_files=sandbox is None)
+        if sandbox is not None:
+            _create_link(sandbox, mount.path, volume_path / DATA, owner)
+        return volume_path
+
     def link_soon(self, sandbox: Path, order: LinkVolumes, user: str) -> None:
         """Link volumes into the sandbox of a user's executor, which may then write to them."""
         with working_for(user):
@@ -174,10 +208,10 @@ class Volumes:
         for role, volume in wanted:
             self._hand_over(self._path("roles", role, volume.persistence_id), owner)
 
-    def _hand_over(self, volume_path: Path, owner: Owner) -> None:
+    def _hand_over(self, volume_path: Path, owner: Owner, *, keeps_files: bool = False) -> None:
         """Give a user the volume, and the files that they have written with an earlier uid."""
         is_new_owner = volume_path.stat().st_uid != owner[0]
-        if is_new_owner and (former_uids := self._find_former_uids(owner[0])):
+        if is_new_owner and not keeps_files and (former_uids := self._find_former_uids(owner[0])):
             change_owners(volume_path, former_uids, owner)
         # This comes last, so that an interrupted change is repeated.
         os.chown(volume_path, *owner, follow_symlinks=False)
@@ -205,6 +239,9 @@ class Volumes:
     def _make(self, volume: HeldVolume, volume_path: Path, marker: Path) -> None:
         self._make_directories(volume_path.parent)
         volume_path.mkdir(PRIVATE, exist_ok=True)
+        if volume.role == VOLUME_ROLE:
+            (volume_path / DATA).mkdir(exist_ok=True)
+            sync_directory(volume_path / DATA)
         sync_directory(volume_path)
         sync_directory(volume_path.parent)
         self._make_directories(marker.parent)
@@ -238,8 +275,33 @@ class Volumes:
         return self._root / where / role.replace("/", " ") / persistence_id
 
 
+def list_job_volumes(root: Path) -> tuple[str, ...]:
+    """Return the ids of the named volumes below the volumes' directory."""
+    return tuple(sorted(marker.name for marker in (root / "made" / VOLUME_ROLE).glob("*")))
+
+
+def _hand_over_data(volume_path: Path, owner: Owner) -> None:
+    """Let `DATA` follow its volume to a new owner, unless an image has given it to its own user."""
+    former_uid = volume_path.stat().st_uid
+    if former_uid == owner[0]:
+        return
+    parent = open_directory(volume_path)
+    try:
+        data = open_beneath(parent, DATA, _DIRECTORY)
+    finally:
+        os.close(parent)
+    try:
+        if os.fstat(data).st_uid == former_uid:
+            os.fchown(data, *owner)
+            os.fsync(data)
+    finally:
+        os.close(data)
+
+
 def _share_of(volume: HeldVolume) -> str:
     """Return the top-level role, because a user may be free to invent roles below it."""
+    if volume.role == VOLUME_ROLE and (parsed := parse_volume_id(volume.persistence_id)):
+        return parsed[0].owner
     return volume.role.partition("/")[0]
 
 

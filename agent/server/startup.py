@@ -18,10 +18,11 @@ from trimast.agent.core.state import AgentRules, AgentState, Stamps
 from trimast.agent.core.users import EVERY_USER, TaskUsers
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.runtime.bridge import validate_bridge_support
+from trimast.agent.sandbox.volumes import list_job_volumes
 from trimast.agent.server import machine
 from trimast.agent.server.incarnation import begin_incarnation
 from trimast.agent.server.journal import read_journal
-from trimast.agent.server.work_dir import WorkDir
+from trimast.agent.server.work_dir import VOLUMES, WorkDir
 from trimast.model.addresses import host_in, is_loopback
 from trimast.model.agent import AgentInfo
 from trimast.model.attributes import attributes_from_text
@@ -104,6 +105,8 @@ def rules_of(config: AgentConfig) -> AgentRules:
         has_gpus=bool(gpus or detect_gpus()),
         can_bridge=not validate_bridge_support(),
         volume_roots=tuple(map(os.path.normpath, config.volume_host_roots)),
+        keeps_job_volumes=True,
+        job_volumes=list_job_volumes(config.work_dir / VOLUMES),
     )
 
 

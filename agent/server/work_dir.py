@@ -9,6 +9,7 @@ from trimast.agent.launcher.journal import NAME as LAUNCHER_JOURNAL
 from trimast.agent.launcher.journal_format import HEADER_BYTES, JournalVersionError, check_version
 from trimast.process.durable_files import sync_directory
 
+VOLUMES: Final = "volumes"
 _JOURNAL: Final = "meta/journal"
 _LAUNCHER: Final = "launcher"
 
@@ -50,7 +51,7 @@ class WorkDir:
 
     @property
     def volumes(self) -> Path:
-        return self.path / "volumes"
+        return self.path / VOLUMES
 
     def close(self) -> None:
         """Release the lock."""

@@ -489,6 +489,10 @@ class JobRoutes:
         index = parse_number(job, number)
         instance = call.registry.jobs.instance(name, index)
         is_running = instance is not None and instance.is_running and not instance.stopping
+        if is_running and job.info.run.claims:
+            raise ApiError(
+                409, f"{name}.{index} stays on the agent with its data; see: trimast volume list"
+            )
         if is_running and not can_move(call.leader.state, job, index):
             raise ApiError(
                 409,

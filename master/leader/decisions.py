@@ -6,6 +6,7 @@ Only here do agents and frameworks learn of a command: nothing is announced befo
 from trimast.master.leader.agents.absences import on_absences_decided
 from trimast.master.leader.agents.access_rules import on_access_decided
 from trimast.master.leader.agents.drain import follow_drain, on_drain_decided
+from trimast.master.leader.agents.job_volumes import on_volumes_changed, on_volumes_claimed
 from trimast.master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
 from trimast.master.leader.agents.registration import on_agent_admitted, on_agent_trusted
 from trimast.master.leader.agents.reports import (
@@ -31,7 +32,7 @@ from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.reports import on_instance_reports_decided
 from trimast.master.leader.jobs.rolling_updates import on_job_changed, on_rollout_finished
 from trimast.master.leader.jobs.starts import on_instances_started
-from trimast.master.leader.jobs.stops import on_instances_stopped, on_job_action_decided
+from trimast.master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
 from trimast.master.leader.operator_commands import on_operators_conversion_decided
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import note_use, on_machine_moved, on_machines_requested
@@ -64,6 +65,7 @@ from trimast.master.registry.jobs.submission import (
     SubmitJob,
 )
 from trimast.master.registry.jobs.surges import SurgeInstances
+from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pools import MoveMachine, RequestMachines, SetPool
 from trimast.master.registry.records import TaskRecord
@@ -94,6 +96,7 @@ _RETRIED = (
     StopInstances,
     RemoveAgent,
     MarkResultsLost,
+    AdoptVolumes,
 )
 
 
@@ -194,7 +197,8 @@ def on_command_decided(
         case SubmitJob() | ScaleJob() as command:
             return _respond_to_operator(event) + on_job_changed(state, command, event, now_ms)
         case StartInstances() as command:
-            effects = on_instances_started(state, command, event, now_ms)
+            effects = on_volumes_claimed(state, _tasks_of(outcome))
+            effects += on_instances_started(state, command, event, now_ms)
             for start in command.starts:
                 note_use(state, start.agent_id)
             return effects + prefetch_behind(state, _tasks_of(outcome), now_ms)
@@ -213,6 +217,12 @@ def on_command_decided(
         case RecordProgress() as command:
             update_jobs(state, (command.job,), now_ms)
             return []
+        case DeleteVolume() | AdoptVolumes() as command:
+            stopped = _tasks_of(outcome)
+            effects = kill_tasks(state.agents, stopped)
+            effects += on_volumes_changed(state, command.agent_id, now_ms)
+            update_jobs(state, [task.instance_id.job for task in stopped], now_ms)
+            return _respond_to_operator(event) + effects
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)
         case ReleaseHold() as command:

@@ -14,6 +14,7 @@ from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.presence import LinkStage
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.volumes import volumes_to_reconcile
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import Participant
 from trimast.master.registry.reservations import ConvertResources, validate_volumes
@@ -72,7 +73,9 @@ def on_operators_conversion_decided(
     is_registered = link is not None and link.stage is not LinkStage.ADMITTING
     if link is not None and is_registered and concerns_agent and not is_refused:
         # An agent that is still registering receives its volumes afterwards.
-        effects.append(SendOrder(link.link_id, KeepVolumes(state.registry.volumes[agent_id])))
+        effects.append(
+            SendOrder(link.link_id, KeepVolumes(volumes_to_reconcile(state.registry, agent_id)))
+        )
     return [*effects, RespondToOperator(event.correlation_id, event.outcome, event.index)]
 
 

@@ -53,6 +53,7 @@ class AgentLink:
         is_new: Whether it has just been assigned its id.
         can_bridge: Whether tasks without an image can have their own IP address there.
         volume_roots: The directories that images may mount there.
+        keeps_job_volumes, job_volumes: See `Hello`.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
         unknown_services: The tasks of services among `unknown_tasks`.
@@ -80,6 +81,8 @@ class AgentLink:
     is_new: bool = False
     can_bridge: bool = False
     volume_roots: tuple[str, ...] = ()
+    keeps_job_volumes: bool = False
+    job_volumes: tuple[str, ...] = ()
     broken_gpus: tuple[BrokenGpu, ...] = ()
     samples: dict[TaskId, TaskSample] = field(default_factory=dict)
     unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)
@@ -108,6 +111,8 @@ class AgentLink:
             is_new=not hello.agent_id,
             can_bridge=hello.can_bridge,
             volume_roots=hello.volume_roots,
+            keeps_job_volumes=hello.keeps_job_volumes,
+            job_volumes=hello.job_volumes,
             broken_gpus=hello.broken_gpus,
             incarnation=replace(hello.incarnation, ancestors=()),
             is_stopping=hello.is_stopping,

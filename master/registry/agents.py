@@ -290,6 +290,12 @@ class RemoveAgent(Command):
         if agent.state is AgentState.ACTIVE:
             detail = f"{agent_id} is not unreachable yet: stop it first, and wait until it is"
             return refused(RefusalReason.INVALID, detail)
+        if state.job_volumes_on(agent_id):
+            detail = (
+                f"{agent_id} has volumes of jobs; if their data is lost, first give it up: "
+                f"trimast volume delete --agent {agent_id}"
+            )
+            return refused(RefusalReason.INVALID, detail)
         if state.number_holding_on(agent_id):
             if not agent.is_removed:
                 state.agents[agent_id] = replace(agent, is_removed=True, changed_at_ms=commit.at_ms)

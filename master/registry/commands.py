@@ -28,6 +28,7 @@ from trimast.master.registry.jobs import (
     submission,
     surges,
     survivors,
+    volume_commands,
 )
 
 _SUBJECTS: Final = (
@@ -36,6 +37,7 @@ _SUBJECTS: Final = (
     lost_results,
     progress,
     survivors,
+    volume_commands,
 )
 
 

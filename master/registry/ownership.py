@@ -15,6 +15,7 @@ from trimast.master.registry.jobs.command import validate_start
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.volume_commands import DeleteVolume
 from trimast.master.registry.secrets import DeleteSecret, SetSecret, validate_secret_access
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import RequestKill
@@ -32,6 +33,7 @@ OWNED_COMMANDS: Final = (
     RemoveFramework,
     SetSecret,
     DeleteSecret,
+    DeleteVolume,
 )
 """The commands with which users change work that has an owner."""
 _STARTING: Final = {JobAction.RELEASE, JobAction.RETRY, JobAction.RESTART}
@@ -67,6 +69,8 @@ def validate_access(
         case RemoveFramework():
             owner = owner_of_framework(state, command.framework_id)
             return validate_permission(user, grant, Verb.CONTROL, owner)
+        case DeleteVolume():
+            return validate_permission(user, grant, Verb.CONTROL, command.key.owner)
         case SetSecret() | DeleteSecret():
             error = validate_permission(user, grant, Verb.RUN)
             return error or validate_secret_access(state, user, command.key)

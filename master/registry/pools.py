@@ -161,6 +161,8 @@ class MoveMachine(Command):
             return nothing(f"{name} is not {self.before}")
         if self.if_idle and (agent is None or agent.drain is None or is_in_use(state, name)):
             return nothing(f"{name} is not idle")
+        if stage is Stage.RELEASING and state.job_volumes_on(name):
+            return nothing(f"{name} has volumes of jobs")
         if self.is_failure:
             _record_failure(state, machine, self.reason, commit.at_ms)
         if stage is Stage.FORGOTTEN:

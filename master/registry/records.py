@@ -5,11 +5,19 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from trimast.master.registry.agent_lifecycle import LIFECYCLE, AgentPhase, PhaseRules
-from trimast.model.agent import NO_INCARNATION, AgentInfo, AgentTraits, BrokenGpu, Incarnation
+from trimast.model.agent import (
+    NO_INCARNATION,
+    AgentInfo,
+    AgentTraits,
+    BrokenGpu,
+    HeldVolume,
+    Incarnation,
+)
 from trimast.model.attributes import Attribute
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.operation import Operation
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities
 from trimast.model.status_update import GPUS_LABEL, StatusUpdate
@@ -431,6 +439,28 @@ class RestoreRecord(Value):
     def protects(self, task: TaskRecord) -> bool:
         """Return whether the hold keeps the masters from stopping this task on their own."""
         return self.is_held and task.fence <= self.base_index
+
+
+class JobVolume(Value):
+    """A persistent volume that belongs to a user, and that instances of jobs claim by its name.
+
+    Attributes:
+        held: Its name on the agent, and in `RegistryState.volumes`.
+        role: The role toward whose quota it counts: that of its last task.
+        path: Where its last task has mounted it; see `VolumeClaim`.
+        last_user, last_fence: The last task that has got it, which holds it until it terminates.
+        has_data: Whether a task has run with it. From then on, its agent must not create it.
+    """
+
+    key: VolumeKey
+    agent_id: AgentId
+    held: HeldVolume
+    role: str = DEFAULT_ROLE
+    size_mib: int = 0
+    path: str = ""
+    last_user: InstanceId | None = None
+    last_fence: int = 0
+    has_data: bool = False
 
 
 class SecretKey(Value):

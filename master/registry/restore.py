@@ -31,6 +31,8 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
         epoch=max(kept.epoch + 1, now_ms // EPOCH_MS),
         leader_id=None,
         survivors=[],
+        # A task may have written to a volume since, so none may be created again.
+        job_volumes=[replace(volume, has_data=True) for volume in kept.job_volumes],
         tasks=[_restore_task(task) for task in kept.tasks],
         jobs=[(job.starting_at(first_attempt), instances) for job, instances in kept.jobs],
         restore=replace(kept.restore, first_attempt=first_attempt),

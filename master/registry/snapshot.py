@@ -10,6 +10,7 @@ from trimast.master.registry.records import (
     AgentRecord,
     BackupRecord,
     FrameworkRecord,
+    JobVolume,
     MachineRecord,
     OperationRecord,
     RestoreRecord,
@@ -52,6 +53,7 @@ class RegistrySnapshot:
     attempts: list[JobAttempts] = field(default_factory=list)
     unused_attempts: list[tuple[JobName, int]] = field(default_factory=list)
     survivors: list[tuple[AgentId, tuple[Survivor, ...]]] = field(default_factory=list)
+    job_volumes: list[JobVolume] = field(default_factory=list)
     secrets: list[SecretRecord] = field(default_factory=list)
     pools: list[PoolRecord] = field(default_factory=list)
     pool_machines: list[PoolMachine] = field(default_factory=list)
@@ -86,6 +88,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
         unused_attempts=list(state.jobs.unused_attempts.items()),
         survivors=list(state.jobs.survivors_on.items()),
+        job_volumes=list(state.job_volumes.values()),
         secrets=list(state.secrets.values()),
         pools=list(state.pools.values()),
         pool_machines=list(state.pool_machines.values()),

@@ -25,6 +25,7 @@ from trimast.master.registry.records import (
     AgentState,
     BackupRecord,
     FrameworkRecord,
+    JobVolume,
     MachineId,
     MachineRecord,
     OperationRecord,
@@ -48,6 +49,7 @@ from trimast.model.access import GlobGrant, Grant
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
@@ -68,6 +70,8 @@ class RegistryState:
             and sets, such as ports, are left out because they cannot be summed across agents.
         reserved: The reserved resources of each agent, including volumes.
         volumes: The volumes that each agent must keep or destroy, oldest first.
+        job_volumes: Those of them that jobs can claim.
+        volume_mib: The total size of the volumes of jobs, by role.
         operations: Completed but unacknowledged operations, by framework, oldest first.
         tasks_of_executor: The running tasks of each executor.
         roles: The roles that operators have configured. All others have the defaults.
@@ -96,6 +100,9 @@ class RegistryState:
     held: dict[FrameworkId, dict[str, Resources]] = field(default_factory=dict)
     reserved: dict[AgentId, Resources] = field(default_factory=dict)
     volumes: dict[AgentId, tuple[VolumeRecord, ...]] = field(default_factory=dict)
+    job_volumes: dict[VolumeKey, JobVolume] = field(default_factory=dict)
+    volume_mib: Counter[str] = field(default_factory=Counter)
+    _volume_keys_on: dict[AgentId, dict[VolumeKey, None]] = field(default_factory=dict)
     operations: dict[FrameworkId, dict[OperationId, OperationRecord]] = field(default_factory=dict)
     tasks_of_executor: dict[AgentExecutorKey, dict[TaskKey, None]] = field(default_factory=dict)
     roles: dict[str, RoleRecord] = field(default_factory=dict)
@@ -144,6 +151,9 @@ class RegistryState:
     def frameworks_with_tasks(self) -> list[FrameworkId]:
         """Return the frameworks that have tasks, including removed frameworks."""
         return list(self._keys_of_framework)
+
+    def job_volumes_on(self, agent_id: AgentId) -> list[JobVolume]:
+        return [self.job_volumes[key] for key in self._volume_keys_on.get(agent_id, ())]
 
     def used_on(self, agent_id: AgentId) -> Resources:
         return self.used.get(agent_id, NOTHING)
@@ -293,6 +303,25 @@ class RegistryState:
         return tuple(self.operations.get(framework_id, ()))
 
     # Changes
+
+    def put_job_volume(self, volume: JobVolume) -> None:
+        """Add or change a volume. Its agent never changes."""
+        before = self.job_volumes.get(volume.key)
+        if before is None:
+            add_key(self._volume_keys_on, volume.agent_id, volume.key)
+        else:
+            self._count_volume(before, -1)
+        self.job_volumes[volume.key] = volume
+        self._count_volume(volume, 1)
+
+    def drop_job_volume(self, volume: JobVolume) -> None:
+        del self.job_volumes[volume.key]
+        drop_key(self._volume_keys_on, volume.agent_id, volume.key)
+        self._count_volume(volume, -1)
+
+    def _count_volume(self, volume: JobVolume, by: int) -> None:
+        if volume.size_mib:
+            add(self.volume_mib, volume.role, by * volume.size_mib)
 
     def add_operation(self, record: OperationRecord) -> None:
         operation_id = record.operation.operation_id

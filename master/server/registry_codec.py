@@ -25,6 +25,7 @@ from trimast.master.registry.records import (
     AgentRecord,
     BackupRecord,
     FrameworkRecord,
+    JobVolume,
     MachineRecord,
     OperationRecord,
     RestoreRecord,
@@ -155,6 +156,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "used": list[tuple[AgentId, Resources]],
     "reserved": list[tuple[AgentId, Resources]],
     "volumes": list[tuple[AgentId, tuple[VolumeRecord, ...]]],
+    "job_volumes": list[JobVolume],
     "roles": list[RoleRecord],
     "machines": list[MachineRecord],
     "secrets": list[SecretRecord],
@@ -225,6 +227,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "used": snapshot.used,
         "reserved": snapshot.reserved,
         "volumes": snapshot.volumes,
+        "job_volumes": snapshot.job_volumes,
         "roles": snapshot.roles,
         "machines": snapshot.machines,
         "secrets": snapshot.secrets,
@@ -333,6 +336,8 @@ class SnapshotDecoder:
             case "reserved" | "volumes":
                 agent_id, value = record
                 getattr(state, section)[agent_id] = value
+            case "job_volumes":
+                state.put_job_volume(record)
             case "roles":
                 state.roles[record.name] = record
             case "machines":

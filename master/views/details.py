@@ -131,6 +131,8 @@ def volume_rows(registry: RegistryState, agent_id: AgentId) -> list[VolumeRow]:
         for text, milli in registry.reserved.get(agent_id, NOTHING).scalars
         if (kind := kind_of(text)).volume is not None
     }
+    for volume in registry.job_volumes_on(agent_id):
+        sizes[volume.held.role, volume.held.persistence_id] = volume.size_mib * 1000
     return [
         VolumeRow(
             id=record.volume.persistence_id,

@@ -35,11 +35,6 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
     command_fields: dict[str, Any] = {}
     if may_read_output:
         command_fields = _describe_command(info)
-    volumes: list[str] = []
-    if image:
-        for volume in image.volumes:
-            suffix = ":ro" if volume.read_only else ""
-            volumes.append(f"{volume.host_path}:{volume.container_path}{suffix}")
     dependencies: list[str] = []
     for dependency in info.policy.after:
         suffix = ":any" if dependency.may_fail else ""
@@ -61,7 +56,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
             f"{mapping.host_port or ''}:{mapping.container_port}".lstrip(":")
             for mapping in mappings
         ],
-        "volumes": volumes,
+        "volumes": _describe_volumes(info),
         "count": info.count,
         "calls": info.run.calls,
         "max_parallel": info.policy.max_parallel < info.count and info.policy.max_parallel,
@@ -102,6 +97,26 @@ def _describe_update_limits(policy: JobPolicy) -> dict[str, Any]:
         described["progress_deadline"] = "never"
     elif policy.progress_deadline_ms:
         described["progress_deadline"] = duration_text(policy.progress_deadline_ms)
+    return described
+
+
+def _describe_volumes(info: JobInfo) -> list[str]:
+    claims = info.run.claims
+    described = [f"{claim.name}:{claim.path}:{claim.size_mib}M" for claim in claims if claim.path]
+    container = info.run.template.container
+    if container is None or container.image is None:
+        return described
+    is_shared = info.policy.is_service and all(claim.path for claim in claims)
+    for volume in container.image.volumes:
+        text = f"{volume.host_path}:{volume.container_path}"
+        is_on_host = text.startswith("/")
+        if not is_on_host:
+            text = f"./{text}"
+        if volume.read_only:
+            text += ":ro"
+        elif is_on_host and is_shared:
+            text += ":shared"
+        described.append(text)
     return described
 
 

@@ -54,6 +54,7 @@ from trimast.master.views.pools import can_pools_run, explain_pools
 from trimast.master.views.resource_holders import holder_of
 from trimast.master.views.rollouts import Rollout, describe_rollout
 from trimast.master.views.service_addresses import InstanceAddress, address_of, serving_task
+from trimast.master.views.volumes import explain_volumes
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, ports_of, task_id_of
 from trimast.model.resources import milli_text
@@ -456,6 +457,7 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
         lines = list(explain_cron_job(job, job.schedule, next_run_ms))
     else:
         lines = list(_explain_versions(state, job))
+        lines[1:1] = [f"  {line}" for line in explain_volumes(state, job)]
     if surging := len(jobs.surging.get(name, ())):
         lines.append(
             f"  {surging} of the old instances keep running until their replacements are up"

@@ -73,6 +73,11 @@ def role_rows(registry: RegistryState, leader: LeaderState | None) -> list[RoleR
         for row in rows.path(role):
             row.reserved += reserved
             row.idle += idle
+    for role, size_mib in registry.volume_mib.items():
+        disk = Resources.of({"disk": size_mib * 1000})
+        for row in rows.path(role):
+            row.reserved += disk
+            row.idle += disk
     for role, number in _waiting_jobs(registry.jobs).items():
         for row in rows.path(role):
             row.waiting_jobs += number

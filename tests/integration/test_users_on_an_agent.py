@@ -113,11 +113,28 @@ def test_a_private_image_is_only_for_users_who_can_pull_it(
 
 def test_a_volume_that_becomes_a_link_is_not_mounted(agent: SharedAgent) -> None:
     agent.run(USER_A, "victim", "mkdir out; echo marker > out/file")
-    sandbox = begin_slow_job(agent, "swap", "cat /a/file", image=REAL_IMAGE, volumes=["a:/a"])
-    swap = f"rmdir {sandbox}/a && ln -s {agent.sandbox_of('victim')}/out {sandbox}/a"
+    sandbox = begin_slow_job(agent, "swap", "cat /a/file", image=REAL_IMAGE, volumes=["./a:/a"])
+    swap = f"ln -s {agent.sandbox_of('victim')}/out {sandbox}/a"
     assert agent.run(USER_B, "swapper", swap) == ""
     agent.web.release()
-    assert "its volume a cannot be mounted: it is behind a symlink" in agent.wait(USER_B, "swap")
+    assert "passes through a link" in agent.wait(USER_B, "swap")
+
+
+def test_a_named_volume_outlives_its_job_and_is_closed_to_others(agent: SharedAgent) -> None:
+    volumes = ["notes:data:10M"]
+    write = "echo marker > data/file; chmod 777 data/; realpath data"
+    path = agent.run(USER_A, "note-writer", write, volumes=volumes)
+    assert agent.run(USER_A, "note-reader", "cat data/file", volumes=volumes) == "marker"
+    assert agent.run(USER_B, "same-name", "ls data/", volumes=volumes) == ""
+    assert "Permission denied" in agent.run(USER_B, "by-path", f"cat {path}/file")
+    shutil.rmtree(path)
+    assert "trimast volume delete" in agent.run(USER_A, "note-lost", "true", volumes=volumes)
+
+
+def test_an_image_keeps_its_named_volume(agent: SharedAgent) -> None:
+    fields = {"image": REAL_IMAGE, "volumes": ["rows:/var/lib/rows:10M"]}
+    assert agent.run(USER_A, "row-writer", "echo marker > /var/lib/rows/file", **fields) == ""
+    assert agent.run(USER_A, "row-reader", "cat /var/lib/rows/file", **fields) == "marker"
 
 
 def test_a_volume_needs_the_permissions_of_its_user(agent: SharedAgent) -> None:

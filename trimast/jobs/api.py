@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from trimast.jobs.description import check_description
@@ -65,6 +65,8 @@ class JobApi:
             uri = self.api.upload(bundle_of_job(fields))
             packed = {"value": uri, "output_file": "files.tar.gz", "cache": True}
             body["uris"] = [*(fields.get("uris") or ()), packed]
+            if volumes := fields.get("volumes"):
+                body["volumes"] = [_mark_if_sent(volume, fields["files"]) for volume in volumes]
         name = fields.get("name", "")
         request_id = os.urandom(12).hex()
 
@@ -315,3 +317,13 @@ def _path(name: str, number: int | None = None) -> str:
     if number is None:
         return job_path
     return f"{job_path}/instances/{number}"
+
+
+def _mark_if_sent(volume: str, files: Iterable[object]) -> str:
+    """Prefix a volume with ./ if it names a file that is sent, and so cannot be a named volume."""
+    source = volume.partition(":")[0]
+    for file in files:
+        path = os.path.normpath(str(file))
+        if source == os.path.basename(path) and os.path.isfile(path):
+            return f"./{volume}"
+    return volume

@@ -258,6 +258,8 @@ class Hello(Value):
         volume_roots: The directories that images may mount.
         stall: See `Stall`.
         is_stopping: See `StopAnnounced`.
+        keeps_job_volumes: Whether it can give jobs named volumes.
+        job_volumes: The persistence ids of those that it has, which a restored registry may lack.
     """
 
     link_id: LinkId
@@ -273,6 +275,8 @@ class Hello(Value):
     stall: str = ""
     incarnation: Incarnation = NO_INCARNATION
     is_stopping: bool = False
+    keeps_job_volumes: bool = False
+    job_volumes: tuple[str, ...] = ()
 
 
 class StopAnnounced(Value):

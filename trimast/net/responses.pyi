@@ -425,6 +425,19 @@ class JobSummary(TypedDict):
     failing: list[FailingJob]
     set_aside: NotRequired[list[str]]
 
+# trimast.master.views.volumes.JobVolumeRow
+class JobVolumeRow(TypedDict):
+    name: str
+    instance: int
+    user: str
+    agent_id: str
+    is_reachable: bool
+    role: str
+    size_mib: int
+    job: str
+    task_id: str
+    fence: int
+
 # trimast.master.api.access_routes.KnownName
 class KnownName(TypedDict):
     kind: str

@@ -121,12 +121,23 @@ def _validate_start(state: AgentState, run: RunTask, shortage: str) -> _Rejectio
         return TaskState.ERROR, StatusReason.TASK_INVALID, f"refused: {run.decode_error}"
     if not shortage and state.launch_obstacle:
         shortage = f"The agent accepts no new tasks: {state.launch_obstacle}"
+    if writer := _find_other_writer(state, run):
+        shortage = f"{writer.key.task_id} still uses its volume"
     if shortage:
         return TaskState.DROPPED, StatusReason.CONTAINER_LAUNCH_FAILED, shortage
     rejection = state.rules.task_users.validate_task(run)
     if rejection:
         return (TaskState.ERROR, StatusReason.TASK_UNAUTHORIZED, rejection)
     return None
+
+
+def _find_other_writer(state: AgentState, run: RunTask) -> Task | None:
+    """Return a live task with one of the same volumes. Restored masters may not know of it."""
+    wanted = {mount.volume_id for mount in run.options.mounts}
+    if not wanted:
+        return None
+    others = (task for task in state.tasks.values() if task.is_live and task.key != run.key)
+    return next((task for task in others if wanted.intersection(task.metadata.volume_ids)), None)
 
 
 def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
@@ -250,6 +261,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         counts_calls=options.counts_calls,
         is_service=options.is_service,
         service_ports=ports_of_launch(info) if options.is_service else (),
+        volume_ids=tuple(mount.volume_id for mount in options.mounts),
         merges_stderr=has_terminal or options.merges_stderr,
     )
     executor = info.executor

@@ -190,6 +190,7 @@ class TaskMetadata(Value):
         merges_stderr: True if a terminal or an output file makes its stderr a part of its stdout.
         incarnation: The id of the agent's incarnation that has accepted the task.
         service_ports: The ports of the agent at which the task of a service is reached.
+        volume_ids: Its named volumes, which no other task gets while it is live.
     """
 
     boot_id: str = ""
@@ -211,6 +212,7 @@ class TaskMetadata(Value):
     merges_stderr: bool = False
     incarnation: str = ""
     service_ports: tuple[int, ...] = ()
+    volume_ids: tuple[str, ...] = ()
 
 
 NO_METADATA: Final = TaskMetadata()

@@ -3,7 +3,6 @@
 import os
 import resource
 from collections.abc import Iterable, Iterator
-from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -16,8 +15,7 @@ from trimast.agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
 from trimast.agent.runtime.podman.mounts import ContainerVolumes, VolumeSource
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.agent.runtime.uids import IMAGE_UIDS
-from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
-from trimast.agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.volumes import DATA
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
 from trimast.model.ids import LaunchId
@@ -239,6 +237,8 @@ def _mounts(
         source = str(volumes.path_of(index))
         target = os.path.join(SANDBOX, volume.container_path)
         yield _mount(source, target, read_only=volume.read_only)
+    for index, mount in enumerate(order.options.mounts, len(image.volumes)):
+        yield _mount(str(volumes.path_of(index)), os.path.join(SANDBOX, mount.path))
 
 
 def _mount(source: str, target: str, *, read_only: bool = False) -> str:
@@ -254,7 +254,7 @@ def _mount(source: str, target: str, *, read_only: bool = False) -> str:
 def locate_volumes(
     order: StartProcess, container: str, sandbox: Path, rules: PodmanRules
 ) -> ContainerVolumes:
-    """Return a task's volumes, and create those in its sandbox. Raises CannotStart, OSError."""
+    """Return a task's volumes, the named ones last. Raises CannotStart, OSError."""
     assert order.task.container is not None
     assert order.task.container.image is not None
     user = user_of(order)
@@ -263,7 +263,8 @@ def locate_volumes(
         if volume.host_path.startswith("/"):
             sources.append(_locate_on_host(volume, rules))
         else:
-            sources.append(_create_in_sandbox(volume, sandbox, user))
+            sources.append(VolumeSource(str(sandbox), volume.host_path, is_in_sandbox=True))
+    sources += [VolumeSource(directory, DATA) for directory in order.volume_directories]
     if user is None:
         return ContainerVolumes(container, tuple(sources))
     return ContainerVolumes(
@@ -272,16 +273,6 @@ def locate_volumes(
         user=(user.uid, user.gid, user.groups),
         has_user_namespace=user.uid in rules.image_uids,
     )
-
-
-def _create_in_sandbox(volume: Volume, sandbox: Path, user: User | None) -> VolumeSource:
-    owner = None if user is None else (user.uid, user.gid)
-    try:
-        with closing(SandboxTree(sandbox, owner)) as tree:
-            tree.directory(volume.host_path)
-    except FetchFailed as error:
-        raise CannotStart(f"its volume {error}") from None
-    return VolumeSource(str(sandbox), volume.host_path)
 
 
 def _locate_on_host(volume: Volume, rules: PodmanRules) -> VolumeSource:

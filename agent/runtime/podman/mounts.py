@@ -8,12 +8,14 @@ The mounts are outside the work directory, so that deleting that directory delet
 import errno
 import os
 import stat
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
 from trimast.agent.launcher.messages import User
 from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.model.value import Value
 from trimast.process.system_calls import bind_descriptor, detach_mount
 from trimast.process.user_paths import open_below_root
@@ -25,12 +27,14 @@ class VolumeSource(Value):
     """What a container mounts.
 
     Attributes:
-        root: The task's sandbox, or one of the agent's `volume_host_roots`.
+        root: The task's sandbox, a named volume, or one of the agent's `volume_host_roots`.
         below: The untrusted path below `root`.
+        is_in_sandbox: It becomes a directory, unless a download has created it.
     """
 
     root: str
     below: str
+    is_in_sandbox: bool = False
 
 
 class ContainerVolumes(Value):
@@ -55,6 +59,7 @@ class ContainerVolumes(Value):
 
 def pin_volumes(volumes: ContainerVolumes) -> None:
     """Bind each volume to its path. This blocks. Raises CannotStart, OSError."""
+    create_in_sandbox(volumes)
     if os.geteuid() != 0:
         return
     _MOUNTS.mkdir(0o711, exist_ok=True)
@@ -65,6 +70,22 @@ def pin_volumes(volumes: ContainerVolumes) -> None:
         directory.chmod(0o710)
     for index, source in enumerate(volumes.sources):
         _pin(source, volumes.path_of(index), volumes.user)
+
+
+def create_in_sandbox(volumes: ContainerVolumes) -> None:
+    """Create the sources that are missing after the downloads. Raises CannotStart, OSError."""
+    owner = None if volumes.user is None else volumes.user[:2]
+    for source in volumes.sources:
+        if not source.is_in_sandbox:
+            continue
+        with suppress(OSError):
+            os.close(open_below_root(source.root, source.below, os.O_PATH, user=volumes.user))
+            continue
+        try:
+            with closing(SandboxTree(Path(source.root), owner)) as tree:
+                tree.directory(source.below)
+        except FetchFailed as error:
+            raise CannotStart(f"its volume {error}") from None
 
 
 def unpin_volumes(container: str) -> None:

@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from trimast.master.leader.agents.access_rules import send_access_rules
 from trimast.master.leader.agents.drain import resend_kills
+from trimast.master.leader.agents.job_volumes import adopt_volumes, send_volumes
 from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.agents.stalls import follow_stall
@@ -24,7 +25,6 @@ from trimast.model.agent_link import (
     AgentRejected,
     Hello,
     Inventory,
-    KeepVolumes,
     KillTask,
     LinkId,
     RunTask,
@@ -214,10 +214,8 @@ def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffe
         )
     ]
     effects += send_access_rules(state, link.link_id)
-    volumes = state.registry.volumes.get(link.agent_id)
-    if volumes is not None:
-        # Sent before any task that may use them.
-        effects.append(SendOrder(link.link_id, KeepVolumes(volumes)))
+    effects += send_volumes(state, link.agent_id)  # Sent before any task that may use them.
+    effects += adopt_volumes(state, link, now_ms)
     effects += [SendOrder(link.link_id, order) for order in held_orders]
     if differs:
         return effects  # `on_inventory_received` activates the agent.

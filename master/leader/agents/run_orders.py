@@ -10,6 +10,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.jobs.dependencies import locate_input
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.master.registry.retention import truncate_framework_info
 from trimast.master.registry.secrets import find_secret, validate_use
@@ -27,6 +28,7 @@ from trimast.model.jobs.info import (
     run_info,
     task_id_of,
 )
+from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.task import TaskInfo, has_image
 
@@ -107,7 +109,7 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
         results=_plan_results(job, version, number, instance_id.attempt),
         inputs=tuple(_locate_input(state, job, name) for name in job.info.policy.input_from),
         secrets=_select_secrets(state.registry, job, version, task.info),
-        options=options_of(version, number, task_info, peers),
+        options=_with_volumes(state.registry, task, options_of(version, number, task_info, peers)),
     )
 
 
@@ -122,6 +124,19 @@ def _version_of(registry: RegistryState, job: JobRecord, task: TaskRecord) -> Jo
     if job.rejected is not None and version == job.newest_version:
         return job.rejected
     return job.at_version(version).info
+
+
+def _with_volumes(
+    registry: RegistryState, task: TaskRecord, options: ProcessOptions
+) -> ProcessOptions:
+    """Name the volumes that the task has claimed. The agent refuses a mount that has none."""
+    if not registry.job_volumes:
+        return options
+    mounts = {mount.path: mount for mount in options.mounts}
+    for volume in volumes_of_task(registry, task):
+        if volume.path:
+            mounts[volume.path] = VolumeMount(volume.path, volume.held.persistence_id)
+    return replace(options, mounts=tuple(mounts.values()))
 
 
 def _select_secrets(

@@ -5,6 +5,7 @@ recover.
 """
 
 from trimast.master.leader.interfaces import AgentResources
+from trimast.master.leader.jobs.pinning import keep_room_on
 from trimast.master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import kind_of
@@ -26,6 +27,8 @@ def usable_free(state: AgentResources, agent_id: AgentId) -> Resources:
 def offerable(state: LeaderState, agent_id: AgentId) -> Resources:
     """Return the usable free resources that are not reserved for a job."""
     free = usable_free(state, agent_id)
+    if agent_id in state.registry.volumes:
+        free -= free.common(keep_room_on(state, agent_id))
     reservations = state.jobs.reservations
     if agent_id not in reservations.by_agent:
         return free

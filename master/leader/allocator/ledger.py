@@ -1,7 +1,7 @@
 """Accounts for each agent's resources (free, offered, promised or used), and signs offer ids."""
 
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final
@@ -11,7 +11,7 @@ from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.jobs.info import JOBS
-from trimast.model.resource_kind import is_plain, reserved_amounts
+from trimast.model.resource_kind import Kind, is_plain, reserved_amounts
 from trimast.model.resources import NOTHING, Resources, total_of
 
 PASSED_MAX: Final = 1_000
@@ -109,7 +109,7 @@ class OfferLedger:
         held: The scalar resources offered to, promised to and used by each framework, by role. This
             is the basis of fair sharing. Ranges and sets, such as ports, are per agent and left
                 out.
-        idle: The free scalar resources that are reserved for each role.
+        idle: The free scalar resources that are reserved for each role, and its jobs' volumes.
         resized: The agents whose total or reachability has changed since the scheduler last looked.
     """
 
@@ -118,6 +118,7 @@ class OfferLedger:
     held: dict[FrameworkId, dict[str, Resources]] = field(default_factory=dict)
     idle: dict[str, Resources] = field(default_factory=dict)
     resized: dict[AgentId, None] = field(default_factory=dict)
+    _volumes: Resources = NOTHING
     _freed: dict[AgentId, None] = field(default_factory=dict)
     _changed_holders: dict[Participant, None] = field(default_factory=dict)
     _changed_idle: dict[str, None] = field(default_factory=dict)
@@ -133,6 +134,13 @@ class OfferLedger:
     def resume(self, holder: Participant, held: Resources) -> None:
         """Count the resources of tasks that an earlier leader launched."""
         self._hold(holder, held)
+
+    def set_volume_sizes(self, mib_by_role: Mapping[str, int]) -> None:
+        """Count the volumes of jobs toward quotas, like disk that is reserved for their roles."""
+        sizes = {Kind("disk", role).text: mib * 1000 for role, mib in mib_by_role.items()}
+        volumes = Resources.of(sizes)
+        self._update_idle(self._volumes, volumes)
+        self._volumes = volumes
 
     def set_total(self, agent_id: AgentId, total: Resources) -> None:
         """Set the total resources of an agent, which must have no outstanding offers."""

@@ -30,6 +30,7 @@ from trimast.master.leader.presence import FrameworkStream, LinkStage
 from trimast.master.leader.requests import respond_to_request
 from trimast.master.leader.state import Accept, LeaderState
 from trimast.master.leader.steps import InvalidOperation, Step
+from trimast.master.registry.jobs.volumes import volumes_to_reconcile
 from trimast.master.registry.reservations import (
     ConvertResources,
     RemoveDestroyedVolumes,
@@ -227,7 +228,9 @@ def on_conversion_decided(
     if concerns_agent and link is not None and link.stage is not LinkStage.ADMITTING:
         # An agent that is still registering receives its volumes afterwards.
         effects.append(
-            SendOrder(link.link_id, KeepVolumes(state.registry.volumes[command.agent_id]))
+            SendOrder(
+                link.link_id, KeepVolumes(volumes_to_reconcile(state.registry, command.agent_id))
+            )
         )
     if operation.operation_id is not None:
         record = state.registry.operation(command.framework_id, operation.operation_id)

@@ -92,6 +92,8 @@ def explain(
     if queue.is_braked:
         yield "  the brake holds the replacement of instances, because most agents are unresponsive"
         yield f"  {BRAKE_REMEDY}"
+    elif queue.unreachable and info.run.claims:
+        yield "  unreachable instances are not replaced elsewhere, because they have volumes"
     elif queue.replaced_at_ms is not None:
         yield f"  unreachable instances will be replaced after {format_clock(queue.replaced_at_ms)}"
     elif queue.unreachable:
@@ -297,6 +299,10 @@ _TEXTS = {
     UnschedulableReason.NO_BRIDGE: (
         _HAVE,
         "no `bridge` network, which needs root and the Debian package containernetworking-plugins",
+    ),
+    UnschedulableReason.NO_DATA: (
+        ("lacks", "lack"),
+        "its volumes, or the disk or the release to create them",
     ),
     UnschedulableReason.TOO_SMALL: (_ARE, "too small"),
     UnschedulableReason.MAX_PER_AGENT: (_HAVE, "reached `max_per_agent`"),

@@ -6,7 +6,7 @@ No other module of the leader has a rule about where or when an instance may run
 
 import copy
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -16,6 +16,7 @@ from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgents
 from trimast.master.leader.jobs.memory.reservations import Purpose
+from trimast.master.leader.jobs.pinning import Pins, keep_room_on, list_next_starts
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
@@ -59,6 +60,8 @@ class UnschedulableReason(StrEnum):
     """The agent cannot give tasks their own IP address."""
     NO_VOLUME = "no_volume"
     """The agent does not allow a volume of the job."""
+    NO_DATA = "no_data"
+    """The agent neither has nor can create free volumes for a waiting instance."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
     SHORT_OF_SPACE = "short_of_space"
@@ -101,6 +104,7 @@ class Room:
         withheld: The free resources that are reserved for other jobs.
         owed: The reserved resources that are still in use.
         ports: The ports that were picked for the job and are no longer free.
+        volume_slots: How many instances their volumes allow there.
     """
 
     agent: AgentRecord
@@ -116,6 +120,7 @@ class Room:
     withheld: Resources = NOTHING
     owed: Resources = NOTHING
     ports: list[int] = field(default_factory=list)
+    volume_slots: int = _UNLIMITED
 
     @property
     def agent_id(self) -> AgentId:
@@ -140,6 +145,7 @@ class Snapshot:
         stopped: The number of the job's own instances that are assumed to be stopped.
         planned: The resources that each role is assumed to use in addition.
         may_grow: Whether machines are assumed to be added, so that guarantees set nothing aside.
+        pins: Where the instances under consideration have their data; None without volumes.
     """
 
     def __init__(self, cluster: Cluster, job: JobInfo, agent_ids: Iterable[AgentId] = ()) -> None:
@@ -150,6 +156,9 @@ class Snapshot:
         self.stopped = 0
         self.planned: dict[str, Resources] = {}
         self.may_grow = False
+        self.pins: Pins | None = None
+        if job.run.claims:
+            self.consider(list_next_starts(cluster, job))
         self._running = cluster.registry.jobs.running_on(job.name)
         self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
         self._failing = cluster.jobs.failing.of(job.name)
@@ -175,11 +184,29 @@ class Snapshot:
             volume_roots=("/",) if link is None else link.volume_roots,
         )
         self.rooms[agent_id] = room
-        if agent_id in cluster.jobs.reservations.by_agent:
+        if self.pins is not None:
+            room.volume_slots = self.pins.count_on(agent_id)
+            # Avoiding an agent cannot help an instance that has no other.
+            room.is_failing &= agent_id not in self.pins.homes
+        kept = keep_room_on(cluster, agent_id, self.job)
+        if kept is not NOTHING or agent_id in cluster.jobs.reservations.by_agent:
             room.free = NOTHING
-            room.owed = cluster.jobs.reservations.on(agent_id, self.job)
+            room.owed = cluster.jobs.reservations.on(agent_id, self.job) + kept
             room.add_free(free)
         return room
+
+    def consider(self, numbers: Iterable[int]) -> Pins:
+        """Assume that these instances of a job with volumes are the ones to start."""
+        self.pins = Pins(self.cluster, self.job, numbers)
+        for agent_id, room in self.rooms.items():
+            room.volume_slots = self.pins.count_on(agent_id)
+        return self.pins
+
+    def count_left(self, agent_id: AgentId, placed: Mapping[AgentId, int], limit: int) -> int:
+        """Return how many instances, up to `limit`, are neither placed nor pinned elsewhere."""
+        if self.pins is None:
+            return limit
+        return min(limit, self.pins.count_left(agent_id, placed))
 
     def copy(self, agent_id: AgentId) -> "Snapshot":
         """Return a snapshot in which the tasks of one agent can be released on trial."""
@@ -225,16 +252,25 @@ def assess(snapshot: Snapshot, wanted: int) -> Verdict:
     """Return how many of `wanted` instances can start. A gang starts all of them or none."""
     job = snapshot.job
     allowed, obstacle = assess_limits(snapshot, wanted)
-    fitting = 0
-    for room in snapshot.rooms.values():
-        if fitting >= allowed:
-            break
-        fitting += count_placeable(job, room, allowed - fitting)
+    fitting = fill_agents(snapshot, allowed).total()
     least = wanted if job.policy.is_gang else 1
     if fitting >= least:
         return Verdict(fitting)
     # A lasting obstacle comes first, because removing any other would not help.
     return Verdict(0, find_lasting_obstacle(snapshot) or obstacle or Obstacle.BUSY)
+
+
+def fill_agents(snapshot: Snapshot, count: int) -> Counter[AgentId]:
+    """Return how many of `count` instances each agent takes, if they are filled in order."""
+    agents = Counter[AgentId]()
+    for agent_id, room in snapshot.rooms.items():
+        if count <= 0:
+            break
+        fitting = count_placeable(snapshot.job, room, count)
+        if fitting and (taken := snapshot.count_left(agent_id, agents, fitting)):
+            agents[agent_id] = taken
+            count -= taken
+    return agents
 
 
 def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
@@ -282,6 +318,9 @@ def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
         return Obstacle.QUOTA_TOO_SMALL
     eligible = _eligible_agents(cluster, job)
     if sum(min(per_agent, most) * len(agent_ids) for per_agent, agent_ids in eligible) < least:
+        return Obstacle.NO_AGENT
+    pins = snapshot.pins
+    if pins and not pins.has_new and pins.homes.isdisjoint(eligible_agents(cluster, job)):
         return Obstacle.NO_AGENT
     # Running instances are no obstacle if they stop first, as those of a gang always do.
     if job.policy.max_per_agent is None or job.policy.is_gang or snapshot.stopped:
@@ -385,6 +424,8 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return UnschedulableReason.UNREACHABLE
     if agent.drain is not None:
         return UnschedulableReason.DRAINING
+    if room.volume_slots <= 0:
+        return UnschedulableReason.NO_DATA
     if room.is_short_of_space:
         return UnschedulableReason.SHORT_OF_SPACE
     if job.policy.max_per_agent is not None and room.running >= job.policy.max_per_agent:
@@ -405,7 +446,7 @@ def count_placeable(job: JobInfo, room: Room, limit: int) -> int:
         return 0
     if job.policy.max_per_agent is not None:
         limit = min(limit, job.policy.max_per_agent - room.running)
-    return count_fitting(job, room.free, limit)
+    return count_fitting(job, room.free, min(limit, room.volume_slots))
 
 
 def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason | None:

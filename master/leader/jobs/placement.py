@@ -4,7 +4,12 @@ from collections.abc import Iterable, Sequence
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-from trimast.master.leader.jobs.feasibility import Room, count_placeable, unschedulable_reason
+from trimast.master.leader.jobs.feasibility import (
+    Room,
+    Snapshot,
+    count_placeable,
+    unschedulable_reason,
+)
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.state import RegistryState
@@ -90,8 +95,35 @@ class Placer:
             room.free -= as_resources(picked)
             room.ports += picked
         room.running += count
+        room.volume_slots -= count
         if unschedulable_reason(self._job, room) is None:
             heappush(self._fitting, (score(self._job.policy.strategy, room), room))
+
+
+def place_with_volumes(
+    snapshot: Snapshot, numbers: Sequence[int], limit: int, ports: PortPicker
+) -> dict[AgentId, list[int]]:
+    """Place up to `limit` of these instances. Those with data go first, as they have no choice."""
+    job = snapshot.job
+    pins = snapshot.consider(numbers)
+    placed: dict[AgentId, list[int]] = {}
+    for number, home in pins.pinned.items():
+        room = snapshot.rooms.get(home)
+        if limit > 0 and room is not None and Placer(job, [room], ports).place(1):
+            placed.setdefault(home, []).append(number)
+            limit -= 1
+    if not pins.new:
+        return placed
+    snapshot.consider(pins.new)
+    placer = Placer(job, snapshot.rooms.values(), ports)
+    for number in list(pins.new)[:limit]:
+        # An earlier version without a claim may have left data in a host path.
+        agent_id = find_home(snapshot.cluster.registry, job, number)
+        if agent_id is None or not placer.place_on(agent_id):
+            agent_id = next(iter(placer.place(1)), None)
+        if agent_id is not None:
+            placed.setdefault(agent_id, []).append(number)
+    return placed
 
 
 def find_home(registry: RegistryState, job: JobInfo, number: int) -> AgentId | None:

@@ -350,6 +350,8 @@ class _Plan:
         """Make room for one more instance with victims of at most this priority, or do nothing."""
         snapshot = self.snapshot
         job = self.snapshot.job
+        if not snapshot.count_left(agent_id, self.agents, 1):
+            return False
         trial = copy(snapshot.rooms[agent_id])
         losses = self._losses.copy()
         chosen = list[TaskRecord]()

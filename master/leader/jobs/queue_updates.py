@@ -76,6 +76,8 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
     scheduler = state.jobs
     job = state.registry.jobs.records.get(name)
     scheduler.track(name)
+    if kept_on := scheduler.reservations.kept_on.pop(name, None):
+        scheduler.reservations.note_released(kept_on)
     role = scheduler.queue.role_of(name)
     is_wanted = False
     scheduler.waiting.unschedulable.pop(name, None)

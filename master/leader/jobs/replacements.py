@@ -25,12 +25,14 @@ from trimast.master.leader.jobs.health import count_stoppable, is_instance_up, i
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.needed_offers import find_needed_offers
-from trimast.master.leader.jobs.placement import Placer, find_home
+from trimast.master.leader.jobs.pinning import Pins
+from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.reservations import find_next_slots
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
 from trimast.master.registry.jobs.targets import next_version
+from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, JobName
 from trimast.model.ports import PortPicker
@@ -131,7 +133,8 @@ def _list_options(
             healthy.append(number)
     options = [_Option(dispensable, limit)]
     stop_first = _Option(healthy, min(limit, count_stoppable(cluster, job.info)))
-    if not policy.update.surges:
+    # The policy is that of the newest version, which may have no named volumes.
+    if not policy.update.surges or any(claim.path for claim in job.info.run.claims):
         return [*options, stop_first]
     options.append(_Option(healthy, limit, surges=True))
     if job.progress is None or reason is StopReason.DRAINED:
@@ -195,6 +198,8 @@ def find_replaceable(
     for number in pending:
         if instances[number].is_running:
             snapshot.release(registry.task_of_instance(info.name, number))
+    if info.run.claims:
+        return _plan_with_volumes(snapshot, list(pending), numbers, limit, offers, surges=surges)
     chosen: list[int] = []
     fitting = sum(count_placeable(info, room, info.count) for room in snapshot.rooms.values())
     # The choice is greedy. It misses instances that make room only if they stop together.
@@ -227,6 +232,42 @@ def find_replaceable(
     return ReplacementPlan(chosen, agents, find_needed_offers(snapshot, offers, agents))
 
 
+def _plan_with_volumes(
+    snapshot: Snapshot,
+    pending: list[int],
+    numbers: Sequence[int],
+    limit: int,
+    offers: list[Offer],
+    *,
+    surges: bool,
+) -> ReplacementPlan:
+    """Plan for each instance separately, since room on the agent of one is useless to another."""
+    registry = snapshot.cluster.registry
+    name = snapshot.job.name
+    allowed = assess_limits(snapshot, len(pending)).instances
+    placed = place_with_volumes(snapshot, pending, allowed, PortPicker())
+    agents = Counter({agent_id: len(found) for agent_id, found in placed.items()})
+    chosen: list[int] = []
+    for number in numbers[: limit + TRIED_MAX]:
+        if len(chosen) == limit:
+            break
+        trial = snapshot
+        if registry.jobs.instances[name][number].is_running and not surges:
+            task = registry.task_of_instance(name, number)
+            trial = snapshot.copy(task.agent_id)
+            trial.release(task)
+        wanted = agents.total() + 1
+        if assess_limits(trial, wanted).instances < wanted:
+            continue
+        if Pins(trial.cluster, trial.job, [*pending, *chosen, number]).blocked.get(number):
+            continue  # The volumes of the others have taken the quota.
+        if placed := place_with_volumes(trial, [number], 1, PortPicker()):
+            snapshot = trial
+            agents.update(placed.keys())
+            chosen.append(number)
+    return ReplacementPlan(chosen, agents, find_needed_offers(snapshot, offers, agents))
+
+
 def _assume_offers_rescinded(snapshot: Snapshot) -> list[Offer]:
     """Free and return all open offers. Even those of unsuitable agents may hold the quota."""
     offers = [opened.offer for opened in snapshot.cluster.ledger.open_offers.values()]
@@ -240,6 +281,8 @@ def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
     job = job.at_version(next_version(cluster.registry.jobs, job.info.name, number))
     info = job.info
     task = cluster.registry.task_of_instance(job.info.name, number)
+    if volumes_of_task(cluster.registry, task):
+        return False
     others = [agent_id for agent_id in eligible_agents(cluster, info) if agent_id != task.agent_id]
     snapshot = Snapshot(cluster, info, others)
     if info.policy.is_gang:

@@ -20,6 +20,7 @@ from trimast.master.leader.jobs.feasibility import (
     assess_limits,
     count_placeable,
     eligible_agents,
+    fill_agents,
 )
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, QueueContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
@@ -180,7 +181,7 @@ def _plan(
         return None
     agents = Counter[AgentId]()
     if not is_quota_only:
-        agents = _fill_agents(best_case, count)
+        agents = fill_agents(best_case, count)
     return Reservation(
         purpose=Purpose.STARVATION,
         role=info.policy.role,
@@ -206,17 +207,6 @@ def find_next_slots(cluster: Cluster, job: JobInfo, wanted: int) -> Counter[Agen
     able = [room.agent_id for room in best_case.rooms.values() if count_placeable(job, room, 1)]
     able.sort(key=lambda agent_id: (missing_share(job, rooms[agent_id]), agent_id))
     return Counter(able[:SLOTS_MAX])
-
-
-def _fill_agents(snapshot: Snapshot, count: int) -> Counter[AgentId]:
-    """Fill the agents in order with `count` instances, so that few agents are reserved."""
-    agents = Counter[AgentId]()
-    for room in snapshot.rooms.values():
-        if fitting := count_placeable(snapshot.job, room, count - agents.total()):
-            agents[room.agent_id] = fitting
-        if agents.total() == count:
-            break
-    return agents
 
 
 def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:

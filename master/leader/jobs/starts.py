@@ -27,7 +27,8 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.interfaces import Cluster, QueueContext, QueueMemory
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.stops import LostAgents
-from trimast.master.leader.jobs.placement import Placer, find_home
+from trimast.master.leader.jobs.pinning import PINNED_MAX
+from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
@@ -169,10 +170,17 @@ def try_to_start(
     # The sample may have missed the agents that hold the data of these instances.
     for home in filter(None, (find_home(state.registry, info, number) for number in numbers)):
         snapshot.add(home)
+    if snapshot.pins is not None:
+        for home in sorted(snapshot.pins.homes):
+            snapshot.add(home)
     if not snapshot.rooms:
         return Obstacle.BUSY
     if info.policy.is_gang:
         placed = _place_gang(snapshot, numbers, state.jobs.ports)
+    elif info.run.claims:
+        # Instances that wait for their data must not hold up the others.
+        numbers = state.jobs.next_numbers(job, PINNED_MAX, state.wall_ms(now_ms))
+        placed = place_with_volumes(snapshot, numbers, allowed, state.jobs.ports)
     else:
         if len(numbers) < STARTED_MAX and info.name in state.registry.jobs.waiting:
             # A retry that waits for another agent must not take the slot of a new instance.

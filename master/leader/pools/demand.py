@@ -59,6 +59,9 @@ def find_pools(state: LeaderState, job: JobInfo) -> list[tuple[PoolRecord, int]]
     found = []
     for pool in state.registry.pools.values():
         room = _imagine(state, _NEW, pool.info.name, pool.info.shape_of(_NEW))
+        volume_milli = 1000 * sum(claim.size_mib for claim in job.run.claims)
+        if volume_milli and (disk_milli := room.total.scalar_milli("disk")):
+            room.volume_slots = disk_milli // volume_milli
         if pool.info.max and (per_machine := count_placeable(job, room, job.count)):
             found.append((pool, per_machine))
     return sorted(found, key=lambda candidate: _size_of(candidate[0]))
@@ -136,6 +139,11 @@ def _place_version(
     if not waiting:
         return
     snapshot = Snapshot(state, job)
+    if snapshot.pins is not None:
+        # A new machine cannot help an instance whose data is on another.
+        waiting = min(waiting, len(snapshot.consider(snapshot.pins.new).new))
+        if not waiting:
+            return
     snapshot.stopped = 1 if is_update else 0
     snapshot.planned = trial.planned
     startable = assess_limits(snapshot, waiting).instances

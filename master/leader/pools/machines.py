@@ -207,6 +207,8 @@ def _examine_agent(
     if reason := _explain_early_release(state, agent, now_ms):
         return _move(state, machine, Stage.RELEASING, reason, now_ms)
     if not agent.is_reachable:
+        if state.registry.job_volumes_on(machine.id):
+            return []  # Its disk may be intact, and only a user gives data up.
         jobs = _find_results(state, machine.id, now_ms)
         # It may only be partitioned, so it gets as much time to return as it had to arrive.
         is_overdue = state.wall_ms(now_ms) - agent.changed_at_ms >= info.boot_timeout_ms

@@ -24,6 +24,7 @@ from trimast.master.registry.jobs.lifecycle import (
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.surges import abandon_outgoing
 from trimast.master.registry.jobs.targets import move_to_version
+from trimast.master.registry.jobs.volumes import note_written
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.records import Participant, TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -59,6 +60,7 @@ class UpdateInstanceStatuses(JobCommand):
             ):
                 update = _as_health_failure(task, update)
             taken.append(update)
+            note_written(state, task, update.state)
             if update.state.is_terminal:
                 next_id = state.next_of.get(update.task_id)
                 released = state.drop_task(task)

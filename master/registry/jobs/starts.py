@@ -13,6 +13,7 @@ from trimast.master.registry.jobs.dependencies import is_blocked
 from trimast.master.registry.jobs.lifecycle import is_whole_gang
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.targets import next_version
+from trimast.master.registry.jobs.volumes import can_claim, claim_volumes
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -84,6 +85,8 @@ class StartInstances(JobCommand):
             for number, ports in zip(
                 due, _ports_with_room(state, planned.info, assignment), strict=False
             ):
+                if not can_claim(state, planned.info, number, assignment.agent_id):
+                    continue
                 task = start_attempt(
                     state,
                     job,
@@ -94,6 +97,7 @@ class StartInstances(JobCommand):
                     ports=ports,
                     role=self.role,
                 )
+                claim_volumes(state, planned.info, task)
                 started.append(task)
                 job = with_attempt(job, task)
         state.jobs.put(job, commit.at_ms)
@@ -332,9 +336,9 @@ class PrefetchInstances(JobCommand):
 def can_prefetch(job: JobInfo) -> bool:
     """Return whether the job's instances can take over each other's resources.
 
-    They must all need the same resources, with no ports or GPUs of their own. Containers start too
-    slowly to benefit. If an agent is lost, nobody knows which prefetched instances had started.
-    A prefetched instance would miss a change of its secrets.
+    They must all need the same resources, with no ports, GPUs or volumes of their own. Containers
+    start too slowly to benefit. If an agent is lost, nobody knows which prefetched instances had
+    started. A prefetched instance would miss a change of its secrets.
     """
     container = job.run.template.container
     has_image = container is not None and container.image is not None
@@ -347,6 +351,7 @@ def can_prefetch(job: JobInfo) -> bool:
         or job.policy.is_at_most_once
         or has_own
         or has_image
+        or job.run.claims
     )
 
 

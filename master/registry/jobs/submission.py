@@ -34,6 +34,7 @@ from trimast.master.registry.jobs.targets import (
     must_move_instances,
     next_version,
 )
+from trimast.master.registry.jobs.volumes import validate_claims
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.secrets import validate_secrets
@@ -83,6 +84,8 @@ class SubmitJob(JobCommand):
             return refused(RefusalReason.JOB_EXISTS, f"labels: {error}")
         if error := validate_secrets(state, self.info, commit.by):
             return refused(RefusalReason.INVALID, f"secrets: {error}")
+        if error := validate_claims(state, self.info, commit.by):
+            return refused(RefusalReason.INVALID, f"volumes: {error}")
         if known is None:
             return self._add_job(state, commit)
         info = self.info

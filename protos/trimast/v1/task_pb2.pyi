@@ -368,6 +368,26 @@ class ProcessOptions(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class VolumeMount(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        PATH_FIELD_NUMBER: _builtins.int
+        VOLUME_ID_FIELD_NUMBER: _builtins.int
+        path: _builtins.str
+        volume_id: _builtins.str
+        def __init__(
+            self,
+            *,
+            path: _builtins.str = ...,
+            volume_id: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["path", b"path", "volume_id", b"volume_id"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     HAS_STDIN_FIELD_NUMBER: _builtins.int
     OUTPUT_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
@@ -378,6 +398,7 @@ class ProcessOptions(_message.Message):
     COUNTS_CALLS_FIELD_NUMBER: _builtins.int
     SECRET_VARIABLES_FIELD_NUMBER: _builtins.int
     PEERS_FIELD_NUMBER: _builtins.int
+    MOUNTS_FIELD_NUMBER: _builtins.int
     has_stdin: _builtins.bool
     output: _builtins.str
     error: _builtins.str
@@ -390,6 +411,8 @@ class ProcessOptions(_message.Message):
     def secret_variables(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def peers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def mounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProcessOptions.VolumeMount]: ...
     def __init__(
         self,
         *,
@@ -403,10 +426,11 @@ class ProcessOptions(_message.Message):
         counts_calls: _builtins.bool = ...,
         secret_variables: _abc.Iterable[_builtins.str] | None = ...,
         peers: _abc.Iterable[_builtins.str] | None = ...,
+        mounts: _abc.Iterable[Global___ProcessOptions.VolumeMount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "workdir", b"workdir"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "counts_calls", b"counts_calls", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "counts_calls", b"counts_calls", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "mounts", b"mounts", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__workdir: _TypeAlias = _typing.Literal["workdir"]  # noqa: Y015
     _WhichOneofArgType__workdir: _TypeAlias = _typing.Literal["_workdir", b"_workdir"]  # noqa: Y015

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import subprocess
 import threading
 from collections.abc import Callable
@@ -16,9 +17,11 @@ from tests.harness.agent.one_executor import EXECUTOR
 from trimast.agent.core.effects import LinkVolumes
 from trimast.agent.core.events import VolumesGone, VolumesLinked
 from trimast.agent.sandbox import volumes as volumes_module
-from trimast.agent.sandbox.volumes import VolumeMissing, Volumes
+from trimast.agent.sandbox.volumes import VolumeMissing, Volumes, list_job_volumes
 from trimast.auth.principal import current_user
 from trimast.model.agent import HeldVolume, VolumeRecord
+from trimast.model.jobs.process_options import VolumeMount
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.resource_kind import VolumeName
 from trimast.process.durable_files import sync_directory
 
@@ -273,3 +276,21 @@ def test_slow_volumes_of_one_role_do_not_delay_another(
 
     monkeypatch.setattr(volumes, step, delay_sales)
     asyncio.run(story())
+
+
+def test_a_named_volume_keeps_its_files_and_is_never_replaced_by_an_empty_one(
+    tmp_path: Path,
+) -> None:
+    held = VolumeKey("ann", "db", 0).held_since(7)
+    mount = VolumeMount("data", held.persistence_id)
+    volumes = volumes_in(tmp_path)
+    volumes.reconcile_now((VolumeRecord(held),))
+    volumes.attach(mount, ME, tmp_path)
+    (tmp_path / "data" / "file").write_text("kept")
+    directory = volumes_in(tmp_path).attach(mount, ME, None)
+    assert (directory / "data" / "file").read_text() == "kept"
+    assert list_job_volumes(tmp_path / "volumes") == (held.persistence_id,)
+    shutil.rmtree(directory)
+    volumes.reconcile_now((VolumeRecord(held),))
+    with pytest.raises(VolumeMissing, match="trimast volume delete db --instance 0"):
+        volumes.attach(mount, ME, None)

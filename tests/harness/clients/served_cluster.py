@@ -27,6 +27,7 @@ from trimast.master.api.router import Router
 from trimast.master.api.sandbox_routes import SandboxRoutes
 from trimast.master.api.task_routes import TaskRoutes
 from trimast.master.api.version_routes import VersionRoutes
+from trimast.master.api.volume_routes import VolumeRoutes
 from trimast.master.views.history import ClusterHistory
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -65,6 +66,7 @@ class ServedCluster:
             VersionRoutes(),
             reports,
             AgentRoutes(),
+            VolumeRoutes(),
             TaskRoutes(ClusterHistory()),
             sandboxes,
             LogRoutes(sandboxes),

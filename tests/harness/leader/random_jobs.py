@@ -33,7 +33,7 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "results": (None, None, "s3://bucket"),
     "image": (*[None] * 4, "debian"),
     "args": (*[None] * 19, ["-v"]),
-    "volumes": (*[None] * 5, ["/srv/a:/data"]),
+    "volumes": (*[None] * 5, ["/srv/a:/data:shared"]),
     "publish": (*[None] * 9, ["3:3"], ["80"], ["3:80", "81"]),
     "network": (*[None] * 9, "host", "none"),
     "cpus": (0.5, 0.5, 1, 1, 2, 5),

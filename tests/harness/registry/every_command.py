@@ -73,6 +73,7 @@ from trimast.master.registry.jobs.submission import (
 )
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.jobs.survivors import RecordSurvivors
+from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
 from trimast.master.registry.logins import CreateLink, ExpireLogins, ExpireSessions, OpenSession
 from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from trimast.master.registry.pool_records import PoolInfo, Stage
@@ -99,6 +100,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.status_update import StatusSource, StatusUpdate
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
@@ -249,6 +251,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     ReleaseHold((JobName("train"),), is_last=True),
     SetSecret(SecretKey("PASSWORD", user="alice"), b"sealed", is_text=True),
     DeleteSecret(SecretKey("PASSWORD", role="eng")),
+    AdoptVolumes(AGENT, ("data+0+7+ann",)),
+    DeleteVolume(VolumeKey("ann", "data", 0), AGENT, 7),
     UpdateAgent(AGENT, AGENT_INFO, Incarnation("first", "machine"), is_stopping=True),
     RecordAgentCopy(AGENT, "10.0.0.2:5051"),
     RecordAbsences(((AGENT, Absence(1, 2, is_confirmed=True)), (AgentId("a2"), None))),

@@ -44,7 +44,7 @@ EXAMPLES: Final[dict[str, Any]] = {
     "labels": {"a=b": "c"},
     "uris": [{"value": "/srv/a.zip", "extract": False, "cache": True, "output_file": "b"}],
     "image": "alpine",
-    "volumes": ["/srv:/data:ro"],
+    "volumes": ["/srv:/data:ro", "db:/db:2G"],
     "publish": [80, "8443:443"],
     "network": "none",
     "cpus": 2,

@@ -138,7 +138,8 @@ def activate(agent: str, target: Target) -> None:
 def remove(agent_id: str, target: Target) -> None:
     """Remove an unreachable or stopped agent permanently.
 
-    Its tasks are reported as gone, and job instances are rescheduled on other agents.
+    Its tasks are reported as gone, and job instances are rescheduled on other agents. Volumes of
+    jobs must be given up first, with `trimast volume delete --agent`.
     """
     with open_api(target) as api:
 

@@ -80,10 +80,11 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--volume",
         "volumes",
-        "Directories of the agent to mount into the image, as HOST:CONTAINER or "
-        "HOST:CONTAINER:ro. Its operator must allow them. Can be repeated.",
+        "Named volumes as NAME:PATH or NAME:PATH:SIZE, which keep their data. For an image, "
+        "also paths of the agent or the sandbox, as /HOST:PATH or ./FILE:PATH:ro. Can be "
+        "repeated.",
         kind="list",
-        metavar="HOST:CONTAINER",
+        metavar="SOURCE:PATH",
     ),
     JobOption(
         "--publish",

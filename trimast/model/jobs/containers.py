@@ -1,6 +1,5 @@
 """Builds the container of a job from its image, volumes and published ports."""
 
-import posixpath
 import re
 from collections.abc import Sequence
 
@@ -10,7 +9,7 @@ from trimast.model.jobs.spec import JobSpec, parse_terminal_size
 from trimast.model.specs import field_errors
 
 
-def build_container(spec: JobSpec) -> ContainerInfo | None:
+def build_container(spec: JobSpec, volumes: tuple[Volume, ...]) -> ContainerInfo | None:
     """Return the container of the job's template. Raises ValueError.
 
     A port mapping with the host port 0 gets an allocated one; see `task_of`.
@@ -24,12 +23,6 @@ def build_container(spec: JobSpec) -> ContainerInfo | None:
             if repeated := [port for port in ports if ports.count(port) > 1]:
                 raise ValueError(f"names the port {repeated[0]} twice")
         network = _choose_network(spec, mappings)
-    with field_errors("volumes"):
-        volumes = tuple(map(_parse_volume, spec.volumes))
-        if volumes and not spec.image:
-            raise ValueError("needs `image`; other tasks see the agent's directories anyway")
-        if len({volume.container_path for volume in volumes}) < len(volumes):
-            raise ValueError("mounts two directories at the same path")
     terminal = None if spec.terminal is None else parse_terminal_size(spec.terminal)
     if spec.image:
         with field_errors("image"):
@@ -72,13 +65,3 @@ def _choose_network(spec: JobSpec, mappings: tuple[PortMapping, ...]) -> Network
     if spec.network is Network.HOST and is_translated:
         raise ValueError("on the network `host`, both ports must be equal (example: 8080:8080)")
     return spec.network
-
-
-def _parse_volume(text: str) -> Volume:
-    found = re.fullmatch("""([^:,"']{1,1000}):(/[^:,"']{1,1000})(?::(ro|rw))?""", text)
-    if found is None or not text.isprintable() or ".." in re.split("[/:]", text):
-        raise ValueError(
-            f"{text[:80]!r} is not a valid volume (examples: /srv/redis:/data, /etc/ssl:/ssl:ro)"
-        )
-    host_path, container_path = (posixpath.normpath(found[part]) for part in (1, 2))
-    return Volume(container_path, host_path, read_only=found[3] == "ro")

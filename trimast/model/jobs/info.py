@@ -20,8 +20,9 @@ from trimast.model.jobs.additions import Since
 from trimast.model.jobs.choices import PORTS_MAX, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
-from trimast.model.jobs.process_options import ProcessOptions
+from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.routes import Routes
+from trimast.model.jobs.volumes import VolumeClaim
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo, has_image, network_of
@@ -125,6 +126,7 @@ class JobRun(Value):
         is_default_store: The store was the cluster's default when the job was submitted.
         calls: How many calls the instances make together, or 0 if they count none.
         routes: What the labels of a service mean for Traefik; None for other jobs.
+        claims: The volumes that tie each instance to a machine.
     """
 
     template: TaskInfo
@@ -140,6 +142,7 @@ class JobRun(Value):
     calls: int
     secrets: tuple[SecretUse, ...]
     routes: Routes | None
+    claims: Annotated[tuple[VolumeClaim, ...], Since(2)] = ()
 
 
 class JobPolicy(Value):
@@ -378,6 +381,7 @@ def options_of(
         counts_calls=bool(job.run.calls),
         secret_variables=tuple(use.variable for use in job.run.secrets if use.variable),
         peers=peers,
+        mounts=tuple(VolumeMount(claim.path) for claim in job.run.claims if claim.path),
     )
 
 

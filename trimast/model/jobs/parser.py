@@ -40,6 +40,7 @@ from trimast.model.jobs.spec import (
     parse_signal,
 )
 from trimast.model.jobs.validation import check_job
+from trimast.model.jobs.volume_syntax import parse_volumes
 from trimast.model.ports import as_resources, number_of_ports, variable_of
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
@@ -67,7 +68,9 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         ValueError: names the field that is unknown or invalid, and the remedy.
     """
     spec = load_spec(JobSpec, fields)
-    container = build_container(spec)
+    with field_errors("volumes"):
+        volumes = parse_volumes(spec)
+    container = build_container(spec, volumes.paths)
     ports = len(_list_host_ports(container)) + spec.ports
     health: HealthCheck | None = None
     health_port: int | None = None
@@ -97,6 +100,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         store=store,
         is_default_store=bool(store) and store == default_store,
         calls=spec.calls or 0,
+        claims=volumes.claims,
         secrets=_build_secrets(spec),
         routes=_build_routes(spec, template),
     )
@@ -158,7 +162,10 @@ def _build_update(spec: JobSpec, template: TaskInfo) -> UpdatePace:
     update = spec.update
     if spec.gang and update.surge is Surge.ALWAYS:
         raise ValueError("update.surge: a gang is replaced as a whole, so it must be auto or never")
-    is_exclusive = spec.gang or has_writable_volume(template)
+    has_named_volume = any(claim.path for claim in parse_volumes(spec).claims)
+    if has_named_volume and update.surge is Surge.ALWAYS:
+        raise ValueError("update.surge: a named volume has one writer, so it must be auto or never")
+    is_exclusive = spec.gang or has_named_volume or has_writable_volume(template)
     surges = update.surge is Surge.ALWAYS or (update.surge is Surge.AUTO and not is_exclusive)
     if spec.gang and update.max_unavailable is not None:
         raise ValueError("update.max_unavailable: a gang is replaced as a whole, so leave it out")

@@ -5,6 +5,18 @@ from typing import Final
 from trimast.model.value import Value
 
 
+class VolumeMount(Value):
+    """A named volume of an instance.
+
+    Attributes:
+        path: Absolute in an image, or relative to the sandbox.
+        volume_id: Its persistence id, or "" if the volume has been deleted.
+    """
+
+    path: str
+    volume_id: str = ""
+
+
 class ProcessOptions(Value):
     """The settings of an instance that a `TaskInfo` has no field for.
 
@@ -23,6 +35,7 @@ class ProcessOptions(Value):
         counts_calls: The agent reports how many calls the task has made.
         secret_variables: The variables with secrets, which health checks inherit.
         peers: For a gang, the addresses of all instances, from which the agent writes `hostfile`.
+        mounts: The named volumes.
     """
 
     has_stdin: bool = False
@@ -35,6 +48,7 @@ class ProcessOptions(Value):
     counts_calls: bool = False
     secret_variables: tuple[str, ...] = ()
     peers: tuple[str, ...] = ()
+    mounts: tuple[VolumeMount, ...] = ()
 
     @property
     def merges_stderr(self) -> bool:

@@ -334,10 +334,10 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     volumes: Annotated[
         Annotated[list[str], Meta(max_length=VOLUMES_MAX)],
         doc(
-            "Directories of the agent to mount into the image, as `HOST:CONTAINER` or"
-            " `HOST:CONTAINER:ro`. Its operator must allow them.",
+            "Named volumes as `NAME:PATH` or `NAME:PATH:SIZE`, which keep their data. For an image,"
+            " also paths of the agent or the sandbox, as `/HOST:PATH` or `./FILE:PATH:ro`.",
             option="volume",
-            metavar="HOST:CONTAINER",
+            metavar="SOURCE:PATH",
             example=["/srv/redis:/data"],
         ),
     ] = []

@@ -73,6 +73,7 @@ class Reservations:
     Attributes:
         released: The agents on which reserved resources have become available to others.
         has_released: Whether any reservation has ended or shrunk.
+        kept_on: The agents on which room was denied to others for a service with volumes.
         stored: The jobs for which the registry may have a preemption.
     """
 
@@ -80,6 +81,7 @@ class Reservations:
     by_agent: dict[AgentId, dict[JobName, None]] = field(default_factory=dict)
     released: dict[AgentId, None] = field(default_factory=dict)
     has_released: bool = False
+    kept_on: dict[JobName, dict[AgentId, None]] = field(default_factory=dict)
     stored: dict[JobName, None] = field(default_factory=dict)
 
     def put(self, name: JobName, reservation: Reservation) -> None:
@@ -95,6 +97,11 @@ class Reservations:
             for agent_id in reservation.agents:
                 drop_key(self.by_agent, agent_id, name)
                 self.released[agent_id] = None
+
+    def note_released(self, agent_ids: Collection[AgentId]) -> None:
+        """Record that room which was kept for instances with volumes may be available again."""
+        self.has_released = True
+        self.released.update(dict.fromkeys(agent_ids))
 
     def clear_released(self) -> None:
         self.has_released = False

@@ -21,6 +21,7 @@ from trimast.agent.runtime.podman.command import (
     locate_volumes,
     run_arguments,
 )
+from trimast.agent.runtime.podman.mounts import create_in_sandbox
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.framework.operations import create_volume
 from trimast.model.command import CommandInfo
@@ -57,12 +58,14 @@ def words(
     task = replace(task_info(KEY), command=command, container=asked)
     task = replace(task, resources=resources or task.resources)
     order = StartProcess(AGENT, KEY, 7, task, user)
+    volumes = locate_volumes(order, place.name, tmp_path, rules or PodmanRules())
+    create_in_sandbox(volumes)
     return run_arguments(
         order,
         place,
         sandbox=tmp_path,
         shared=shared,
-        volumes=locate_volumes(order, place.name, tmp_path, rules or PodmanRules()),
+        volumes=volumes,
         bounds=bounds or Bounds(102),
         rules=rules or PodmanRules(),
         new_privileges=False,
@@ -183,6 +186,15 @@ def test_volumes_are_in_the_sandbox_or_below_an_allowed_directory(tmp_path: Path
             words(sandbox, ImageInfo("alpine", volumes=(Volume("/v", path),)), rules=rules)
     with pytest.raises(CannotStart, match=r"\(none\); see the agent's --volume-host-roots"):
         words(sandbox, image)
+
+
+def test_a_downloaded_file_is_mounted(tmp_path: Path) -> None:
+    image = ImageInfo("alpine", volumes=(Volume("/etc/app.conf", "app.conf", read_only=True),))
+    task = replace(task_info(KEY), container=ContainerInfo(image=image))
+    volumes = locate_volumes(StartProcess(AGENT, KEY, 7, task, ""), "c", tmp_path, PodmanRules())
+    (tmp_path / "app.conf").write_text("downloaded")
+    create_in_sandbox(volumes)
+    assert (tmp_path / "app.conf").read_text() == "downloaded"
 
 
 def test_only_allowed_devices_can_be_used(tmp_path: Path) -> None:

@@ -1,0 +1,209 @@
+"""The part of feasibility that concerns volumes, which pin an instance to the agent with its data.
+
+All of it follows from the registry, so a new leader has nothing to rebuild.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain, islice
+from typing import Final
+
+from trimast.master.leader.allocator.shares import times_within
+from trimast.master.leader.jobs.interfaces import Cluster
+from trimast.master.leader.jobs.memory.reservations import Purpose
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.targets import next_version
+from trimast.master.registry.jobs.volumes import (
+    VolumeNeeds,
+    count_storable,
+    find_needs,
+    quota_left_mib,
+)
+from trimast.model.ids import AgentId
+from trimast.model.jobs.info import JobInfo
+from trimast.model.resources import NOTHING, Resources
+
+PINNED_MAX: Final = 1_000
+"""The most instances of a job whose volumes are examined at a time."""
+
+
+class Pins:
+    """Where their volumes allow some instances of a job to start.
+
+    A running instance is assumed to stop first.
+
+    Attributes:
+        homes: The agents that have data of these instances, whether or not they can start.
+        pinned: The agent of each instance that has data, and that its volumes allow to start.
+        new: The instances that have no data yet, and whose volumes fit into the quota.
+        has_new: Whether any instance has no data yet.
+        blocked: For each of the other instances, why it cannot start.
+    """
+
+    def __init__(self, cluster: Cluster, job: JobInfo, numbers: Iterable[int]) -> None:
+        self._cluster = cluster
+        self._job = job
+        self.homes: set[AgentId] = set()
+        self.pinned: dict[int, AgentId] = {}
+        self.new: dict[int, VolumeNeeds] = {}
+        self.has_new = False
+        self.blocked: dict[int, str] = {}
+        quota_mib = _measure_quota_mib(cluster, job)
+        for number in numbers:
+            needs = find_needs(cluster.registry, job, number)
+            self.homes |= needs.homes
+            self.has_new |= not needs.existing
+            if reason := self._validate(number, needs, quota_mib):
+                self.blocked[number] = reason
+                continue
+            quota_mib -= needs.quota_mib
+            if needs.existing:
+                self.pinned[number] = needs.existing[0].agent_id
+            else:
+                self.new[number] = needs
+        self._pinned_on = Counter(self.pinned.values())
+
+    def count_on(self, agent_id: AgentId) -> int:
+        """Return how many of the instances may start on an agent, if none starts elsewhere."""
+        return self._pinned_on[agent_id] + self.count_new_on(agent_id)
+
+    def count_new_on(self, agent_id: AgentId) -> int:
+        """Return for how many of the new instances an agent can create volumes."""
+        if not self.new or not self._can_mount(agent_id):
+            return 0
+        needs = next(iter(self.new.values()))
+        storable = count_storable(self._cluster.registry, self._job, needs, agent_id)
+        return min(len(self.new), storable)
+
+    def count_left(self, agent_id: AgentId, placed: Mapping[AgentId, int]) -> int:
+        """Return how many of the instances are left for an agent, after those that are placed."""
+        new_placed = (Counter(placed) - self._pinned_on).total()
+        pinned_left = max(0, self._pinned_on[agent_id] - placed.get(agent_id, 0))
+        return pinned_left + max(0, len(self.new) - new_placed)
+
+    def _can_mount(self, agent_id: AgentId) -> bool:
+        link = self._cluster.agents.link_of.get(agent_id)
+        if link is None or link.keeps_job_volumes:
+            return True
+        return not any(claim.path for claim in self._job.run.claims)
+
+    def _validate(self, number: int, needs: VolumeNeeds, quota_mib: int) -> str | None:
+        registry = self._cluster.registry
+        job = self._job
+        if len(needs.homes) > 1:
+            return "its volumes are on different agents"
+        instance = registry.jobs.instance(job.name, number)
+        is_running = instance is not None and instance.is_running
+        for writer in needs.writers:
+            if not is_running or writer.key != registry.task_of_instance(job.name, number).key:
+                return f"{writer.info.task_id} may still be writing there"
+        if needs.quota_mib > quota_mib:
+            return (
+                f"the disk quota of role {job.policy.role} lacks {needs.quota_mib - quota_mib} MiB"
+            )
+        for home in needs.homes:
+            if not self._can_mount(home):
+                return "that agent must be upgraded"
+            if not count_storable(registry, job, needs, home):
+                return "that agent has no room for more or larger volumes"
+        return None
+
+
+def _measure_quota_mib(cluster: Cluster, job: JobInfo) -> int:
+    """Return the disk quota that is left for volumes, beside the sandbox of one instance."""
+    left_mib = quota_left_mib(cluster.registry, job.policy.role)
+    cluster.update_shares()
+    headroom = cluster.allocator.order.headroom(job.policy.role, ())
+    if "disk" not in headroom:
+        return left_mib
+    spare_milli = headroom["disk"] - job.run.template.resources.scalar_milli("disk")
+    return max(0, min(left_mib, spare_milli // 1000))
+
+
+def list_next_starts(cluster: Cluster, job: JobInfo) -> list[int]:
+    """Return the waiting instances, or else all, since the next start is then a replacement."""
+    jobs = cluster.registry.jobs
+    record = jobs.records.get(job.name)
+    waiting: list[int] = []
+    if record is not None:
+        starting = cluster.jobs.starts.numbers.get(job.name, ())
+        numbers = islice(chain(jobs.waiting.get(job.name, ()), record.never_tried), PINNED_MAX)
+        waiting = [number for number in numbers if number < job.count and number not in starting]
+        if record.has_mixed_versions:
+            waiting = [
+                number
+                for number in waiting
+                if _version_to_start(cluster, record, number).runs_like(job)
+            ]
+    return waiting or list(range(min(job.count or 1, PINNED_MAX)))
+
+
+def _version_to_start(cluster: Cluster, job: JobRecord, number: int) -> JobInfo:
+    return job.at_version(next_version(cluster.registry.jobs, job.info.name, number)).info
+
+
+def keep_room_on(cluster: Cluster, agent_id: AgentId, against: JobInfo | None = None) -> Resources:
+    """Return what a job, or any framework, must leave to services that can run only on an agent.
+
+    Otherwise, a full cluster would take their room during each restart delay and each reboot.
+    """
+    if agent_id not in cluster.registry.volumes:
+        return NOTHING
+    reservations = cluster.jobs.reservations
+    if against is not None and _has_reserved(cluster, against, agent_id):
+        return NOTHING  # Instances were stopped on the promise of that room.
+    kept = NOTHING
+    for job in sorted(_list_waiting_on(cluster, agent_id), key=_rank):
+        if against is not None and job.name == against.name:
+            break  # It goes before the rest, or two services could block each other forever.
+        if not _has_reserved(cluster, job, agent_id):
+            kept += job.run.template.resources.amounts
+            reservations.kept_on.setdefault(job.name, {})[agent_id] = None
+    return kept
+
+
+def _rank(job: JobInfo) -> tuple[int, str]:
+    return -job.policy.priority, job.name
+
+
+def _has_reserved(cluster: Cluster, job: JobInfo, agent_id: AgentId) -> bool:
+    reservation = cluster.jobs.reservations.by_job.get(job.name)
+    if reservation is None or reservation.purpose is Purpose.STARVATION:
+        return False
+    return agent_id in reservation.agents
+
+
+def _list_waiting_on(cluster: Cluster, agent_id: AgentId) -> Iterator[JobInfo]:
+    """Yield a service for each of its instances that lacks nothing but room on this agent."""
+    registry = cluster.registry
+    users = (volume.last_user for volume in registry.job_volumes_on(agent_id))
+    for name, number in dict.fromkeys((user.job, user.number) for user in users if user):
+        record = registry.jobs.records.get(name)
+        if record is None or not _is_waiting(cluster, record, number):
+            continue
+        job = _version_to_start(cluster, record, number)
+        needs = find_needs(registry, job, number)
+        needed = job.run.template.resources
+        headroom = cluster.allocator.order.headroom(job.policy.role, ())
+        if (
+            needs.homes == {agent_id}
+            and not needs.writers
+            and registry.agents[agent_id].satisfies(job)
+            and registry.total_on(agent_id).covers(needed)
+            and times_within(needed, headroom, 1)
+        ):
+            yield job
+
+
+def _is_waiting(cluster: Cluster, job: JobRecord, number: int) -> bool:
+    info = job.info
+    if not info.policy.is_service or job.held or job.cancelled or number >= info.count:
+        return False
+    if number in cluster.jobs.starts.numbers.get(info.name, ()):
+        return False
+    if cluster.jobs.number_running(info.name) >= info.policy.max_parallel:
+        return False
+    instance = cluster.registry.jobs.instance(info.name, number)
+    if instance is None:
+        return number >= job.next or bool(job.again >> number & 1)
+    return not instance.is_running
