@@ -66,7 +66,7 @@ from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.auth.principal import current_user
 from trimast.model.addresses import join_host_port, local_host
 from trimast.model.agent_link import MachineReport
-from trimast.model.ids import JOBS
+from trimast.model.ids import JOBS, LaunchId
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
 from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
@@ -225,6 +225,7 @@ class RunningAgent:
             self.submit,
             limits=disk_limits,
             every_ms=config.container_disk_watch_interval_ms,
+            find_writable=self._find_writable,
             registry=registry,
         )
         self._fetcher = Fetcher(
@@ -256,6 +257,9 @@ class RunningAgent:
         self._result_checker = ResultChecker(
             self._sandboxes, self._checksums, self._collector.deletions.explain
         )
+
+    async def _find_writable(self, launch: LaunchId) -> tuple[Path, ...]:
+        return await self._containerizer.find_writable(launch)
 
     def _assemble_runtime(self, registry: CollectorRegistry) -> None:
         """Create the components that run tasks, probe them and upload their results."""
@@ -416,6 +420,11 @@ class RunningAgent:
             from trimast.auth.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
             self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
+        if self._config.image_keep_ms:
+            collecting = self._containerizer.images.collector.keep_collecting(
+                self._config.image_keep_ms / 1000, self._disk_space.is_short
+            )
+            self._background_tasks.append(start_critical_task(collecting))
         if self._config.enforce_container_disk_quota or self._config.sandbox_bytes_max:
             self._background_tasks.append(start_critical_task(self._disk.keep_watching()))
         log.info(

@@ -309,6 +309,11 @@ class AgentConfig:
     image_auth_dir: Path | None = None
     """Directory with the registry credentials of single users, in files named USER.json as
     `podman login --authfile` writes them. Other users pull with the agent's own credentials."""
+    image_keep_ms: Annotated[int, AtLeast(0)] = 86_400_000
+    """How long an image that the agent has pulled stays after its last use, in milliseconds.
+
+    It stays for ten minutes at least, and no longer if the disk is short of space. 0: forever.
+    """
     image_pull_timeout_ms: Annotated[int, AtLeast(1)] = 900_000
     """Time limit for pulling an image, in milliseconds."""
     volume_host_roots: tuple[str, ...] = ()

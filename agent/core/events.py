@@ -92,6 +92,7 @@ class ProcessStarted(Value):
     Attributes:
         asked: Set if the process was asked to terminate before the restart.
         address: The task's own IP address, or "" if it has none.
+        image_digest: What the tag of its image stood for, or "" if that was not looked up.
     """
 
     key: TaskKey
@@ -100,6 +101,7 @@ class ProcessStarted(Value):
     start_ticks: int
     asked: StopReason | None = None
     address: str = ""
+    image_digest: str = ""
 
 
 class ProcessPaused(Value):

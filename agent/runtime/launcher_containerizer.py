@@ -83,6 +83,7 @@ class LauncherContainerizer:
     Attributes:
         link: The connection to the launcher.
         podman: The client for podman.
+        images: The images of tasks.
         preparer_pool: The threads that create sandboxes.
         exec_processes: Runs commands in tasks.
         terminals: The terminals of tasks that have one.
@@ -112,9 +113,10 @@ class LauncherContainerizer:
             root=isolation.root_for(directory),
             new_privileges=isolation.new_privileges,
         )
+        self.images = Images(self.podman, podman, directory / "pulls")
         self._containers = Containers(
             self.podman,
-            Images(self.podman, podman, directory / "pulls"),
+            self.images,
             directory,
             on_event,
             end_launch=lambda run: self.kill(*run),
@@ -273,6 +275,10 @@ class LauncherContainerizer:
     async def find_main_pids(self, launched: Mapping[LaunchId, int]) -> dict[LaunchId, int]:
         """Implement `FindMainPids`."""
         return await self._containers.find_main_pids(launched)
+
+    async def find_writable(self, run: LaunchId) -> tuple[Path, ...]:
+        """Implement `FindWritable`."""
+        return await self._containers.find_writable(run)
 
     async def usage(self) -> dict[LaunchId, TaskUsage]:
         """Return the resource usage of each task with a cgroup, or {} if the launcher times out."""

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import math
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -17,6 +17,7 @@ from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import OverDisk, Phase, Task
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.auth.principal import current_user, working_for
+from trimast.model.ids import LaunchId
 from trimast.model.resource_syntax import resources_from_text
 from trimast.process.clock import monotonic_ms
 from trimast.process.fair_threads import FairThreads
@@ -58,6 +59,10 @@ class DiskLimits:
         return max(requested_bytes, self.usual_bytes)
 
 
+FindWritable = Callable[[LaunchId], Awaitable[tuple[Path, ...]]]
+"""Returns the directories besides its sandbox that count toward the disk of a task."""
+
+
 class DiskWatch:
     def __init__(
         self,
@@ -68,7 +73,9 @@ class DiskWatch:
         limits: DiskLimits,
         every_ms: int,
         registry: CollectorRegistry,
+        find_writable: FindWritable | None = None,
     ) -> None:
+        self._find_writable = find_writable
         self._state = state
         self._sandboxes = sandboxes
         self._on_exceeded = on_exceeded
@@ -107,9 +114,14 @@ class DiskWatch:
             limit_bytes = self._limits.of(task)
             if limit_bytes is None:
                 continue  # The task has ended in the meantime.
+            directories = [sandbox]
+            if self._find_writable is not None:
+                directories += await self._find_writable(LaunchId(task.key, task.fence))
+            used_bytes = 0
             with working_for(user):
-                used_bytes = await self._threads.run(_measure, sandbox)
-            if used_bytes is not None and used_bytes > limit_bytes:
+                for directory in directories:
+                    used_bytes += await self._threads.run(_measure, directory) or 0
+            if used_bytes > limit_bytes:
                 self._exceeded.inc()
                 over = OverDisk(used_bytes, limit_bytes)
                 self._on_exceeded(DiskExceeded(task.key, task.fence, over))

@@ -336,11 +336,11 @@ def _read_record(key: TaskKey, run: "os.DirEntry[str]", names: Collection[str]) 
 def open_to_container(sandbox: Path) -> None:
     """Make a sandbox accessible to a container whose user is chosen by its image, and so unknown.
 
-    The sandbox itself becomes readable, and its parent private. The container is not affected by
+    The sandbox itself becomes writable, and its parent private. The container is not affected by
     the parent, because it has the sandbox mounted.
     """
     sandbox.parent.chmod(PRIVATE)
-    sandbox.chmod(OPEN)
+    sandbox.chmod(0o777)
 
 
 def _make_passable(directory: str) -> bool:

@@ -142,6 +142,10 @@ class Volumes:
                 f"its volume {key.name} is missing from {self._root}; bring it back, or give up its"
                 f" data: trimast volume delete {key.name} --instance {key.number}"
             )
+        former_uid = volume_path.stat().st_uid
+        if sandbox is None and former_uid not in (os.geteuid(), owner[0]):
+            # The agent has got `image_uids`, whose namespace cannot use files of the former uid.
+            change_owners(volume_path, {former_uid}, owner)
         _hand_over_data(volume_path, owner)
         self._hand_over(volume_path, owner, keeps_files=sandbox is None)
         if sandbox is not None:

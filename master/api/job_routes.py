@@ -32,6 +32,7 @@ from trimast.master.views.attempts import (
     locate_outputs,
 )
 from trimast.master.views.failure_groups import item_of, select_like
+from trimast.master.views.job_definition import warn_about_kept_image
 from trimast.master.views.job_rows import (
     InstanceRow,
     JobDetails,
@@ -508,16 +509,22 @@ class JobRoutes:
 async def commit_job(call: Call, job: JobInfo, request_id: str = "") -> Submission:
     """Submit a parsed job in the name of the caller."""
     state = call.leader.state
+    before = call.registry.jobs.records.get(job.name)
     response = await call.commit(SubmitJob(job, request_id))
     log.info("job_submitted", job=job.name, instances=job.count)
     stored = find_job(call, job.name)
+    notes = list(list_notes(job))
+    if before is not None and before.info.runs_like(job):
+        is_repeated = bool(request_id) and before.request_id == request_id
+        if not is_repeated:
+            notes += warn_about_kept_image(stored)
     return Submission(
         name=job.name,
         index=stored.index,
         version=stored.version,
         is_changed=not isinstance(response.outcome, Refused),
         warnings=warnings_about(state, job.name),
-        notes=tuple(list_notes(job)),
+        notes=tuple(notes),
     )
 
 

@@ -9,6 +9,7 @@ from trimast.master.api.job_routes import Submission, commit_job, find_job
 from trimast.master.api.redaction import may_read_output, without_output
 from trimast.master.api.router import ApiError, Body, Call, Count, route
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
+from trimast.master.registry.jobs.images import with_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import AttemptRow, attempt_row
@@ -101,7 +102,7 @@ class VersionRoutes:
         info = _definition_of(job, version)
         if not info.run.items:  # Otherwise there is one instance for each item.
             info = replace(info, count=job.info.count)
-        return await commit_job(call, info)
+        return await commit_job(call, with_image_of(job, version.number, info))
 
 
 def _find_service(call: Call, name: str) -> JobRecord:

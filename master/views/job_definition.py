@@ -2,6 +2,7 @@
 
 from typing import Any, Final
 
+from trimast.master.registry.jobs.images import current_image, image_name_of
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.info import JobInfo, JobPolicy
@@ -42,7 +43,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
     # False and empty values are dropped below, so `condition and value` is an optional field.
     fields = {
         **command_fields,
-        "image": image and image.name,
+        "image": current_image(job),
         "user": task.command.user,
         "role": info.policy.role,
         "cpus": cpus,
@@ -118,6 +119,18 @@ def _describe_volumes(info: JobInfo) -> list[str]:
             text += ":shared"
         described.append(text)
     return described
+
+
+def warn_about_kept_image(job: JobRecord) -> list[str]:
+    """Return the warnings for a submission that has not changed the task."""
+    name = image_name_of(job.info.run.template)
+    if not job.info.policy.is_service or not name or "@" in name:
+        return []
+    warning = (
+        f"version {job.version} keeps its image {current_image(job)}; to roll out a newer image "
+        "with that tag, submit a change, such as: --env BUILD=$(date +%s)"
+    )
+    return [warning]
 
 
 def _describe_options(options: ProcessOptions, *, may_read_output: bool) -> dict[str, Any]:

@@ -197,6 +197,7 @@ def on_process_started(
     task.start_ticks = event.start_ticks
     task.boot_id = state.info.boot_id
     task.address = event.address
+    task.image_digest = event.image_digest
     effects: list[fx.AgentEffect] = []
     if is_recovered:
         effects.append(LogTaskRecovered(task.key, task.fence, event.pid))

@@ -23,6 +23,7 @@ from trimast.model.ids import ExecutorKey, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
+    IMAGE_DIGEST_LABEL,
     NO_SUMMARY,
     RunSummary,
     StatusReason,
@@ -72,13 +73,20 @@ def make_report(
         limitation=limitation,
         is_paused=task.is_paused and task_state is TaskState.RUNNING,
         container=status_of_task(state, task),
-        labels=gpu_labels(task.metadata.gpus),
+        labels=_labels_of(task),
         summary=summary if has_summary else None,
     )
     task.stream.add(update)
     task.state = task_state
     state.by_uuid[update.uuid] = task.key
     return StatusReported(update)
+
+
+def _labels_of(task: Task) -> tuple[tuple[str, str], ...]:
+    labels = gpu_labels(task.metadata.gpus)
+    if task.image_digest:
+        return (*labels, (IMAGE_DIGEST_LABEL, task.image_digest))
+    return labels
 
 
 def _replace_surrogates(message: str) -> str:

@@ -262,6 +262,7 @@ class Task:
         acknowledged: Acknowledged statuses that its executor may still resend.
         pid, start_ticks, boot_id: Identify its main process; pid is 0 while there is none.
         address: Its own IP address on the bridge network, or "" if it has none.
+        image_digest: See `ProcessStarted`.
     """
 
     key: TaskKey
@@ -283,6 +284,7 @@ class Task:
     start_ticks: int = 0
     boot_id: str = ""
     address: str = ""
+    image_digest: str = ""
     kill: Kill | None = None
     is_paused: bool = False
     over_disk: OverDisk | None = None

@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -20,8 +21,10 @@ from trimast.agent.runtime.podman.settings import PodmanRules
 COMMAND_TIMEOUT_S: Final = 60.0
 PING_TIMEOUT_S: Final = 330.0
 """Longer than the stall monitor waits for a busy component."""
-_STORAGE_COMMANDS: Final = ("pull", "rm")
+_STORAGE_COMMANDS: Final = ("pull", "rm", "rmi")
 """Commands that lock podman's storage for a time that depends on the image or the task."""
+_ANONYMOUS_NAME_CHARS: Final = 64
+_DIGESTS: Final = "{{.Digest}}{{range .RepoDigests}} {{.}}{{end}}"
 _ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
 _INHERITED_VARIABLES: Final = (
     "HTTP_PROXY",
@@ -52,12 +55,26 @@ class ContainerState:
         exit_code: None while the container is running.
         is_oom: The kernel has killed one of its processes for exceeding the memory limit.
         address: The container's own IP address; "" if it has none.
+        writable: The directories with its changes to the image, and its anonymous volumes.
     """
 
     has_run: bool
     exit_code: int | None
     is_oom: bool
     address: str = ""
+    writable: tuple[Path, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class StoredImage:
+    """An image in podman's store.
+
+    Attributes:
+        is_used: A container has it, whoever has created that.
+    """
+
+    names: tuple[str, ...]
+    is_used: bool
 
 
 class Podman:
@@ -125,6 +142,25 @@ class Podman:
             return words[0]
         return None
 
+    async def list_digests(self, image_id: str) -> list[str]:
+        """Return the digests of an image's manifests, the main one first. Raises PodmanFailed."""
+        output = await self._call("image", "inspect", f"--format={_DIGESTS}", image_id)
+        return list(dict.fromkeys(word.rpartition("@")[2] for word in output.split()))
+
+    async def list_images(self) -> dict[str, StoredImage]:
+        """Return all images of the machine by id. Raises PodmanFailed."""
+        output = await self._call("images", "--all", "--format=json")
+        try:
+            return {image["Id"]: _parse_image(image) for image in json.loads(output)}
+        except (ValueError, TypeError, KeyError) as error:
+            raise PodmanFailed(f"podman images returned {output[:80]!r}: {error}") from None
+
+    async def remove_image(self, image_id: str) -> None:
+        """Remove an image, unless a container has it. Raises PodmanFailed."""
+        # podman removes an image with several names only by force, which also kills containers.
+        await self._call("untag", image_id)
+        await self._call("rmi", "--no-prune", image_id)
+
     async def inspect(self, name: str) -> ContainerState | None:
         """Return the state of a container, or None if it does not exist. Raises PodmanFailed."""
         code, output, errors = await self._run("container", "inspect", name)
@@ -135,7 +171,7 @@ class Podman:
             raise PodmanFailed(f"podman container inspect: {_last_line(errors)}")
         try:
             [container] = json.loads(output)
-            return _parse_state(container["State"], container["NetworkSettings"])
+            return _parse_state(container)
         except (ValueError, TypeError, KeyError) as error:
             raise PodmanFailed(
                 f"podman container inspect returned {output[:80]!r}: {error}"
@@ -237,12 +273,27 @@ def environment() -> dict[str, str]:
     return {"PATH": path, "HOME": os.environ.get("HOME") or "/root", **quiet, **inherited}
 
 
-def _parse_state(state: Any, network: Any) -> ContainerState:
+def _parse_image(image: Any) -> StoredImage:
+    return StoredImage(tuple(image.get("Names") or ()), is_used=bool(image["Containers"]))
+
+
+def _parse_writable(container: Any) -> Iterator[Path]:
+    layers = container.get("GraphDriver", {}).get("Data") or {}
+    if "UpperDir" in layers:
+        yield Path(layers["UpperDir"])
+    for mount in container.get("Mounts") or ():
+        if mount["Type"] == "volume" and len(mount["Name"]) == _ANONYMOUS_NAME_CHARS:
+            yield Path(mount["Source"])
+
+
+def _parse_state(container: Any) -> ContainerState:
+    state = container["State"]
+    address = container["NetworkSettings"].get("IPAddress") or ""
     has_exited = state["Status"] in {"exited", "stopped"}
     has_run = not str(state["StartedAt"]).startswith("0001-")
     is_oom = bool(state.get("OOMKilled", False))
     exit_code = int(state["ExitCode"]) if has_exited else None
-    return ContainerState(has_run, exit_code, is_oom, network.get("IPAddress") or "")
+    return ContainerState(has_run, exit_code, is_oom, address, tuple(_parse_writable(container)))
 
 
 def _command_name(args: tuple[str, ...]) -> str:

@@ -12,12 +12,12 @@ from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.runtime.command_line import CannotStart, User, user_of
 from trimast.agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
-from trimast.agent.runtime.podman.mounts import ContainerVolumes, VolumeSource
+from trimast.agent.runtime.podman.mounts import ContainerVolumes, VolumeSource, is_empty
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.agent.runtime.uids import IMAGE_UIDS
 from trimast.agent.sandbox.volumes import DATA
 from trimast.model.command import CommandInfo
-from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
+from trimast.model.container import ContainerInfo, ImageInfo, Network, Rlimit, Volume
 from trimast.model.ids import LaunchId
 from trimast.model.resource_kind import volumes_in
 
@@ -104,6 +104,7 @@ def run_arguments(
             f"--publish={port.host_port}:{port.container_port}/{port.protocol}"
             for port in container.port_mappings
         ),
+        *_low_ports(image),
         *_cgroup(layout),
         *_limits(bounds),
         *_memory_options(rss_bytes, oom_score_adj),
@@ -134,6 +135,12 @@ def _global_options(layout: ContainerLayout, rules: PodmanRules) -> list[str]:
     if layout.group or layout.is_split:
         return [*rules.args, "--cgroup-manager=cgroupfs"]
     return list(rules.args)
+
+
+def _low_ports(image: ImageInfo) -> Iterator[str]:
+    """Let any user listen on port 80 of the container's own address, as Docker does."""
+    if image.network is Network.BRIDGE:
+        yield "--sysctl=net.ipv4.ip_unprivileged_port_start=0"
 
 
 def _cgroup(layout: ContainerLayout) -> list[str]:
@@ -238,7 +245,12 @@ def _mounts(
         target = os.path.join(SANDBOX, volume.container_path)
         yield _mount(source, target, read_only=volume.read_only)
     for index, mount in enumerate(order.options.mounts, len(image.volumes)):
-        yield _mount(str(volumes.path_of(index)), os.path.join(SANDBOX, mount.path))
+        option = _mount(str(volumes.path_of(index)), os.path.join(SANDBOX, mount.path))
+        # podman then gives the volume to the container's user, whom only the image knows. With
+        # files in it, that would undo what an image that starts as root has chosen.
+        if is_empty(volumes.sources[index]):
+            option += ",U=true"
+        yield option
 
 
 def _mount(source: str, target: str, *, read_only: bool = False) -> str:

@@ -24,7 +24,7 @@ from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
 from trimast.agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
-from trimast.agent.runtime.podman.images import Images
+from trimast.agent.runtime.podman.images import Images, ProvidedImage
 from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
 from trimast.agent.runtime.podman.records import (
     ContainerRecord,
@@ -35,7 +35,8 @@ from trimast.agent.runtime.podman.records import (
 )
 from trimast.agent.runtime.preparation import ContainerSpec
 from trimast.auth.principal import working_for
-from trimast.model.ids import LaunchId
+from trimast.model.ids import JOBS, LaunchId
+from trimast.model.status_update import ERROR_LINE_CHARS_MAX
 from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
@@ -56,12 +57,14 @@ class _Container:
         is_known: The agent has started the task, or has recovered it after a restart.
         is_reported: The core knows that the task is running.
         unreported: The start event of `podman run`, held back until the container runs.
+        writable: See `ContainerState`; None until podman has been asked.
     """
 
     record: ContainerRecord
     is_known: bool = False
     is_reported: bool = False
     is_paused: bool = False
+    writable: tuple[Path, ...] | None = None
     unreported: ProcessStarted | None = None
     events: "asyncio.Queue[ContainerEvent]" = field(default_factory=asyncio.Queue)
     event_handler: "asyncio.Task[None] | None" = None
@@ -95,7 +98,7 @@ class Containers:
         self._start_timeout_s = start_timeout_s
         self._retry_first_s = retry_first_s
         self._containers: dict[LaunchId, _Container] = {}
-        self._pulls: dict[LaunchId, asyncio.Task[str]] = {}
+        self._pulls: dict[LaunchId, asyncio.Task[ProvidedImage]] = {}
         self._background_tasks: set[asyncio.Task[None]] = set()
 
     def open(self) -> None:
@@ -112,6 +115,18 @@ class Containers:
         records = [self._containers[run].record for run in launched if self.has(run)]
         inside = await asyncio.to_thread(self._records.read_pids, records)
         return {**launched, **inside}
+
+    async def find_writable(self, run: LaunchId) -> tuple[Path, ...]:
+        """Return the directories in podman's store to which a running task can write."""
+        container = self._containers.get(run)
+        if container is None:
+            return ()
+        if container.writable is None:
+            state = await self._inspect(container.record.name)
+            if state is None:
+                return ()
+            container.writable = state.writable
+        return container.writable
 
     def keep(self, run: LaunchId) -> None:
         """Mark a task as still known to the agent after a restart."""
@@ -155,8 +170,13 @@ class Containers:
             unreported: The start of `podman run`, if its exit in `event` is the first event seen.
         """
         container = self._containers[run]
+        digest = container.record.image_digest
         if unreported is not None and not container.is_reported:
-            container.unreported = unreported
+            container.unreported = replace(unreported, image_digest=digest)
+        if isinstance(event, ProcessStarted):
+            event = replace(event, image_digest=digest)
+        elif isinstance(event, ProcessExited):
+            event = with_user_hint(event, container.record)
         container.events.put_nowait(event)
         if container.event_handler is None:
             container.event_handler = self._spawn(self._handle_events(run, container))
@@ -218,9 +238,13 @@ class Containers:
 
     # Starting.
 
-    async def _pull(self, wanted: ContainerSpec) -> str:
+    async def _pull(self, wanted: ContainerSpec) -> ProvidedImage:
         await self._podman.check()
-        return await self._images.provide(wanted.image, wanted.user, always=wanted.always_pull)
+        # For a job, this is how the masters ask for the digest of a new version.
+        if wanted.always_pull and wanted.record.launch.key.framework_id == JOBS:
+            return await self._images.resolve(wanted.image, wanted.user)
+        image_id = await self._images.provide(wanted.image, wanted.user, always=wanted.always_pull)
+        return ProvidedImage(image_id)
 
     async def _finish_pull(
         self,
@@ -235,7 +259,8 @@ class Containers:
             on_failed(CANCELLED)
             return
         try:
-            image_id = pull.result()
+            image = pull.result()
+            wanted = replace(wanted, record=replace(wanted.record, image_digest=image.digest))
             await self._set_up(wanted)
         except (PodmanFailed, CannotStart, OSError, ValueError) as error:
             on_failed(str(error))
@@ -243,7 +268,7 @@ class Containers:
             on_failed(report_internal_error(*run, error))
         else:
             self._containers[run] = _Container(wanted.record, is_known=True)
-            on_ready(image_id)
+            on_ready(image.image_id)
 
     async def _set_up(self, wanted: ContainerSpec) -> None:
         """Record a container, and then pin its volumes, so that a restarted agent finds them."""
@@ -458,6 +483,23 @@ def _has_argument(pid: str, value: str) -> bool:
         return value.encode() in Path("/proc", pid, "cmdline").read_bytes().split(b"\0")
     except OSError:
         return False
+
+
+_USER_HINT: Final = " (if the image needs its own user or root, the agent needs --image-uids)"
+_OWN_FAILURES: Final = range(1, 128)
+"""The exit codes that do not stand for a signal."""
+
+
+def with_user_hint(event: ProcessExited, record: ContainerRecord) -> ProcessExited:
+    """Name the missing setting in a failure that may come from running as the wrong user."""
+    if not record.lacks_image_uids or event.exit_code not in _OWN_FAILURES:
+        return event
+    line = event.summary.last_error_line or event.last_output_line
+    is_denied = "permission denied" in line.lower() or "not permitted" in line.lower()
+    if not (is_denied or record.runs_entrypoint):
+        return event
+    line = line[: ERROR_LINE_CHARS_MAX - len(_USER_HINT)] + _USER_HINT
+    return replace(event, summary=replace(event.summary, last_error_line=line.lstrip()))
 
 
 NOT_RUN: Final = "Cannot start the task: podman run: "

@@ -12,12 +12,21 @@ from weakref import WeakValueDictionary
 
 from trimast.agent.core.limits import ImagePull
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed
+from trimast.agent.runtime.podman.image_collector import ImageCollector
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.identity import is_name
-from trimast.model.jobs.image_reference import LOCAL_REGISTRY, parse_image_reference
+from trimast.model.jobs.image_reference import LOCAL_REGISTRY, parse_image_reference, with_digest
+from trimast.model.value import Value
 from trimast.process.fair_slots import FairSlots
 
 PULLS_MAX: Final = 16
+
+
+class ProvidedImage(Value):
+    """An image on this machine. Its digest is "" unless a registry was asked for it."""
+
+    image_id: str
+    digest: str = ""
 
 
 class Images:
@@ -31,6 +40,7 @@ class Images:
         self._podman = podman
         self._rules = rules
         self._receipts = receipts
+        self.collector: Final = ImageCollector(podman, receipts / "images")
         self._slots = FairSlots("pulls", PULLS_MAX)
         self._locks = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
 
@@ -43,6 +53,52 @@ class Images:
 
         Raises PodmanFailed, OSError, ValueError.
         """
+        async with self.collector.paused():
+            image_id = await self._find_or_pull(image, user, always=always)
+            await asyncio.to_thread(self.collector.record_use, image_id)
+        return image_id
+
+    async def resolve(self, image: str, user: str = "") -> ProvidedImage:
+        """Return the image that a tag stands for now. Raises PodmanFailed, OSError, ValueError."""
+        if self._rules.pull is ImagePull.NEVER:
+            return ProvidedImage(await self.provide(image, user, always=False))
+        reference = parse_image_reference(image)
+        may_reuse = self._rules.pull is not ImagePull.ALWAYS
+        if may_reuse and not reference.registry:
+            local_id = await self._podman.find_image(reference.full_name(LOCAL_REGISTRY))
+            if local_id is not None:
+                return ProvidedImage(local_id)
+        name = reference.full_name()
+        try:
+            image_id = await self.provide(name, user, always=True)
+        except PodmanFailed:
+            # The operator may have loaded it. What we have pulled earlier may be out of date.
+            loaded_id = await self._podman.find_image(name)
+            if not may_reuse or loaded_id is None or not self._is_loaded_for(user, name, loaded_id):
+                raise
+            return ProvidedImage(loaded_id)
+        return ProvidedImage(image_id, await self._find_digest(name, user, image_id))
+
+    def _is_loaded_for(self, user: str, name: str, image_id: str) -> bool:
+        was_pulled = self._receipt(user, name, image_id).exists()
+        return not was_pulled and self._may_use(user, name, image_id)
+
+    async def _find_digest(self, name: str, user: str, image_id: str) -> str:
+        """Return a digest by which other agents can pull an image.
+
+        podman also lists the digests that the image has in other registries, so each is tried.
+        That also gives the image a name which it keeps when the tag moves.
+        """
+        failure = PodmanFailed(f"podman lists no digest for the image {name}")
+        for digest in await self._podman.list_digests(image_id):
+            try:
+                if await self._pull(user, with_digest(name, digest)) == image_id:
+                    return digest
+            except PodmanFailed as error:
+                failure = error
+        raise failure
+
+    async def _find_or_pull(self, image: str, user: str, *, always: bool) -> str:
         reference = parse_image_reference(image)
         policy = self._rules.pull
         may_reuse = policy is ImagePull.NEVER or not (always or policy is ImagePull.ALWAYS)
@@ -58,18 +114,29 @@ class Images:
                 raise PodmanFailed(
                     f"image {image} is not on this machine, and the agent has --image-pull never"
                 )
-            return await self._pull(user, reference.full_name())
+            return await self._pull_and_adopt(user, reference.full_name())
 
     def _may_use(self, user: str, name: str, image_id: str) -> bool:
         """Return whether the operator has provided an image, or this user has pulled it."""
         is_provided = self._rules.pull is ImagePull.NEVER or name.startswith(f"{LOCAL_REGISTRY}/")
         return is_provided or not user or self._receipt(user, name, image_id).exists()
 
+    async def _pull_and_adopt(self, user: str, name: str) -> str:
+        """Pull an image, and leave it to the collector if the machine has certainly lacked it."""
+        try:
+            present = await self._podman.list_images()
+        except PodmanFailed:  # An image may have been removed during the listing.
+            return await self._pull(user, name)
+        image_id = await self._pull(user, name)
+        if image_id not in present:
+            await asyncio.to_thread(self.collector.record_pull, image_id, name, is_new=True)
+        return image_id
+
     async def _pull(self, user: str, name: str) -> str:
         async with self._slots.hold(user):
             image_id = await self._podman.pull(name, self._find_credentials(user))
-        if user:
-            await asyncio.to_thread(self._write_receipt, user, name, image_id)
+        await asyncio.to_thread(self._write_receipt, user, name, image_id)
+        await asyncio.to_thread(self.collector.record_pull, image_id, name, is_new=False)
         return image_id
 
     def _find_credentials(self, user: str) -> Path | None:

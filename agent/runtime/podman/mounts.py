@@ -57,6 +57,16 @@ class ContainerVolumes(Value):
         return _MOUNTS / self.container / str(index)
 
 
+def is_empty(source: VolumeSource) -> bool:
+    """Return whether a directory has no entries. Raises OSError."""
+    directory = open_below_root(source.root, source.below, os.O_RDONLY | os.O_DIRECTORY, user=None)
+    try:
+        with os.scandir(directory) as entries:
+            return next(entries, None) is None
+    finally:
+        os.close(directory)
+
+
 def pin_volumes(volumes: ContainerVolumes) -> None:
     """Bind each volume to its path. This blocks. Raises CannotStart, OSError."""
     create_in_sandbox(volumes)

@@ -104,6 +104,7 @@ class PodmanOrders:
             rss_bytes=start.rss_bytes,
             oom_score_adj=start.oom_score_adj,
         )
+        is_cluster_user = start.user is not None and not order.task.command.user
         record = ContainerRecord(
             name=name,
             launch=start.launch,
@@ -113,6 +114,8 @@ class PodmanOrders:
             stderr=start.stderr,
             has_address=image.network is Network.BRIDGE,
             survives_oom=bounds.survives_oom,
+            lacks_image_uids=is_cluster_user and not self._rules.image_uids,
+            runs_entrypoint=not order.task.command.value,
         )
         spec = ContainerSpec(
             image=image.name,

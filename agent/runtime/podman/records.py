@@ -35,6 +35,9 @@ class ContainerRecord(Value):
         stderr: The path of the task's stderr, where podman writes its errors.
         has_address: True if the container has its own IP address.
         survives_oom: See `Bounds`.
+        image_digest: See `ProcessStarted`.
+        lacks_image_uids: It would run as the user of its image if the agent had `image_uids`.
+        runs_entrypoint: The image has chosen the program.
     """
 
     name: str
@@ -45,6 +48,9 @@ class ContainerRecord(Value):
     stderr: str
     has_address: bool = False
     survives_oom: bool = False
+    image_digest: str = ""
+    lacks_image_uids: bool = False
+    runs_entrypoint: bool = False
 
 
 _DECODER: Final = Decoder[ContainerRecord](ContainerRecord)

@@ -9,6 +9,7 @@ from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.jobs.dependencies import locate_input
+from trimast.master.registry.jobs.images import pin_image
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.master.registry.records import AgentRecord, TaskRecord
@@ -97,7 +98,8 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
         )
     version = _version_of(state.registry, job, task)
     peers = _peers(state, job, task)
-    task_info = run_info(version, number, instance_id.attempt, task.info, peers)
+    pinned = pin_image(state.registry, job, task)
+    task_info = run_info(version, number, instance_id.attempt, pinned, peers)
     return RunTask(
         JOBS,
         task_info,

@@ -13,6 +13,7 @@ from trimast.master.leader.jobs.feasibility import (
     unschedulable_reason,
 )
 from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
+from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import CronState, JobRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo, UpdatePace
@@ -120,6 +121,8 @@ def explain(
         yield "  the waiting instances are prefetched on agents and start when others finish"
     elif not waiting:
         yield "  no instances are waiting"
+    elif running and awaits_digest(job):
+        yield "  one instance is pulling the image; the others then start with the same digest"
     elif running >= info.policy.max_parallel:
         allowed = pluralize(info.policy.max_parallel, "instance")
         yield f"  `max_parallel` allows only {allowed} at a time"

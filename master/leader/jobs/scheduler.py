@@ -21,6 +21,7 @@ from trimast.master.leader.jobs.memory.rounds import Rounds
 from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
+from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import StartInstances
@@ -141,6 +142,8 @@ class JobScheduler:
             return []
         if job.info.policy.is_gang:
             return self._startable_gang(job, wall_ms)
+        if awaits_digest(job):
+            limit = min(limit, 1 - self.number_running(job.info.name))
         limit = min(limit, job.info.policy.max_parallel - self.number_running(job.info.name))
         return self.next_numbers(job, limit, wall_ms)
 

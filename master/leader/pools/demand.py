@@ -20,6 +20,7 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
@@ -136,6 +137,8 @@ def _place_version(
         waiting = 1
     else:
         waiting = len(state.jobs.startable(record, INSTANCES_MAX, wall_ms))
+        if waiting and awaits_digest(record):  # The others follow as soon as the first one runs.
+            waiting = min(max(waiting, record.unstarted), INSTANCES_MAX)
     if not waiting:
         return
     snapshot = Snapshot(state, job)

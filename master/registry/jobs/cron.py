@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.command import JobCommand, validate_start
+from trimast.master.registry.jobs.images import with_open_pin
 from trimast.master.registry.jobs.limits import validate_budget
 from trimast.master.registry.jobs.records import CronState, JobRecord, size_of_info
 from trimast.master.registry.jobs.state import JobsState
@@ -79,6 +80,7 @@ class RunCronJob(JobCommand):
             info = replace(job.info, name=name).with_policy(cron=None)
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
             run = run.starting_at(state.restore.first_attempt)
+            run = with_open_pin(state, run)
             state.jobs.put(replace(run, is_run=True), commit.at_ms)
             runs.append(name)
         runs_kept = _prune_runs(state.jobs, runs)

@@ -179,6 +179,19 @@ class VersionRecord(Value):
     failures: tuple[Attempt, ...] = ()
 
 
+class ImagePin(Value):
+    """The image that a tag stands for in one version of a job.
+
+    Attributes:
+        digest: Like `sha256:…`, or "" until an agent has reported one.
+        has_run: An attempt has run. Local images and agents of release 1.0 yield no digest.
+    """
+
+    version: int
+    digest: str = ""
+    has_run: bool = False
+
+
 class JobRecord(Value):
     """A job and its progress.
 
@@ -221,6 +234,7 @@ class JobRecord(Value):
         superseded: The versions of unfinished earlier updates that instances still had when the
             current update began.
         history: The recent versions of a service, oldest first.
+        image_pins: The images of the recent versions that name a tag in a registry.
     """
 
     info: JobInfo
@@ -256,6 +270,7 @@ class JobRecord(Value):
     progress: RolloutProgress | None = None
     superseded: tuple[StableVersion, ...] = ()
     history: tuple[VersionRecord, ...] = ()
+    image_pins: tuple[ImagePin, ...] = ()
 
     @property
     def earlier_versions(self) -> tuple[StableVersion, ...]:

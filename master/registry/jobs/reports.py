@@ -9,6 +9,7 @@ from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.end_reasons import describe_attempt, explain_loss
 from trimast.master.registry.jobs.history import note_attempt
+from trimast.master.registry.jobs.images import record_digest
 from trimast.master.registry.jobs.lifecycle import (
     NEVER_AGAIN,
     NEVER_STARTED,
@@ -36,6 +37,7 @@ from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
 FAILURES_MAX: Final = 100
+_TAG_MOVED: Final = "it ran another image than the rest of its job, because the tag was moved"
 
 
 class UpdateInstanceStatuses(JobCommand):
@@ -59,6 +61,9 @@ class UpdateInstanceStatuses(JobCommand):
                 and _is_unhealthy(task, update)
             ):
                 update = _as_health_failure(task, update)
+            has_right_image = record_digest(state, task, update, commit.at_ms)
+            if not has_right_image and update.state is TaskState.FINISHED:
+                update = replace(update, state=TaskState.FAILED, exit_code=None, message=_TAG_MOVED)
             taken.append(update)
             note_written(state, task, update.state)
             if update.state.is_terminal:
@@ -82,6 +87,8 @@ class UpdateInstanceStatuses(JobCommand):
                 may_lack_reports=False,
             )
             state.replace_task(running)
+            if not has_right_image:
+                stopped += _restart(state, running, commit)
         began = (state.tasks.get(TaskKey(JOBS, task_id)) for task_id in successors)
         return Applied(
             freed_on=tuple(freed),
@@ -96,6 +103,19 @@ class UpdateInstanceStatuses(JobCommand):
     @property
     def weight(self) -> int:
         return weight_of(len(self.updates))
+
+
+def _restart(state: RegistryState, task: TaskRecord, commit: Commit) -> tuple[TaskRecord, ...]:
+    """Stop a task unless it has been replaced, and return the tasks to kill."""
+    instance_id = task.instance_id
+    instance = state.jobs.instance(instance_id.job, instance_id.number)
+    if instance is None or instance.attempt != instance_id.attempt:
+        return ()
+    stop = StopInstances(instance_id.job, (instance_id.number,), StopReason.RESTARTED)
+    outcome = stop.apply(state, commit)
+    if isinstance(outcome, Applied):
+        return outcome.tasks
+    return ()
 
 
 def _is_new(task: TaskRecord, update: StatusUpdate) -> bool:

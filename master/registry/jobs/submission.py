@@ -14,6 +14,7 @@ from trimast.master.registry.jobs.dependencies import (
     validate_inputs,
 )
 from trimast.master.registry.jobs.history import note_submission, note_verdict
+from trimast.master.registry.jobs.images import pin_update, with_open_pin
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from trimast.master.registry.jobs.records import (
@@ -137,7 +138,7 @@ class SubmitJob(JobCommand):
             size = size_of_info(self.info)
             needed = {dependency.job for dependency in self.info.policy.after}
             make_room(state.jobs, job.owner, commit.budget, size, needed)
-        state.jobs.put(job, commit.at_ms)
+        state.jobs.put(with_open_pin(state, job), commit.at_ms)
         return APPLIED
 
     def _is_repeated(self, state: RegistryState) -> bool:
@@ -379,6 +380,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
         return refused(RefusalReason.JOB_EXISTS, detail)
     must_move = state.has_rules_of_1_1 and must_move_instances(state, job, info)
     if must_move or not info.runs_like(job.info):
+        before = job
         job = note_submission(state, job, info)
         version = job.newest_version + 1
         if state.has_rules_of_1_1:
@@ -389,6 +391,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
                 job = replace(job, good=StableVersion(job.version, job.info))
         job = replace(job, version=version, newest_version=version, is_updating=True)
         job = replace(job, again=job.again | job.failed, failed=0, failures=())
+        job = pin_update(state, before, replace(job, info=info))
     state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
     return APPLIED
 

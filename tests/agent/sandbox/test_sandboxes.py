@@ -62,7 +62,7 @@ def test_for_an_image_with_its_own_user_the_parent_directory_is_private(
     path = boxes.create(AGENT, KEY, 7)
     open_to_container(path)
     modes = [stat.S_IMODE(directory.stat().st_mode) for directory in (path.parent, path)]
-    assert modes == [0o700, 0o755]
+    assert modes == [0o700, 0o777]
     boxes.create(AGENT, KEY, 8)
     assert stat.S_IMODE(path.parent.stat().st_mode) == 0o711
 

@@ -18,6 +18,7 @@ from typing import NoReturn
 HOME = Path(os.environ["HOME"]) / "podman"
 RUNTIME = HOME.with_name("runtime")
 PROGRAM = HOME.with_name("fake")
+DIGEST = "sha256:" + "a" * 64
 VALUES = {"--root"}
 
 
@@ -43,12 +44,23 @@ def main(words: list[str]) -> int:
             delete(names[0])
         case "monitor":
             monitor(names[0], Path(names[1]), words[3:])
+        case "image_inspect" if "{{.Digest}}" in options[0]:
+            # As after a build on this machine, no registry has the main digest.
+            say(f"sha256:{'0' * 64} docker.io/library/{names[0]}@{DIGEST}")
         case "image_exists" | "image_inspect":
             is_pulled = id_of(names[0]) == "far" and (HOME / "pulled").exists()
             is_present = is_pulled or id_of(names[0]) in {"good", "bad", "deaf"}
             if not is_present:
                 return 1
             say(f"{id_of(names[0])} docker.io/library/{id_of(names[0])}:latest")
+        case "images":
+            say(json.dumps(list_images()))
+        case "untag":
+            pass
+        case "rmi":
+            (HOME / "pulled").unlink()
+        case "pull" if (HOME / "offline").exists():
+            return fail("the registry is unreachable")
         case "pull":
             if id_of(names[0]) not in {"good", "far"}:
                 return fail("no such image anywhere")
@@ -80,7 +92,22 @@ def main(words: list[str]) -> int:
 
 
 def id_of(image: str) -> str:
-    return image.rpartition("/")[2].removesuffix(":latest")
+    return image.rpartition("/")[2].removesuffix(":latest").removesuffix(f"@{DIGEST}")
+
+
+def list_images() -> list[dict[str, object]]:
+    present = ["good"]
+    if (HOME / "pulled").exists():
+        present.append("far")
+    tag = "mine" if (HOME / "tagged").exists() else "latest"
+    return [
+        {
+            "Id": name,
+            "Names": [f"docker.io/library/{name}:{tag}"],
+            "Containers": int((HOME / "used").exists()),
+        }
+        for name in present
+    ]
 
 
 def run(words: list[str]) -> int:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from trimast.model.agent_link import RunTask
+from trimast.model.container import ContainerInfo
 from trimast.model.ids import JOBS
 from trimast.model.jobs.choices import KILL_SIGNALS
 from trimast.model.jobs.info import PEERS
@@ -30,7 +31,15 @@ def downgrade_order(order: RunTask) -> RunTask:
         raise ValueError("the job uses a field that release 1.0 lacks; upgrade the agent")
     command = order.task.command
     command = replace(command, environment=(*command.environment, *variables.items()))
-    return replace(order, task=replace(order.task, command=command), options=DEFAULT_OPTIONS)
+    task = replace(order.task, command=command, container=_downgrade_pull(order.task.container))
+    return replace(order, task=task, options=DEFAULT_OPTIONS)
+
+
+def _downgrade_pull(container: ContainerInfo | None) -> ContainerInfo | None:
+    """Drop the order to look up a digest, for which release 1.0 would refuse its local images."""
+    if container is None or container.image is None:
+        return container
+    return replace(container, image=replace(container.image, always_pull=False))
 
 
 def upgrade_order(order: RunTask) -> RunTask:

@@ -77,3 +77,22 @@ def parse_image_reference(text: str) -> ImageReference:
     else:
         version = f":{tag or 'latest'}"
     return ImageReference(registry, repository, version)
+
+
+def is_digest(text: str) -> bool:
+    return _DIGEST.fullmatch(text) is not None
+
+
+def is_registry_tag(name: str) -> bool:
+    """Return whether a push to a registry may change what this name stands for."""
+    try:
+        reference = parse_image_reference(name)
+    except ValueError:
+        return False
+    return reference.registry != LOCAL_REGISTRY and reference.version.startswith(":")
+
+
+def with_digest(name: str, digest: str) -> str:
+    """Return the full name of an image with a digest in place of its tag. Raises ValueError."""
+    reference = parse_image_reference(name)
+    return ImageReference(reference.registry, reference.repository, f"@{digest}").full_name()

@@ -26,6 +26,7 @@ from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.framework.operations import create_volume
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network, Rlimit, Volume
+from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.resources import Resources
 
 PLACE = ContainerLayout(
@@ -52,12 +53,16 @@ def words(
     shared: Path | None = None,
     resources: Resources | None = None,
     user: str = "",
+    named_volume: Path | None = None,
     **container: Any,
 ) -> list[str]:
     asked = ContainerInfo(image=image or ImageInfo("alpine"), **container)
     task = replace(task_info(KEY), command=command, container=asked)
     task = replace(task, resources=resources or task.resources)
     order = StartProcess(AGENT, KEY, 7, task, user)
+    if named_volume is not None:
+        options = ProcessOptions(mounts=(VolumeMount("/db"),))
+        order = replace(order, options=options, volume_directories=(str(named_volume),))
     volumes = locate_volumes(order, place.name, tmp_path, rules or PodmanRules())
     create_in_sandbox(volumes)
     return run_arguments(
@@ -282,3 +287,17 @@ def test_the_gpus_of_a_container_are_counted_from_0() -> None:
     lines = env_file_of(StartProcess(AGENT, KEY, 7, task, "", gpus=("2", "3"))).splitlines()
     inside = {"CUDA_VISIBLE_DEVICES=0,1", "ROCR_VISIBLE_DEVICES=0,1"}
     assert {*inside, "TRIMAST_GPUS=2,3", "NVIDIA_VISIBLE_DEVICES=2,3"} <= {*lines}
+
+
+def test_only_an_empty_named_volume_is_given_to_the_user_of_the_image(tmp_path: Path) -> None:
+    (tmp_path / "data").mkdir()
+    assert "dst=/db,U=true " in " ".join(words(tmp_path, named_volume=tmp_path))
+    (tmp_path / "data/PG_VERSION").touch()
+    assert "dst=/db " in " ".join(words(tmp_path, named_volume=tmp_path))
+
+
+@pytest.mark.parametrize("network", [Network.BRIDGE, Network.HOST])
+def test_low_ports_are_open_only_on_the_bridge(tmp_path: Path, network: Network) -> None:
+    found = words(tmp_path, ImageInfo("alpine", network=network))
+    is_open = "--sysctl=net.ipv4.ip_unprivileged_port_start=0" in found
+    assert is_open is (network is Network.BRIDGE)

@@ -30,11 +30,17 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.limits import Isolation
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.podman.client import ContainerState, Podman
-from trimast.agent.runtime.podman.containers import clean_up_leftovers, events_after_exit
+from trimast.agent.runtime.podman.containers import (
+    clean_up_leftovers,
+    events_after_exit,
+    with_user_hint,
+)
+from trimast.agent.runtime.podman.records import ContainerRecord
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.local.lifecycle import free_ports
 from trimast.model.container import PortMapping
 from trimast.model.ids import LaunchId
+from trimast.model.status_update import RunSummary
 
 Tell = Callable[[Story], None]
 STUBBORN = "trap '' TERM; while :; do sleep 1; done"
@@ -142,7 +148,7 @@ def test_the_environment_is_on_no_command_line_and_stays_in_no_file(tell: Tell) 
     tell(story)
 
 
-@pytest.mark.parametrize(("user", "modes"), [("", [0o700, 0o755]), (own_name(), [0o711, 0o700])])
+@pytest.mark.parametrize(("user", "modes"), [("", [0o700, 0o777]), (own_name(), [0o711, 0o700])])
 def test_a_sandbox_is_open_to_the_user_of_the_image_and_not_to_the_machine(
     tell_fake: Tell, user: str, modes: list[int]
 ) -> None:
@@ -450,3 +456,22 @@ def test_all_other_events_are_unchanged() -> None:
     restarted = ev.ProcessVanished(KEY, 7, ev.VanishReason.MACHINE_RESTARTED)
     for event in (restarted, ev.ProcessMissing(KEY, 7), ev.StartFailed(KEY, 7, "why")):
         assert told(event, unreported=STARTED) == [event]
+
+
+@pytest.mark.parametrize(
+    ("line", "has_hint"), [("mkdir /data: Permission denied", True), ("no such table", False)]
+)
+def test_a_failure_for_lack_of_rights_names_the_setting(line: str, has_hint: bool) -> None:
+    record = ContainerRecord(
+        "box",
+        LaunchId(KEY, 7),
+        "",
+        is_split=False,
+        mem_bytes=None,
+        stderr="",
+        lacks_image_uids=True,
+    )
+    exited = ev.ProcessExited(KEY, 7, 1, None, summary=RunSummary(last_error_line=line))
+    shown = with_user_hint(exited, record).summary.last_error_line
+    assert shown.startswith(line)
+    assert ("--image-uids" in shown) is has_hint

@@ -1,11 +1,13 @@
 """Jobs that run an image as it is: with its entrypoint, its ports and volumes."""
 
+import tomllib
 from typing import Any
 
 import pytest
 
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
+from tests.harness.programs.containers import ROOT
 from trimast.master.api.job_parser import check_launchable
 from trimast.master.views.job_rows import warnings_about
 from trimast.master.views.service_addresses import address_of
@@ -88,3 +90,9 @@ def test_an_instance_with_a_writable_volume_stays_with_its_data() -> None:
 def test_invalid_settings_are_refused(fields: dict[str, Any], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         check_launchable(job_from_fields({"name": "web", "image": "web", **fields}))
+
+
+@pytest.mark.parametrize("name", ["postgres", "webapp", "mysql", "wordpress"])
+def test_the_documented_job_files_are_valid(name: str) -> None:
+    fields = tomllib.loads((ROOT / f"deploy/services/{name}.toml").read_text())
+    check_launchable(job_from_fields(fields))

@@ -1,0 +1,100 @@
+"""Removes the images that this agent has brought to the machine, once nothing uses them.
+
+Each such image has a file, which lists the names under which the agent has pulled it, and whose
+modification time is its last use. An image without a file, or with another name, is the operator's.
+"""
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from trimast.agent.runtime.podman.client import Podman, PodmanFailed, StoredImage
+
+log = structlog.get_logger()
+
+INTERVAL_S: Final = 300.0
+UNUSED_MIN_S: Final = 600.0
+"""How long an image stays even on a full disk, since its container may be about to start."""
+
+
+class ImageCollector:
+    """The images that the agent may remove. Methods that are not coroutines block."""
+
+    def __init__(self, podman: Podman, directory: Path) -> None:
+        self._podman = podman
+        self._directory = directory
+        self._removing = asyncio.Lock()
+        self._pauses = 0
+
+    @asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        """Remove nothing while a task chooses its image."""
+        async with self._removing:
+            self._pauses += 1
+        try:
+            yield
+        finally:
+            self._pauses -= 1
+
+    def record_pull(self, image_id: str, name: str, *, is_new: bool) -> None:
+        """Note a pull. `is_new` says that the machine lacked the image. Raises OSError."""
+        path = self._directory / image_id
+        if is_new or (path.exists() and name not in path.read_text().split()):
+            self._directory.mkdir(0o700, exist_ok=True)
+            with path.open("a") as file:
+                file.write(f"{name}\n")
+
+    def record_use(self, image_id: str) -> None:
+        with suppress(FileNotFoundError):
+            os.utime(self._directory / image_id)
+
+    async def keep_collecting(self, keep_s: float, is_disk_short: Callable[[], bool]) -> None:
+        """Collect periodically, until cancelled."""
+        while True:
+            await asyncio.sleep(INTERVAL_S)
+            unused_s = UNUSED_MIN_S
+            if not is_disk_short():
+                unused_s = max(unused_s, keep_s)
+            try:
+                await self.collect(unused_s)
+            except (PodmanFailed, OSError) as error:
+                log.warning("images_not_collected", reason=str(error))
+
+    async def collect(self, unused_s: float) -> None:
+        """Remove the images that have been unused for this long. Raises PodmanFailed, OSError."""
+        paths = await asyncio.to_thread(lambda: list(self._directory.glob("*")))
+        if not paths:
+            return
+        images = await self._podman.list_images()
+        for path in paths:
+            async with self._removing:
+                is_due = await asyncio.to_thread(_review, path, images.get(path.name), unused_s)
+                if is_due and not self._pauses:
+                    await self._remove(path)
+
+    async def _remove(self, path: Path) -> None:
+        try:
+            await self._podman.remove_image(path.name)
+        except PodmanFailed as error:
+            log.warning("image_not_removed", image=path.name, reason=str(error))
+            return
+        await asyncio.to_thread(path.unlink)
+        log.info("image_removed", image=path.name)
+
+
+def _review(path: Path, image: StoredImage | None, unused_s: float) -> bool:
+    """Bring the file of an image up to date, and return whether the image is to be removed."""
+    if image is None:
+        path.unlink()
+        return False
+    if image.is_used:
+        path.touch()
+        return False
+    is_ours = set(image.names) <= set(path.read_text().split())
+    return is_ours and time.time() - path.stat().st_mtime >= unused_s

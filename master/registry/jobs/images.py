@@ -1,0 +1,135 @@
+"""Pins each version of a job to one image, although its tag may move.
+
+Only agents have the credentials for registries. So the first attempt of a version pulls the tag and
+reports the digest, and all later attempts are told to run that digest.
+"""
+
+from msgspec.structs import replace
+
+from trimast.master.registry.jobs.records import ImagePin, JobRecord
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.model.jobs.image_reference import is_digest, is_registry_tag, with_digest
+from trimast.model.jobs.info import JobInfo
+from trimast.model.status_update import IMAGE_DIGEST_LABEL, StatusUpdate
+from trimast.model.task import TaskInfo
+from trimast.model.task_lifecycle import TaskState
+
+
+def image_name_of(task: TaskInfo) -> str:
+    """Return the image of a task as its user has named it, or "" if it has none."""
+    if task.container is None or task.container.image is None:
+        return ""
+    return task.container.image.name
+
+
+def find_pin(job: JobRecord, version: int) -> ImagePin | None:
+    """Return the pin of a version, or None if its tasks run the image as it is named."""
+    return next((pin for pin in job.image_pins if pin.version == version), None)
+
+
+def with_open_pin(state: RegistryState, job: JobRecord) -> JobRecord:
+    """Return a job whose version is new, prepared to record the digest of that version."""
+    if not state.has_rules_of_1_1 or job.schedule is not None:
+        return job
+    if not is_registry_tag(image_name_of(job.info.run.template)):
+        return job
+    return _with_pin(job, ImagePin(job.version))
+
+
+def pin_update(state: RegistryState, before: JobRecord, job: JobRecord) -> JobRecord:
+    """Return an updated job with its pins. A version that only moves instances keeps the image."""
+    needed = {version.number for version in job.earlier_versions}
+    needed.update(version.number for version in job.history)
+    job = replace(job, image_pins=tuple(pin for pin in job.image_pins if pin.version in needed))
+    if not job.info.runs_like(before.info):
+        return with_open_pin(state, job)
+    pin = find_pin(before, before.version)
+    if pin is None:
+        return job
+    return _with_pin(job, replace(pin, version=job.version))
+
+
+def awaits_digest(job: JobRecord) -> bool:
+    """Return whether only one instance may start, since the others need its digest.
+
+    A gang cannot wait, and an update must not keep the old version from restarting. Their attempts
+    are replaced if they turn out to have another image.
+    """
+    if not job.image_pins or job.newest_version > 1 or job.info.policy.is_gang:
+        return False
+    return not job.image_pins[0].has_run
+
+
+def record_digest(state: RegistryState, task: TaskRecord, update: StatusUpdate, at_ms: int) -> bool:
+    """Pin the task's version if it is the first to run. Return False if it has another image."""
+    if task.info.container is None:
+        return True
+    job = state.jobs.records.get(task.instance_id.job)
+    if job is None or task.fence < job.index:
+        return True
+    pin = _pin_of_task(state, job, task)
+    if pin is None:
+        return True
+    digest = dict(update.labels).get(IMAGE_DIGEST_LABEL, "")
+    if not is_digest(digest):
+        digest = ""
+    if pin.digest:
+        return digest in ("", pin.digest)
+    has_run = update.state in (TaskState.RUNNING, TaskState.FINISHED) or update.summary is not None
+    if digest or (has_run and not pin.has_run):
+        state.jobs.put(_with_pin(job, ImagePin(pin.version, digest, has_run=True)), at_ms)
+    return True
+
+
+def _with_pin(job: JobRecord, pin: ImagePin) -> JobRecord:
+    """Return the job with this pin in place of the one that its version has."""
+    others = (other for other in job.image_pins if other.version != pin.version)
+    return replace(job, image_pins=(*others, pin))
+
+
+def _pin_of_task(state: RegistryState, job: JobRecord, task: TaskRecord) -> ImagePin | None:
+    if not job.info.policy.is_service:
+        return find_pin(job, job.version)
+    instance = state.jobs.instance(job.info.name, task.instance_id.number)
+    if instance is None:
+        return None
+    if instance.outgoing is not None and instance.outgoing.attempt == task.instance_id.attempt:
+        return find_pin(job, instance.outgoing.version)
+    if instance.is_running and instance.attempt == task.instance_id.attempt:
+        return find_pin(job, instance.version)
+    return None
+
+
+def pin_image(state: RegistryState, job: JobRecord, task: TaskRecord) -> TaskInfo:
+    """Return a task with the digest of its version, or else with the order to look that up."""
+    container = task.info.container
+    if container is None or container.image is None:
+        return task.info
+    pin = _pin_of_task(state, job, task)
+    if pin is None:
+        return task.info
+    if pin.digest:
+        image = replace(container.image, name=with_digest(container.image.name, pin.digest))
+    else:
+        image = replace(container.image, always_pull=True)
+    return replace(task.info, container=replace(container, image=image))
+
+
+def current_image(job: JobRecord) -> str:
+    """Return the image of the job's version, with its digest if that is known; "" for none."""
+    name = image_name_of(job.info.run.template)
+    pin = find_pin(job, job.version)
+    if not name or pin is None or not pin.digest:
+        return name
+    return f"{name}@{pin.digest}"
+
+
+def with_image_of(job: JobRecord, version: int, info: JobInfo) -> JobInfo:
+    """Return the definition of a version such that submitting it again runs the same image."""
+    container = info.run.template.container
+    if version == job.version or container is None or container.image is None:
+        return info
+    name = current_image(replace(job, info=info, version=version))
+    container = replace(container, image=replace(container.image, name=name))
+    return info.with_run(template=replace(info.run.template, container=container))

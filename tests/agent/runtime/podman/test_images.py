@@ -1,0 +1,52 @@
+"""Tags are resolved to digests, and only unused images that the agent has pulled are removed."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.harness.agent.container_node import fake_rules
+from tests.harness.agent.fake_podman import DIGEST
+from trimast.agent.runtime.podman.client import Podman, PodmanFailed
+from trimast.agent.runtime.podman.images import Images, ProvidedImage
+
+
+@pytest.fixture
+def images(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Images:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    (tmp_path / "home/podman").mkdir(exist_ok=True)
+    return Images(Podman(rules), rules, tmp_path / "pulls")
+
+
+def test_a_tag_is_resolved_by_the_registry_and_never_by_an_earlier_pull(
+    images: Images, tmp_path: Path
+) -> None:
+    assert asyncio.run(images.resolve("far")) == ProvidedImage("far", DIGEST)
+    (tmp_path / "home/podman/offline").touch()
+    with pytest.raises(PodmanFailed, match="unreachable"):
+        asyncio.run(images.resolve("far"))
+
+
+def test_an_image_that_the_operator_has_loaded_needs_no_registry(
+    images: Images, tmp_path: Path
+) -> None:
+    (tmp_path / "home/podman/offline").touch()
+    assert asyncio.run(images.resolve("good")) == ProvidedImage("good")
+
+
+def test_only_our_own_unused_images_are_removed(images: Images, tmp_path: Path) -> None:
+    store = tmp_path / "home/podman"
+
+    def count_removals(unused_s: float = 0) -> int:
+        asyncio.run(images.collector.collect(unused_s))
+        return (store / "calls").read_text().count('"rmi"')
+
+    for name in ("good", "far"):
+        asyncio.run(images.provide(name, always=True))
+    assert count_removals(unused_s=3600) == 0
+    for reason_to_keep in ("used", "tagged"):
+        (store / reason_to_keep).touch()
+        assert count_removals() == 0
+        (store / reason_to_keep).unlink()
+    assert count_removals() == 1
+    assert '"--no-prune", "far"' in (store / "calls").read_text()

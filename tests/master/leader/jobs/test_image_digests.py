@@ -1,0 +1,122 @@
+"""A version of a job is one image, although its tag moves."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.service import HEALTHY_MS, Service
+from trimast.master.registry.jobs.images import with_image_of
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.views.job_definition import warn_about_kept_image
+from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
+from trimast.model.status_update import IMAGE_DIGEST_LABEL
+from trimast.model.task_lifecycle import TaskState
+
+IMAGE = "registry.example.org/app:latest"
+OLD = "sha256:" + "1" * 64
+NEW = "sha256:" + "2" * 64
+
+
+class Pulling(Service):
+    """A cluster whose agents find the digest `pushed` under every tag."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.pushed = OLD
+        self.digests: dict[str, str] = {}
+        self.connect("a1", an_agent(cpus=8))
+
+    def report_running(self, task_id: TaskId, fence: int, agent_id: AgentId) -> None:
+        task = next(run.task for run in self.started if run.task.task_id == task_id)
+        assert task.container is not None
+        assert task.container.image is not None
+        report = self.running_report(self.registry.tasks[TaskKey(JOBS, task_id)])
+        self.digests[task_id] = task.container.image.name.partition("@")[2]
+        if task.container.image.always_pull:
+            self.digests[task_id] = self.pushed
+            report = replace(report, labels=((IMAGE_DIGEST_LABEL, self.pushed),))
+        self.report_from(agent_id, report)
+
+    def running_digests(self) -> list[str]:
+        return [self.digests[task_id] for task_id in self.all_running]
+
+
+def deploy_and_push() -> Pulling:
+    cluster = Pulling()
+    cluster.deploy(image=IMAGE, count=2)
+    cluster.settle(2 * HEALTHY_MS)
+    cluster.pushed = NEW
+    return cluster
+
+
+def test_an_array_and_its_retries_run_the_image_of_the_first_attempt() -> None:
+    cluster = Pulling()
+    cluster.submit(image=IMAGE, count=3, retries=1)
+    assert cluster.all_running == ["job.0.0"]
+    cluster.run("job.0.0")
+    cluster.pushed = NEW
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    cluster.settle(2 * HEALTHY_MS)
+    assert cluster.running_digests() == [OLD] * 3
+
+
+def test_scaling_keeps_the_image_and_an_update_takes_the_new_one() -> None:
+    cluster = deploy_and_push()
+    cluster.deploy(image=IMAGE, count=3)
+    cluster.settle(1000)
+    assert cluster.running_digests() == [OLD] * 3
+    assert OLD in warn_about_kept_image(cluster.job("web"))[0]
+    cluster.deploy("v2", image=IMAGE, count=3)
+    cluster.settle(5 * HEALTHY_MS)
+    assert cluster.running_digests() == [NEW] * 3
+
+
+def test_a_rollback_returns_to_the_old_image() -> None:
+    cluster = deploy_and_push()
+    cluster.deploy("v2", image=IMAGE, count=2)
+    cluster.settle(3000)
+    assert NEW in cluster.running_digests()
+    cluster.settle(3 * HEALTHY_MS, fails="v2")
+    assert cluster.running_digests() == [OLD] * 2
+
+
+def test_an_earlier_version_is_submitted_again_with_its_image() -> None:
+    cluster = deploy_and_push()
+    first = cluster.job("web").info
+    cluster.deploy("v2", image=IMAGE, count=2)
+    cluster.settle(3 * HEALTHY_MS)
+    cluster.decide(SubmitJob(with_image_of(cluster.job("web"), 1, first)))
+    cluster.settle(3 * HEALTHY_MS)
+    assert cluster.running_digests() == [OLD] * 2
+
+
+def test_a_gang_restarts_if_the_tag_moves_while_it_starts() -> None:
+    cluster = Pulling()
+    cluster.submit(image=IMAGE, count=2, gang=True)
+    cluster.run("job.0.0")
+    cluster.pushed = NEW
+    cluster.settle(HEALTHY_MS)
+    assert cluster.running_digests() == [OLD] * 2
+
+
+@pytest.mark.parametrize("reported", ["", "other/image"])
+def test_without_a_valid_digest_the_other_instances_still_start(reported: str) -> None:
+    cluster = Pulling()
+    cluster.pushed = reported
+    cluster.submit(image=IMAGE, count=3)
+    cluster.settle(1000)
+    assert len(cluster.all_running) == 3
+    assert not cluster.job().image_pins[0].digest
+
+
+@pytest.mark.parametrize(
+    ("image", "rules_version"), [("localhost/app", 2), (f"app@{OLD}", 2), (IMAGE, 1)]
+)
+def test_local_images_digests_and_jobs_of_1_0_are_not_pinned(
+    image: str, rules_version: int
+) -> None:
+    cluster = Pulling()
+    cluster.registry.rules_version = rules_version
+    cluster.submit(image=image, count=3)
+    assert len(cluster.all_running) == 3
+    assert cluster.job().image_pins == ()
