@@ -8,6 +8,7 @@ import time
 
 from deploy.release import ROOT
 from tests.harness.machines import cache
+from tests.harness.machines.images import build_caches
 from tests.harness.machines.isolation import SCRATCH, run_isolated
 
 
@@ -25,6 +26,7 @@ def main() -> int:
     cache.released_package()
     package = cache.package(is_exact=options.exact)
     cache.disk(package)
+    build_caches(package)
     logs = ROOT / "build" / "machines" / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
     print(f"The journals of the machines are in {logs}", flush=True)
     command = [sys.executable, "-m", "pytest", str(ROOT / "tests/machines")]

@@ -12,6 +12,7 @@ from tests.harness.machines.bed import Bed
 from tests.harness.machines.cgroups import Cgroup
 from tests.harness.machines.cluster import DEVELOPER, MachineCluster
 from tests.harness.machines.host import copy_disk, mounted
+from tests.harness.machines.images import PODMAN_PACKAGES
 from tests.harness.machines.isolation import CGROUP_VARIABLE, SCRATCH
 
 # Outside its namespaces, the test bed would change the network of the host.
@@ -32,8 +33,17 @@ def package(pytestconfig: pytest.Config) -> Path:
 
 @pytest.fixture(scope="session")
 def fresh_disk(package: Path, pytestconfig: pytest.Config) -> Path:
-    disk = SCRATCH / "fresh.img"
-    copy_disk(cache.disk(package), disk)
+    return _prepare_disk(cache.disk(package), SCRATCH / "fresh.img", pytestconfig)
+
+
+@pytest.fixture
+def podman_disk(package: Path, bed: Bed, pytestconfig: pytest.Config) -> Path:
+    cached = cache.disk(package, *PODMAN_PACKAGES)
+    return _prepare_disk(cached, bed.directory / "podman.img", pytestconfig)
+
+
+def _prepare_disk(cached: Path, disk: Path, pytestconfig: pytest.Config) -> Path:
+    copy_disk(cached, disk)
     with mounted(disk) as root:
         guest.configure(root)
         if pytestconfig.getoption("--update-source"):

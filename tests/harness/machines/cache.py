@@ -33,15 +33,32 @@ _SOURCES: Final = (
 )
 
 
-def debian() -> Path:
+def debian(*more_packages: str) -> Path:
     """Return the root directory of a minimal Debian 12."""
+    packages = ",".join((_DEBIAN_PACKAGES, *more_packages))
 
     def build(root: Path) -> None:
         # The mounts of an interrupted mmdebstrap disappear with its namespace.
-        options = ("--variant=apt", f"--include={_DEBIAN_PACKAGES}")
+        options = ("--variant=apt", f"--include={packages}")
         run("unshare", "--mount", "mmdebstrap", *options, "bookworm", root)
 
-    return cached(f"debian-{digest(_DEBIAN_PACKAGES)}", build)
+    return cached(f"debian-{digest(packages)}", build)
+
+
+def image_layer(packages: str) -> Path:
+    """Return a tar archive of Debian 12 with these packages, for a container image."""
+
+    def build(archive: Path) -> None:
+        # The compiler that PostgreSQL needs only for large queries is a third of the image.
+        unused = "usr/share/doc usr/share/locale usr/lib/*/libLLVM* usr/lib/*/libz3*"
+        run(
+            *("unshare", "--mount", "mmdebstrap", "--variant=essential", "--format=tar"),
+            f"--include={packages}",
+            f'--customize-hook=cd "$1" && rm -rf {unused}',
+            *("bookworm", archive),
+        )
+
+    return cached(f"layer-{digest(packages)}.tar", build)
 
 
 def kernel() -> Path:
@@ -101,9 +118,9 @@ def _collect_packages(output: Path, target: Path) -> None:
         built.rename(target / f"trimast.{kind}")
 
 
-def disk(installed_package: Path) -> Path:
+def disk(installed_package: Path, *more_packages: str) -> Path:
     """Return an ext4 image of Debian with the package installed."""
-    system = debian()
+    system = debian(*more_packages)
 
     def build(image: Path) -> None:
         root = image.with_name("root")

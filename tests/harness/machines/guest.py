@@ -37,7 +37,7 @@ ExecStart=ip link set eth0 up
 }
 _MASKED: Final = (
     *("getty.target", "serial-getty@.service", "modprobe@.service", "ldconfig.service"),
-    *("e2scrub_reap.service", "timers.target"),
+    *("e2scrub_reap.service", "timers.target", "docker-registry.service"),
 )
 
 

@@ -44,6 +44,7 @@ class Machine(ABC):
         address: Its address in its first network.
         memory_mib: Its memory from the next boot on.
         variables: Additions to the environment of all units from the next boot on.
+        runs_containers: Whether it has the privileges that podman needs, from the next boot on.
     """
 
     def __init__(
@@ -56,6 +57,7 @@ class Machine(ABC):
         self.disk = directory / f"{self.name}.img"
         self.memory_mib = 2048
         self.variables: dict[str, str] = {}
+        self.runs_containers = False
         self._console = logs / f"{self.name}.log"
         self._cgroup = cgroup.child(self.name)
         self._process: subprocess.Popen[bytes] | None = None
@@ -194,11 +196,15 @@ class Container(Machine):
         self._root.mkdir(exist_ok=True)
         # A mount that other machines had inherited would keep the page cache across a power cut.
         mount = f'mount -o loop,noinit_itable {self.disk} {self._root}; exec "$@"'
+        privileges: list[str] = []
+        if self.runs_containers:
+            privileges = ["--capability=all", "--system-call-filter=@keyring bpf"]
         return [
             *("unshare", "--mount", "sh", "-ec", mount, "sh"),
             *("env", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1", "systemd-nspawn", "--boot"),
             *("--register=no", "--keep-unit", "--console=read-only", "--link-journal=no"),
             *("--resolv-conf=off", "--timezone=off", "--capability=CAP_NET_ADMIN"),
+            *privileges,
             f"--machine={self.name}",
             f"--directory={self._root}",
             f"--network-namespace-path=/run/netns/{self.name}",
