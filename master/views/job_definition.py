@@ -28,7 +28,6 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
     scale = job.info.policy.scale
     amounts = {name: milli / 1000 for name, milli in task.resources.amounts.scalars}
     cpus, memory, gpus = (amounts.pop(name, 0) for name in ("cpus", "mem", "gpus"))
-    image = task.container.image if task.container else None
     mappings = task.container.port_mappings if task.container else ()
     grace_ms = None
     if task.kill_grace_ms != KILL_GRACE_S * 1000:
