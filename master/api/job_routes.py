@@ -33,16 +33,15 @@ from trimast.master.views.attempts import (
 )
 from trimast.master.views.failure_groups import item_of, select_like
 from trimast.master.views.job_definition import warn_about_kept_image
+from trimast.master.views.job_explanations import explanation, warnings_about
 from trimast.master.views.job_rows import (
     InstanceRow,
     JobDetails,
     JobRow,
     brief_details,
-    explanation,
     instance_row,
     job_details,
     job_row,
-    warnings_about,
 )
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE

@@ -11,7 +11,7 @@ from trimast.master.leader.effects import LeaderEffect, RunHook
 from trimast.master.leader.events import HookFinished
 from trimast.master.registry.pool_records import PoolMachine, Stage
 from trimast.master.registry.pools import SetPool
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.model.ids import AgentId
 
 POOL: dict[str, Any] = {

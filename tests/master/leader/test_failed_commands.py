@@ -11,8 +11,8 @@ from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceSt
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction
 from trimast.master.registry.outcome import Outcome, refused
+from trimast.master.views.job_explanations import explanation
 from trimast.master.views.job_health import summarize_jobs
-from trimast.master.views.job_rows import explanation
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.refusal import RefusalReason
 from trimast.model.task_lifecycle import TaskState

@@ -31,7 +31,7 @@ from trimast.master.registry.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.master.views.restore_hold import hold_rows
 from trimast.master.views.service_addresses import address_of
 from trimast.model.agent import HeldTask, ServiceTask

@@ -16,7 +16,7 @@ from trimast.master.leader.roles import validate_role_limits
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import AgentState
 from trimast.master.registry.roles import RoleChange, SetRoles
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.master.views.offer_reasons import reasons
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.operation import OperationKind

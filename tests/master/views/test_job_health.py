@@ -7,8 +7,9 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import WALL_OFFSET_MS
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, LONGEST_DELAY_MS
 from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.job_explanations import explanation
 from trimast.master.views.job_health import CRASH_LOOP_FAILURES, FAILING_JOBS_MAX, summarize_jobs
-from trimast.master.views.job_rows import explanation, job_details, job_row
+from trimast.master.views.job_rows import job_details, job_row
 from trimast.model.ids import JobName
 from trimast.model.status import FailingJob, FailureKind, JobSummary, WaitingJob
 from trimast.model.task_lifecycle import TaskState

@@ -12,15 +12,8 @@ from tests.harness.leader.recorded_attempts import a_job_with
 from tests.harness.leader.service_addresses import WEB, a_service, addresses, report
 from trimast.master.registry.jobs.records import CronState, Instance, Outgoing, StopReason
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.master.views.job_rows import (
-    Calls,
-    explanation,
-    instance_row,
-    job_details,
-    job_row,
-    job_rows,
-    warnings_about,
-)
+from trimast.master.views.job_explanations import explanation, warnings_about
+from trimast.master.views.job_rows import Calls, instance_row, job_details, job_row, job_rows
 from trimast.master.views.resource_holders import holder_of
 from trimast.model.agent_link import Pong, TaskSample
 from trimast.model.ids import JobName, TaskId

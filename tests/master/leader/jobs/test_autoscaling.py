@@ -15,7 +15,7 @@ from trimast.master.leader.jobs.autoscaling import INTERVAL_MS, SETTLE_MS, STABL
 from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.jobs.submission import ScaleJob
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.model.agent_link import LinkId, Pong, TaskSample
 from trimast.model.ids import JobName, TaskId
 from trimast.model.jobs.parser import job_from_fields

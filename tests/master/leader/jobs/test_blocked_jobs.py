@@ -15,7 +15,7 @@ from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 

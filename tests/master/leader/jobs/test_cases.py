@@ -12,7 +12,7 @@ from trimast.master.registry.records import Drain
 from trimast.master.registry.restore import begin_restored_cluster
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.model.agent_link import Goodbye, StatusReports
 from trimast.model.ids import AgentId
 from trimast.model.jobs.parser import job_from_fields

@@ -19,7 +19,7 @@ from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
-from trimast.master.views.job_rows import explanation, warnings_about
+from trimast.master.views.job_explanations import explanation, warnings_about
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusReason

@@ -9,7 +9,7 @@ from tests.harness.leader.led_cluster import SETTINGS
 from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.model.ids import JobName
 from trimast.model.task_lifecycle import TaskState
 

@@ -9,7 +9,7 @@ from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
 from tests.harness.programs.containers import ROOT
 from trimast.master.api.job_parser import check_launchable
-from trimast.master.views.job_rows import warnings_about
+from trimast.master.views.job_explanations import warnings_about
 from trimast.master.views.service_addresses import address_of
 from trimast.model.agent import AgentInfo
 from trimast.model.ids import JobName

@@ -17,7 +17,7 @@ from trimast.master.registry.pools import has_data
 from trimast.master.registry.records import Drain
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.model.access import Grant, Level
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState

@@ -16,7 +16,7 @@ from trimast.master.leader.jobs.prefetch import (
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.master.views.job_rows import explanation
+from trimast.master.views.job_explanations import explanation
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.task_lifecycle import TaskState
 

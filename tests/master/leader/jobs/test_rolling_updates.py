@@ -17,7 +17,8 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, ScaleJob
 from trimast.master.registry.records import Drain
-from trimast.master.views.job_rows import explanation, job_row
+from trimast.master.views.job_explanations import explanation
+from trimast.master.views.job_rows import job_row
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

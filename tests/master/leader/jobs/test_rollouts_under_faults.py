@@ -20,7 +20,8 @@ from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, Sca
 from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.records import Drain
 from trimast.master.server.compat.stored_jobs import flatten_record, restore_record
-from trimast.master.views.job_rows import explanation, job_row
+from trimast.master.views.job_explanations import explanation
+from trimast.master.views.job_rows import job_row
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 

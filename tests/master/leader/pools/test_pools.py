@@ -16,7 +16,7 @@ from trimast.master.registry.pool_records import Stage
 from trimast.master.registry.pools import RemovePool
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_rows import warnings_about
+from trimast.master.views.job_explanations import warnings_about
 from trimast.model.task_lifecycle import TaskState
 
 

@@ -1,0 +1,236 @@
+"""Why a job waits or fails, and the warnings about a job that can never run."""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+
+from msgspec.structs import replace
+
+from trimast.master.leader.agents import brake
+from trimast.master.leader.jobs.deadlines import UNAVAILABLE
+from trimast.master.leader.jobs.explanations import (
+    Queue,
+    explain,
+    explain_cron_job,
+    explain_too_few_agents,
+    explain_unschedulable,
+    explain_version,
+)
+from trimast.master.leader.jobs.feasibility import (
+    Obstacle,
+    Room,
+    Snapshot,
+    assess_limits,
+    find_lasting_obstacle,
+)
+from trimast.master.leader.jobs.health import count_stoppable
+from trimast.master.leader.jobs.scheduler import WAITING_CHECKED
+from trimast.master.leader.jobs.starts import avoids_until_ms
+from trimast.master.leader.jobs.stops import number_to_restart
+from trimast.master.leader.roles import limits_against
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.dependencies import pending_dependencies
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.reports import is_awaited
+from trimast.master.registry.jobs.targets import split_by_version
+from trimast.master.views.job_health import explain_set_aside, find_failure
+from trimast.master.views.pools import can_pools_run, explain_pools
+from trimast.master.views.resource_holders import holder_of
+from trimast.master.views.volumes import explain_volumes
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.resources import milli_text
+from trimast.model.status import FailureKind
+
+
+def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = True) -> list[str]:
+    """Return why a job waits or fails, with or without the messages of its tasks."""
+    if job.update_error and not with_messages:
+        job = replace(job, update_error="its last update has failed")
+    jobs = state.registry.jobs
+    name = job.info.name
+    if job.schedule is not None:
+        next_run_ms = state.jobs.cron.next_run_ms.get(name, 0)
+        lines = list(explain_cron_job(job, job.schedule, next_run_ms))
+    else:
+        lines = list(_explain_versions(state, job))
+        lines[1:1] = [f"  {line}" for line in explain_volumes(state, job)]
+    if surging := len(jobs.surging.get(name, ())):
+        lines.append(
+            f"  {surging} of the old instances keep running until their replacements are up"
+        )
+    if (scale := job.info.policy.scale) and (history := state.jobs.scaling.get(name)):
+        bounds = f"it scales between {scale.min} and {scale.max} instances"
+        lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))
+    failure = find_failure(state.registry, job, now_ms=None)
+    if failure is not None and failure.kind is not FailureKind.UPDATE:  # `explain` covers updates.
+        if not with_messages:
+            failure = failure.without_message()
+        lines.insert(1, f"  {failure.reason}")
+    return lines + explain_set_aside(state.failures, job)
+
+
+def _explain_versions(state: LeaderState, job: JobRecord) -> Iterator[str]:
+    """Explain a job by the version that is most in need, and then any others that wait."""
+    jobs = state.registry.jobs
+    name = job.info.name
+    versions = split_by_version(jobs, job)
+    is_blocked = name in state.jobs.rollouts.without_room
+    first = job if is_blocked else versions[0]
+    yield from explain(
+        job=replace(job, info=first.info),
+        running=jobs.number_running(name),
+        retrying=len(jobs.waiting.get(name, ())),
+        rooms=_all_rooms(state, first.info),
+        queue=_queue_before(state, first),
+        holder_of=partial(holder_of, state),
+    )
+    if is_blocked and not job.info.policy.is_gang and count_stoppable(state, job.info) <= 0:
+        yield f"  {UNAVAILABLE}"
+    for version in versions:
+        if version.version != first.version:
+            yield from explain_version(version, _all_rooms(state, version.info))
+
+
+def warnings_about(state: LeaderState, name: JobName) -> list[str]:
+    """Explain why the job can never start an instance, or return [] if it can."""
+    job = state.registry.jobs.records.get(name)
+    if job is None or job.ended_at_ms is not None or not job.info.count:
+        return []
+    match find_lasting_obstacle(Snapshot(state, job.info)):
+        case Obstacle.QUOTA_TOO_SMALL:
+            return _explain_quotas(state, job.info)
+        case _ if state.agents.are_many_awaited:
+            return []  # They are not indexed yet, and examining them all would delay the failover.
+        case Obstacle.NO_AGENT if not can_pools_run(state, job.info, job.info.min_started):
+            # An agent that is away at the moment may be able to run it.
+            rooms = _all_rooms(state, job.info)
+            lines = explain_unschedulable(job.info, rooms)
+            if lines or not rooms:
+                return [*lines, *explain_pools(state, job.info)]
+            return []
+        case _:
+            return _warn_about_replicas(state, job.info)
+
+
+def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
+    """Explain why a service can never run all of its instances at the same time."""
+    if not job.policy.is_service:
+        return []
+    # A gang needs room for all of its instances at once, which is the question here.
+    whole = job.with_policy(is_gang=True)
+    obstacle = find_lasting_obstacle(Snapshot(state, whole))
+    if obstacle is Obstacle.QUOTA_TOO_SMALL:
+        return [f"not all instances can run: {line}" for line in _explain_quotas(state, whole)]
+    if obstacle is Obstacle.NO_AGENT and not can_pools_run(state, job, job.count):
+        return list(explain_too_few_agents(job, _all_rooms(state, job)))
+    return []
+
+
+def _all_rooms(state: LeaderState, job: JobInfo) -> list[Room]:
+    """Return rooms for all agents, including unreachable and draining ones."""
+    return list(Snapshot(state, job, state.ledger.accounts).rooms.values())
+
+
+def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
+    snapshot = Snapshot(state, job)
+    count = job.min_started
+    needed = job.run.template.resources.amounts.times(count)
+    if find_lasting_obstacle(snapshot) is Obstacle.QUOTA_TOO_SMALL:
+        return [
+            f"it needs {milli_text(needed.scalar_milli(name))} {name} at a time, but the quota of "
+            f"role {role.name} allows only {milli_text(limit)}; see: trimast role list"
+            for role, name, _, limit in state.allocator.order.limits_against(
+                job.policy.role, needed
+            )
+            if needed.scalar_milli(name) > limit
+        ]
+    match assess_limits(snapshot, count).obstacle:
+        case Obstacle.QUOTA:
+            reserved = (
+                f"the rest of the quota of role {job.policy.role} is reserved for another job"
+            )
+            return limits_against(state, job.policy.role, needed) or [reserved]
+        case Obstacle.GUARANTEES:
+            return ["what is free is not enough, or is set aside for the guarantees of other roles"]
+        case _:
+            return []
+
+
+def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
+    jobs = state.registry.jobs
+    ahead = [
+        other
+        for name, other in jobs.records.items()
+        if name in state.jobs.queue
+        and other.info.policy.role == job.info.policy.role
+        and (-other.info.policy.priority, other.index) < (-job.info.policy.priority, job.index)
+    ]
+    reservation = state.jobs.reservations.by_job.get(job.info.name)
+    reserved_agents: tuple[AgentId, ...] = ()
+    if reservation is not None:
+        reserved_agents = tuple(sorted(reservation.agents))
+    wake_at_ms: int | None = None
+    if job.info.name not in state.jobs.queue:
+        wake_at_ms = state.jobs.waiting.retry_at_ms.get(job.info.name)
+    avoided_agents, avoided_until_ms = _avoided_agents(state, job)
+    return Queue(
+        jobs_ahead=len(ahead),
+        instances_ahead=sum(other.unstarted for other in ahead),
+        waits_for=tuple(pending_dependencies(jobs, job)),
+        reserved=reserved_agents,
+        next_try_ms=wake_at_ms,
+        update_waits=job.info.name in state.jobs.rollouts.without_room,
+        unreachable=state.registry.number_unreachable(job.info.name),
+        replaced_at_ms=_replaced_at_ms(state, job),
+        limits=tuple(_explain_quotas(state, job.info)),
+        to_restart=number_to_restart(state.registry, state.jobs.rollouts, job),
+        prefetched=len(jobs.prefetched.get(job.info.name, ())),
+        avoided=avoided_agents,
+        avoided_until_ms=avoided_until_ms,
+        is_braked=_is_braked(state, job),
+        pools=tuple(explain_pools(state, job.info)),
+        can_grow=can_pools_run(state, job.info, job.info.min_started),
+    )
+
+
+def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[AgentId], int]:
+    """Return the agents that all waiting instances avoid, and when the first avoidance expires."""
+    jobs = state.registry.jobs
+    name = job.info.name
+    waiting = [jobs.instances[name][n] for n in islice(jobs.waiting.get(name, ()), WAITING_CHECKED)]
+    until_ms = min((avoids_until_ms(state, job.info, instance) for instance in waiting), default=0)
+    if job.unstarted or job.info.policy.is_gang or not until_ms:
+        return frozenset(), 0
+    avoided = frozenset(waiting[0].avoid).intersection(*(instance.avoid for instance in waiting))
+    return avoided, until_ms
+
+
+def _is_braked(state: LeaderState, job: JobRecord) -> bool:
+    """Return whether the brake is all that keeps instances on missing agents from replacement."""
+    if job.info.policy.lost_after_ms is None or not brake.is_engaged(state):
+        return False
+    hosts = state.registry.jobs.running_on(job.info.name)
+    missing = (agent_id for agent_id in hosts if not state.agents.is_working(agent_id))
+    return any(agent_id not in state.jobs.lost.given_up for agent_id in missing)
+
+
+def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
+    """Return the wall-clock time at which the first unreachable instance is replaced."""
+    registry = state.registry
+    lost = state.jobs.lost.since_ms
+    since_ms = [
+        lost[agent_id]
+        for agent_id in registry.jobs.running_on(job.info.name)
+        if agent_id in lost
+        and any(
+            is_awaited(registry, task) and task.instance_id.job == job.info.name
+            for task in registry.tasks_of_agent(agent_id)
+            if task.framework_id == JOBS
+        )
+    ]
+    patience_ms = job.info.policy.lost_after_ms
+    if not since_ms or patience_ms is None:
+        return None
+    # `lost_since_ms` is on the clock of `listening_ms`, which is behind by `uncounted_ms`.
+    return state.wall_ms(min(since_ms) + patience_ms + state.uncounted_ms)
