@@ -23,7 +23,7 @@ from trimast.master.registry.auth_state import IdentityKey
 from trimast.master.registry.backups import HELD_BY_RESTORE, ReleaseHold, SetRecoveryKey
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streamed_replies import ReplyAborted
-from trimast.master.views.restore_hold import HoldAction, HoldRow, hold_rows
+from trimast.master.views.restore_hold import HoldAction, HoldRow, hold_rows, validate_release
 from trimast.model.access import Verb
 from trimast.net.errors import ErrorCode
 from trimast.replication.recovery.backup_file import BackupRefused
@@ -164,10 +164,16 @@ class BackupRoutes:
         return Hold(restore.is_held, restore.backup_at_ms, rows)
 
     @route("DELETE", "/v1/hold", Verb.OPERATE)
-    async def release_hold(self, call: Call) -> None:
-        """Release the held jobs, and kill the tasks that the backup does not know."""
+    async def release_hold(self, call: Call, *, force: bool = False) -> None:
+        """Release the held jobs, and kill the tasks that the backup does not know.
+
+        Args:
+            force: Release it even if agents that may have volumes of jobs have not returned.
+        """
         if not call.registry.restore.is_held:
             return
+        if not force and (error := validate_release(call.leader.state)):
+            raise ApiError(409, f"nothing was released: {error}")
         records = call.registry.jobs.records
         names = [name for name, job in records.items() if job.held == HELD_BY_RESTORE]
         for start in range(0, len(names), JOBS_PER_BATCH):

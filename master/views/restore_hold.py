@@ -77,12 +77,33 @@ def hold_rows(state: LeaderState) -> Iterator[HoldRow]:
     yield from _agent_rows(state)
 
 
+def validate_release(state: LeaderState) -> str | None:
+    """Return an error if an instance might start with an empty volume after a release, or None."""
+    registry = state.registry
+    jobs = registry.jobs.records.values()
+    if not registry.job_volumes and not any(job.info.run.claims for job in jobs):
+        return None
+    absent = [
+        agent.agent_id
+        for agent in registry.agents.values()
+        if not agent.is_removed and state.agents.active_link(agent.agent_id) is None
+    ]
+    if not absent:
+        return None
+    return (
+        f"the cluster lacks {pluralize(len(absent), 'agent')}, such as {absent[0]}. An instance "
+        "that has created its volume there since the backup would start with an empty one. Wait "
+        "for the agents, or accept that with: trimast hold release --force"
+    )
+
+
 def _agent_rows(state: LeaderState) -> Iterator[HoldRow]:
     for agent in list(state.registry.agents.values()):
         tasks = state.registry.number_holding_on(agent.agent_id)
         if state.agents.active_link(agent.agent_id) is None:
             detail = (
-                f"at {agent.info.hostname} has not returned, so its newer tasks are not listed; "
+                f"at {agent.info.hostname} has not returned, so its newer tasks are not listed, "
+                "and its newer volumes would start empty elsewhere; "
                 f"it had {pluralize(tasks, 'task')}, which may run again elsewhere"
             )
             yield HoldRow(HoldAction.REPLACE, "agent", agent.agent_id, detail)

@@ -32,7 +32,7 @@ from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.master.views.job_explanations import explanation
-from trimast.master.views.restore_hold import hold_rows
+from trimast.master.views.restore_hold import hold_rows, validate_release
 from trimast.master.views.service_addresses import address_of
 from trimast.model.agent import HeldTask, ServiceTask
 from trimast.model.agent_link import Inventory, KillTask, LinkId
@@ -296,3 +296,14 @@ def test_a_service_keeps_the_address_of_a_newer_task_while_that_is_ready() -> No
         assert has_address() is is_healthy
     release(cluster)
     assert not has_address()
+
+
+def test_a_release_waits_for_agents_that_may_have_newer_volumes() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    assert validate_release(restore(back_up(lost), lost).leader.state) is None
+    lost.submit(volumes=["db:data"])
+    cluster = restore(back_up(lost), lost)
+    assert "such as a1" in str(validate_release(cluster.leader.state))
+    cluster.connect("a1")
+    assert validate_release(cluster.leader.state) is None

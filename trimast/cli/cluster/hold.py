@@ -45,7 +45,8 @@ def list_held(target: Target, as_json: bool) -> None:
 @hold.command()
 @masters_options
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def release(target: Target, yes: bool) -> None:
+@click.option("--force", is_flag=True, help="Do not wait for agents that may have volumes.")
+def release(target: Target, yes: bool, force: bool) -> None:
     """Release the held jobs, and kill the tasks that the backup does not know."""
     with open_api(target) as api:
         held: Hold = api.get("/v1/hold")
@@ -58,7 +59,7 @@ def release(target: Target, yes: bool) -> None:
     if not yes:
         click.confirm("Release the hold?", abort=True, err=True)
     with cli_errors(), api:
-        api.write("DELETE", "/v1/hold")
+        api.write("DELETE", "/v1/hold", force=force or None)
     click.echo("released the hold")
 
 
