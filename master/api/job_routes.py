@@ -505,15 +505,17 @@ class JobRoutes:
         )
 
 
-async def commit_job(call: Call, job: JobInfo, request_id: str = "") -> Submission:
+async def commit_job(
+    call: Call, job: JobInfo, request_id: str = "", *, pulls: bool = False
+) -> Submission:
     """Submit a parsed job in the name of the caller."""
     state = call.leader.state
     before = call.registry.jobs.records.get(job.name)
-    response = await call.commit(SubmitJob(job, request_id))
+    response = await call.commit(SubmitJob(job, request_id, pulls=pulls))
     log.info("job_submitted", job=job.name, instances=job.count)
     stored = find_job(call, job.name)
     notes = list(list_notes(job))
-    if before is not None and before.info.runs_like(job):
+    if before is not None and before.info.runs_like(job) and not pulls:
         is_repeated = bool(request_id) and before.request_id == request_id
         if not is_repeated:
             notes += warn_about_kept_image(stored)

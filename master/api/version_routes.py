@@ -1,4 +1,4 @@
-"""The routes that list the versions of a service, and roll it back."""
+"""The routes that list the versions of a service, roll it back, and roll out a newer image."""
 
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -9,7 +9,7 @@ from trimast.master.api.job_routes import Submission, commit_job, find_job
 from trimast.master.api.redaction import may_read_output, without_output
 from trimast.master.api.router import ApiError, Body, Call, Count, route
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
-from trimast.master.registry.jobs.images import with_image_of
+from trimast.master.registry.jobs.images import image_name_of, with_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import AttemptRow, attempt_row
@@ -73,6 +73,16 @@ class RollbackRequest(Body, frozen=True):
     version: Count
 
 
+class PullRequest(Body, frozen=True):
+    """A request for the newest image.
+
+    Attributes:
+        nonce: A random number. Repeating the request with it makes no further version.
+    """
+
+    nonce: int
+
+
 class VersionRoutes:
     @route("GET", "/v1/jobs/{name}/versions", Verb.VIEW)
     async def list_versions(self, call: Call, name: str) -> ServiceVersions:
@@ -104,12 +114,25 @@ class VersionRoutes:
             info = replace(info, count=job.info.count)
         return await commit_job(call, with_image_of(job, version.number, info))
 
+    @route("POST", "/v1/jobs/{name}/pull", Verb.CONTROL)
+    async def pull_image(self, call: Call, name: str, body: PullRequest) -> Submission:
+        """Roll out the image that the tag of a service stands for now, as a new version.
+
+        Args:
+            name: The name of the service, or `last`.
+        """
+        info = _find_service(call, name).info
+        image = image_name_of(info.run.template)
+        if not image or "@" in image:
+            raise ApiError(409, f"{info.name} follows no tag; submit it with --image NAME:TAG")
+        return await commit_job(call, info, f"pull-{body.nonce}", pulls=True)
+
 
 def _find_service(call: Call, name: str) -> JobRecord:
     job = find_job(call, name)
     name = job.info.name
     if not job.info.policy.is_service:
-        raise ApiError(409, f"{name} is not a service; submit its earlier definition again")
+        raise ApiError(409, f"{name} is not a service; submit it as a new job")
     if name not in call.registry.jobs.records:
         raise ApiError(409, f"only the result of {name} is still known; submit it again")
     return job

@@ -127,7 +127,7 @@ def warn_about_kept_image(job: JobRecord) -> list[str]:
         return []
     warning = (
         f"version {job.version} keeps its image {current_image(job)}; to roll out a newer image "
-        "with that tag, submit a change, such as: --env BUILD=$(date +%s)"
+        f"with that tag: trimast job pull {job.info.name}"
     )
     return [warning]
 

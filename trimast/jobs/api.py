@@ -155,6 +155,13 @@ class JobApi:
         submission: Submission = self.api.write("POST", path, {"version": version})
         return submission
 
+    def pull_image(self, name: str) -> Submission:
+        """Roll out the image that a service's tag stands for now, and return the `Submission`."""
+        path = f"{_path(self._resolve(name))}/pull"
+        nonce = int.from_bytes(os.urandom(6), "big")
+        submission: Submission = self.api.write("POST", path, {"nonce": nonce})
+        return submission
+
     def follow_rollout(self, name: str, version: int | None = None) -> Iterator[JobDetails]:
         """Yield the result of `show` after each change, until the rollout of a service is over.
 

@@ -37,12 +37,14 @@ def with_open_pin(state: RegistryState, job: JobRecord) -> JobRecord:
     return _with_pin(job, ImagePin(job.version))
 
 
-def pin_update(state: RegistryState, before: JobRecord, job: JobRecord) -> JobRecord:
+def pin_update(
+    state: RegistryState, before: JobRecord, job: JobRecord, *, has_new_tasks: bool
+) -> JobRecord:
     """Return an updated job with its pins. A version that only moves instances keeps the image."""
     needed = {version.number for version in job.earlier_versions}
     needed.update(version.number for version in job.history)
     job = replace(job, image_pins=tuple(pin for pin in job.image_pins if pin.version in needed))
-    if not job.info.runs_like(before.info):
+    if has_new_tasks:
         return with_open_pin(state, job)
     pin = find_pin(before, before.version)
     if pin is None:

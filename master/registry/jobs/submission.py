@@ -65,10 +65,12 @@ class SubmitJob(JobCommand):
 
     Attributes:
         request_id: Lets a client repeat a request whose response was lost, or is "".
+        pulls: Makes a new version of a service even without a change, to look its tag up again.
     """
 
     info: JobInfo
     request_id: str = ""
+    pulls: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
@@ -92,10 +94,10 @@ class SubmitJob(JobCommand):
         info = self.info
         if info.policy.scale is not None:  # The count of the job file is only the initial one.
             info = replace(info, count=info.policy.scale.clamp(known.info.count))
-        if known.info == info:
+        if known.info == info and not self.pulls:
             return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
         known = replace(known, request_id=self.request_id)
-        return change_job(state, known, info, commit.at_ms)
+        return change_job(state, known, info, commit.at_ms, pulls=self.pulls)
 
     def _add_job(self, state: RegistryState, commit: Commit) -> Outcome:
         """Add a job whose name is free, unless its inputs or dependencies are invalid."""
@@ -165,6 +167,8 @@ class SubmitJob(JobCommand):
 
     @property
     def since(self) -> int:
+        if self.pulls:
+            return 2
         return find_required_version(self.info)
 
 
@@ -363,7 +367,9 @@ _FIXED = {
 """The attributes that cannot be changed, mapped to their user-facing names."""
 
 
-def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) -> Outcome:
+def change_job(
+    state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int, *, pulls: bool = False
+) -> Outcome:
     error = _validate_change(job, info)
     if error is not None:
         return refused(RefusalReason.JOB_EXISTS, error)
@@ -375,11 +381,13 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
             schedule = replace(schedule, last_due_ms=max(schedule.last_due_ms, at_ms))
         state.jobs.put(replace(job, info=info, schedule=schedule), at_ms)
         return APPLIED
-    if job.rejected is not None and _repeats(state, info, job.rejected):
+    is_rejected = job.rejected is not None and _repeats(state, info, job.rejected)
+    if is_rejected and not _has_failed_pull(state, job):
         detail = f"{job.update_error}. Change it, or try it again: trimast job retry {info.name}"
         return refused(RefusalReason.JOB_EXISTS, detail)
     must_move = state.has_rules_of_1_1 and must_move_instances(state, job, info)
-    if must_move or not info.runs_like(job.info):
+    has_new_tasks = pulls or not info.runs_like(job.info)
+    if must_move or has_new_tasks:
         before = job
         job = note_submission(state, job, info)
         version = job.newest_version + 1
@@ -391,7 +399,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
                 job = replace(job, good=StableVersion(job.version, job.info))
         job = replace(job, version=version, newest_version=version, is_updating=True)
         job = replace(job, again=job.again | job.failed, failed=0, failures=())
-        job = pin_update(state, before, replace(job, info=info))
+        job = pin_update(state, before, replace(job, info=info), has_new_tasks=has_new_tasks)
     state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
     return APPLIED
 
@@ -418,11 +426,19 @@ def _repeats(state: RegistryState, info: JobInfo, rejected: JobInfo) -> bool:
     )
 
 
+def _has_failed_pull(state: RegistryState, job: JobRecord) -> bool:
+    """Return whether the rejected version differs from the current one only in its image."""
+    if job.rejected is None or not state.has_rules_of_1_1:
+        return False
+    return job.info.with_version_of(job.rejected) == job.info
+
+
 def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
     """Retry the specification whose rolling update failed."""
     assert job.rejected is not None
     info = _with_version(state, job.info, job.rejected)
-    return change_job(state, replace(job, rejected=None), info, at_ms)
+    pulls = _has_failed_pull(state, job)
+    return change_job(state, replace(job, rejected=None), info, at_ms, pulls=pulls)
 
 
 class ScaleJob(JobCommand):

@@ -18,3 +18,14 @@ async def test_a_rollback_keeps_the_count_and_may_be_repeated(edge: JobEdge, sen
     assert history["versions"][0]["fields"]["count"] == 3
     assert "hidden" not in str(history)
     assert (await send("POST /v1/jobs/web/rollback", {"version": 9}))["status"] == 404
+
+
+@served
+async def test_a_pull_needs_a_tag_and_may_be_repeated(edge: JobEdge, send: Send) -> None:
+    service = {"name": "web", "service": True, "command": "serve"}
+    await send("POST /v1/jobs", service)
+    assert (await send("POST /v1/jobs/web/pull", {"nonce": 1}))["status"] == 409
+    await send("POST /v1/jobs", {**service, "image": "app:latest"})
+    for _ in range(2):
+        await send("POST /v1/jobs/web/pull", {"nonce": 1})
+        assert edge.cluster.job("web").version == 3

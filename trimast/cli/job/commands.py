@@ -38,6 +38,7 @@ names_argument = click.argument(
             "fetch": ("job.logs:fetch", "Copy the files that instances have written."),
             "attempts": ("job.attempts:attempts", "List the finished attempts of a job."),
             "versions": ("job.versions:versions", "List the recent versions of a service."),
+            "pull": ("job.versions:pull", "Roll out the newest image of a service's tag."),
             "rollback": ("job.versions:rollback", "Return a service to an earlier version."),
             "explain": ("job.explain:explain_job", "Explain why a job is waiting."),
             "forward": ("job.forward:forward", "Forward a local port to a service."),

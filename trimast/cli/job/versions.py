@@ -1,4 +1,4 @@
-"""`trimast job versions` and `trimast job rollback`."""
+"""`trimast job versions`, `trimast job rollback` and `trimast job pull`."""
 
 import sys
 
@@ -12,6 +12,8 @@ from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import printable
 from trimast.model.units import format_timestamp
 from trimast.net.responses import VersionRow
+
+_wait_option = click.option("--wait", "waits", is_flag=True, help="Wait until the rollout is over.")
 
 
 @click.command()
@@ -54,7 +56,7 @@ def _summarize(version: VersionRow) -> Row:
     metavar="VERSION",
     help="The version to return to. By default, the last one that was rolled out before.",
 )
-@click.option("--wait", "waits", is_flag=True, help="Wait until the rollout is over.")
+@_wait_option
 @masters_options
 def rollback(name: str, version: int | None, waits: bool, target: Target) -> None:
     """Return a service to an earlier version.
@@ -74,5 +76,23 @@ def rollback(name: str, version: int | None, waits: bool, target: Target) -> Non
         click.echo(f"{name} {verb} version {version}, as version {result['version']}", err=True)
         for warning in result["warnings"]:
             click.echo(f"trimast: {printable(warning)}", err=True)
+        if waits:
+            sys.exit(JobWatch(masters, client, name).wait_for_rollout(result["version"]))
+
+
+@click.command()
+@click.argument("name", shell_complete=complete_job)
+@_wait_option
+@masters_options
+def pull(name: str, waits: bool, target: Target) -> None:
+    """Roll out the newest image of a service's tag.
+
+    This is an update like any other. If it fails, the service returns to its former image.
+    """
+    masters = resolve_masters(target, waits=waits)
+    with cli_errors(), masters.jobs() as client:
+        result = client.pull_image(name)
+        name = result["name"]
+        click.echo(f"{name} pulls its image again, as version {result['version']}", err=True)
         if waits:
             sys.exit(JobWatch(masters, client, name).wait_for_rollout(result["version"]))

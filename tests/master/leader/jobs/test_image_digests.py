@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
 from trimast.master.registry.jobs.images import with_image_of
-from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, SubmitJob
 from trimast.master.views.job_definition import warn_about_kept_image
 from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
 from trimast.model.status_update import IMAGE_DIGEST_LABEL
@@ -120,3 +120,25 @@ def test_local_images_digests_and_jobs_of_1_0_are_not_pinned(
     cluster.submit(image=image, count=3)
     assert len(cluster.all_running) == 3
     assert cluster.job().image_pins == ()
+
+
+def test_a_pull_rolls_out_the_new_image_once() -> None:
+    cluster = deploy_and_push()
+    for _ in range(2):
+        cluster.decide(SubmitJob(cluster.job("web").info, "request", pulls=True))
+    cluster.settle(5 * HEALTHY_MS)
+    assert cluster.running_digests() == [NEW] * 2
+    assert cluster.job("web").version == 2
+
+
+def test_a_failed_pull_returns_to_the_old_image_and_can_be_retried() -> None:
+    cluster = deploy_and_push()
+    info = cluster.job("web").info
+    cluster.decide(SubmitJob(info, pulls=True))
+    cluster.settle(3000)
+    cluster.decide(FinishUpdate(info.name, 2, "it is unhealthy"))
+    cluster.settle(3 * HEALTHY_MS)
+    assert cluster.running_digests() == [OLD] * 2
+    cluster.order(info.name, JobAction.RETRY)
+    cluster.settle(5 * HEALTHY_MS)
+    assert cluster.running_digests() == [NEW] * 2
