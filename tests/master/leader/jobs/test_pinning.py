@@ -173,3 +173,12 @@ def test_adopted_volumes_replace_none_and_survive_a_snapshot() -> None:
     homes = {(volume.key.name, volume.key.number): volume.agent_id for volume in volumes}
     assert homes == {("db", 0): HOME, ("db-999", 0): OTHER, ("db", 1): OTHER}
     assert decoder.state.volume_mib == cluster.registry.volume_mib
+
+
+def test_the_copy_on_a_cloned_agent_does_not_replace_a_volume() -> None:
+    cluster = deploy(NAMED)
+    [volume] = cluster.registry.job_volumes.values()
+    cluster.decide(AdoptVolumes(OTHER, (volume.held.persistence_id,)))
+    lose_home(cluster)
+    cluster.wait(5_000)
+    assert agents_of_starts(cluster) == [HOME]

@@ -13,7 +13,10 @@ from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_M
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import RecordPreemption
 from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.registry.jobs.volumes import add_volume
+from trimast.master.registry.records import JobVolume
 from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.task_lifecycle import TaskState
 
 JOB = JobName("job")
@@ -218,3 +221,15 @@ def test_a_role_cannot_spare_what_it_is_already_losing() -> None:
     cluster.submit(name="second", role="owed")
     cluster.wait(OWED_AFTER_MS + 4_000)
     assert len(cluster.killed) == 1
+
+
+@pytest.mark.parametrize("home", [0, 1])
+def test_an_instance_preempts_only_where_its_volume_is(home: int) -> None:
+    cluster = with_agents(1, 1, preempt=True)
+    cluster.submit(name="first")
+    cluster.submit(name="second")
+    task = list(cluster.registry.tasks.values())[home]
+    key = VolumeKey(cluster.job("first").owner, "db", 0)
+    add_volume(cluster.registry, JobVolume(key, task.agent_id, key.held_since(1)))
+    cluster.submit(priority=50, volumes=["db:data:1M"])
+    assert find_victims(cluster) == [task.instance_id.job]

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT
 from tests.harness.leader.pool_cluster import PoolCluster
 from trimast.master.leader.pools.demand import find_pools, measure_demand
@@ -103,3 +104,14 @@ def test_a_blocked_update_needs_a_machine_unless_the_service_is_held_or_gone(
     assert measure(cluster).new["cpu"] == 1
     cluster.registry.jobs.records[JOB] = replace(cluster.job(), held="by an operator")
     assert not measure(cluster).new
+
+
+@pytest.mark.parametrize(("volume", "machines"), [("db", 0), ("new", 1)])
+def test_no_machine_is_needed_for_an_instance_whose_data_is_elsewhere(
+    cluster: PoolCluster, volume: str, machines: int
+) -> None:
+    cluster.connect("home", an_agent(cpus=1))
+    cluster.submit(name="writer", volumes=["db:data:1M"])
+    cluster.end("writer.0.0")
+    cluster.submit(cpus=2, volumes=[f"{volume}:data:1M"])
+    assert measure(cluster).new["cpu"] == machines
