@@ -147,6 +147,17 @@ class Podman:
         output = await self._call("image", "inspect", f"--format={_DIGESTS}", image_id)
         return list(dict.fromkeys(word.rpartition("@")[2] for word in output.split()))
 
+    async def is_index(self, name: str, credentials: Path | None) -> bool:
+        """Return whether the registry confirms that a name stands for a list of architectures."""
+        attempts = [[name]]
+        if credentials is not None:  # Older releases of podman lack this option.
+            attempts.insert(0, [f"--authfile={credentials}", name])
+        for arguments in attempts:
+            with contextlib.suppress(PodmanFailed, ValueError):
+                manifest = json.loads(await self._call("manifest", "inspect", *arguments))
+                return isinstance(manifest, dict) and bool(manifest.get("manifests"))
+        return False
+
     async def list_images(self) -> dict[str, StoredImage]:
         """Return all images of the machine by id. Raises PodmanFailed."""
         output = await self._call("images", "--all", "--format=json")

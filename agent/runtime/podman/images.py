@@ -90,13 +90,22 @@ class Images:
         That also gives the image a name which it keeps when the tag moves.
         """
         failure = PodmanFailed(f"podman lists no digest for the image {name}")
+        pullable: list[str] = []
         for digest in await self._podman.list_digests(image_id):
             try:
                 if await self._pull(user, with_digest(name, digest)) == image_id:
-                    return digest
+                    pullable.append(digest)
             except PodmanFailed as error:
                 failure = error
-        raise failure
+        if not pullable:
+            raise failure
+        if len(pullable) > 1:
+            # Only the digest of an index also suits the agents of other architectures.
+            credentials = self._find_credentials(user)
+            for digest in pullable:
+                if await self._podman.is_index(with_digest(name, digest), credentials):
+                    return digest
+        return pullable[0]
 
     async def _find_or_pull(self, image: str, user: str, *, always: bool) -> str:
         reference = parse_image_reference(image)

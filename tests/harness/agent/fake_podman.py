@@ -19,6 +19,7 @@ HOME = Path(os.environ["HOME"]) / "podman"
 RUNTIME = HOME.with_name("runtime")
 PROGRAM = HOME.with_name("fake")
 DIGEST = "sha256:" + "a" * 64
+INDEX = "sha256:" + "b" * 64
 VALUES = {"--root"}
 
 
@@ -47,6 +48,10 @@ def main(words: list[str]) -> int:
         case "image_inspect" if "{{.Digest}}" in options[0]:
             # As after a build on this machine, no registry has the main digest.
             say(f"sha256:{'0' * 64} docker.io/library/{names[0]}@{DIGEST}")
+            if (HOME / "indexed").exists():
+                say(f" docker.io/library/{names[0]}@{INDEX}")
+        case "manifest":
+            say(json.dumps({"manifests": [{}] if words[-1].endswith(INDEX) else None}))
         case "image_exists" | "image_inspect":
             is_pulled = id_of(names[0]) == "far" and (HOME / "pulled").exists()
             is_present = is_pulled or id_of(names[0]) in {"good", "bad", "deaf"}
@@ -92,6 +97,7 @@ def main(words: list[str]) -> int:
 
 
 def id_of(image: str) -> str:
+    image = image.removesuffix(f"@{INDEX}")
     return image.rpartition("/")[2].removesuffix(":latest").removesuffix(f"@{DIGEST}")
 
 

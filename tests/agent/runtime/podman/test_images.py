@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.agent.container_node import fake_rules
-from tests.harness.agent.fake_podman import DIGEST
+from tests.harness.agent.fake_podman import DIGEST, INDEX
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 
@@ -50,3 +50,10 @@ def test_only_our_own_unused_images_are_removed(images: Images, tmp_path: Path) 
         (store / reason_to_keep).unlink()
     assert count_removals() == 1
     assert '"--no-prune", "far"' in (store / "calls").read_text()
+
+
+def test_a_tag_for_several_architectures_is_resolved_to_its_index(
+    images: Images, tmp_path: Path
+) -> None:
+    (tmp_path / "home/podman/indexed").touch()
+    assert asyncio.run(images.resolve("far")).digest == INDEX
