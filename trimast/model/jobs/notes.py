@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from trimast.model.jobs.image_reference import LOCAL_REGISTRY
 from trimast.model.jobs.info import JobInfo
 
 _NOTES_MAX: Final = 5
@@ -11,8 +12,22 @@ def list_notes(job: JobInfo) -> list[str]:
     """Return warnings for the submitter. They quote no value, since that may be a password."""
     variables = job.run.template.command.environment
     names = [name for name, value in variables if "${NOMAD_" in value]
-    return [
+    notes = [
         f"env: {name} contains ${{NOMAD_...}}, which is passed on literally; set it in the command"
         " instead, from variables such as $PORT and $TRIMAST_TASK_NUMBER"
         for name in names[:_NOTES_MAX]
     ]
+    if job.policy.is_service and job.count > 1 and _has_local_image(job):
+        notes.append(
+            "image: each agent runs its own copy of a local image, so the instances may differ;"
+            " give each build its own tag, or push it to a registry"
+        )
+    return notes
+
+
+def _has_local_image(job: JobInfo) -> bool:
+    container = job.run.template.container
+    if container is None or container.image is None:
+        return False
+    name = container.image.name
+    return name.startswith(f"{LOCAL_REGISTRY}/") and "@" not in name
