@@ -352,7 +352,16 @@ def _build_servers(
     app = _new_guarded_application(config, replica, health)
     addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
     uploads = FileRoutes(content, limits, replica.leader_check.directory)
-    _mount_api(app, config, replica, leader, health=health, addresses=addresses, uploads=uploads)
+    _mount_api(
+        app,
+        config,
+        replica,
+        leader,
+        health=health,
+        addresses=addresses,
+        uploads=uploads,
+        replicator=replicator,
+    )
     _mount_web_ui(app, config, replica)
     _mount_mesos_api(app, replica, leader, limits)
 
@@ -468,6 +477,7 @@ def _mount_api(
     health: MasterHealth,
     addresses: AddressReader,
     uploads: FileRoutes,
+    replicator: ContentReplicator,
 ) -> None:
     """Mount Trimast's own HTTP API, and the endpoints for service discovery."""
     access = replica.access
@@ -505,7 +515,7 @@ def _mount_api(
         AgentRoutes(),
         FrameworkRoutes(),
         JobRoutes(waits, config.default_store),
-        VersionRoutes(),
+        VersionRoutes(replicator.obtain),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
         RoleRoutes(),

@@ -3,14 +3,18 @@
 import json
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.model.encodable import validate_storable
 from trimast.model.ids import ID_CHARS_MAX, AgentId
 from trimast.model.jobs.info import JobInfo, options_of, run_info, task_of
 from trimast.model.jobs.launch_rules import check_launch
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.validation import sample_ports
+from trimast.net.large_input import read_input
 
 ATTEMPT_MAX: Final = 10**9
+_GRACE_OF_1_0_MS: Final = 10_000
 
 
 def parse_job(description: str, default_store: str = "") -> JobInfo:
@@ -49,3 +53,20 @@ def _largest_instance(job: JobInfo) -> int:
     if job.run.items:
         return job.run.items.index(max(job.run.items, key=len))
     return max(0, job.count - 1)
+
+
+async def keep_grace_of_1_0(job: JobInfo, stored: JobInfo, document: str) -> JobInfo:
+    """Return a parsed job with the stored tasks, if only the default of `health.grace` differs."""
+    health = job.run.template.health_check
+    if health is None:
+        return job
+    health_of_1_0 = replace(health, grace_ms=_GRACE_OF_1_0_MS)
+    job_of_1_0 = job.with_run(template=replace(job.run.template, health_check=health_of_1_0))
+    if not job_of_1_0.runs_like(stored) or await read_input(len(document), _sets_grace, document):
+        return job
+    return job_of_1_0
+
+
+def _sets_grace(document: str) -> bool:
+    health = json.loads(document).get("health")
+    return isinstance(health, dict) and "grace" in health

@@ -11,7 +11,7 @@ import structlog
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.framework_routes import Explanation
-from trimast.master.api.job_parser import parse_job
+from trimast.master.api.job_parser import keep_grace_of_1_0, parse_job
 from trimast.master.api.job_waiters import JobWaiters
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
 from trimast.master.api.redaction import may_read_output, redact_details, redact_job, without_output
@@ -47,7 +47,6 @@ from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import LOST_MAX
-from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
 from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
@@ -253,7 +252,9 @@ class JobRoutes:
         if job.policy.role == DEFAULT_ROLE and principal.grant is not None:
             job = job.with_policy(role=principal.grant.default_role(principal.name))
         job = bind_stored_files(call.registry, job, principal.uploader)
-        return await commit_job(call, job, request_id)
+        if known := call.registry.jobs.records.get(job.name):
+            job = await keep_grace_of_1_0(job, known.info, body)
+        return await commit_job(call, SubmitJob(job, request_id))
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
     async def get_job_states(
@@ -505,17 +506,17 @@ class JobRoutes:
         )
 
 
-async def commit_job(
-    call: Call, job: JobInfo, request_id: str = "", *, pulls: bool = False
-) -> Submission:
+async def commit_job(call: Call, command: SubmitJob) -> Submission:
     """Submit a parsed job in the name of the caller."""
+    job = command.info
+    request_id = command.request_id
     state = call.leader.state
     before = call.registry.jobs.records.get(job.name)
-    response = await call.commit(SubmitJob(job, request_id, pulls=pulls))
+    response = await call.commit(command)
     log.info("job_submitted", job=job.name, instances=job.count)
     stored = find_job(call, job.name)
     notes = list(list_notes(job))
-    if before is not None and before.info.runs_like(job) and not pulls:
+    if before is not None and before.info.runs_like(job) and not command.pulls:
         is_repeated = bool(request_id) and before.request_id == request_id
         if not is_repeated:
             notes += warn_about_kept_image(stored)

@@ -1,16 +1,19 @@
 """The routes that list the versions of a service, roll it back, and roll out a newer image."""
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from trimast.master.api.job_routes import Submission, commit_job, find_job
+from trimast.auth.principal import current_principal
+from trimast.master.api.job_routes import Submission, commit_job, find_job, refresh_job
 from trimast.master.api.redaction import may_read_output, without_output
 from trimast.master.api.router import ApiError, Body, Call, Count, route
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
 from trimast.master.registry.jobs.images import image_name_of, with_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
+from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import AttemptRow, attempt_row
 from trimast.master.views.job_definition import define_job
@@ -84,6 +87,9 @@ class PullRequest(Body, frozen=True):
 
 
 class VersionRoutes:
+    def __init__(self, obtain_file: Callable[[str], Awaitable[str | None]]) -> None:
+        self._obtain_file = obtain_file
+
     @route("GET", "/v1/jobs/{name}/versions", Verb.VIEW)
     async def list_versions(self, call: Call, name: str) -> ServiceVersions:
         """List the recent versions of a service, each with its own failures.
@@ -105,14 +111,25 @@ class VersionRoutes:
             name: The name of the service, or `last`.
         """
         job = _find_service(call, name)
+        if error := current_principal().validate_permission(Verb.CONTROL, job.owner):
+            raise ApiError(403, error)
         version = find_version(job, body.version)
         if version is None:
             advice = f"see: trimast job versions {job.info.name}"
             raise ApiError(404, f"{job.info.name} has no version {body.version}; {advice}")
         info = _definition_of(job, version)
+        for uri in info.run.template.command.uris:
+            if uri.is_stored and (error := await self._obtain_file(uri.content_name)):
+                problem = f"a file of version {version.number} is not available: {error}"
+                raise ApiError(409, f"{problem}; submit the job file of that version instead")
+        job = refresh_job(call, job)
         if not info.run.items:  # Otherwise there is one instance for each item.
             info = replace(info, count=job.info.count)
-        return await commit_job(call, with_image_of(job, version.number, info))
+        command = SubmitJob(
+            with_image_of(job, version.number, info),
+            keeps_count=call.registry.has_rules_of_1_1,
+        )
+        return await commit_job(call, command)
 
     @route("POST", "/v1/jobs/{name}/pull", Verb.CONTROL)
     async def pull_image(self, call: Call, name: str, body: PullRequest) -> Submission:
@@ -125,7 +142,8 @@ class VersionRoutes:
         image = image_name_of(info.run.template)
         if not image or "@" in image:
             raise ApiError(409, f"{info.name} follows no tag; submit it with --image NAME:TAG")
-        return await commit_job(call, info, f"pull-{body.nonce}", pulls=True)
+        command = SubmitJob(info, f"pull-{body.nonce}", keeps_count=True, pulls=True)
+        return await commit_job(call, command)
 
 
 def _find_service(call: Call, name: str) -> JobRecord:

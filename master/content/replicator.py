@@ -136,9 +136,19 @@ class ContentReplicator:
         for name in names:
             if self._missing or self._store.held_bytes > ALL_BYTES_MAX // 2:
                 return
-            if not self._store.has(name):
-                with suppress(ContentMissing, ContentUnavailable, NoSpace):
-                    await self._fetch(name)
+            await self.obtain(name)
+
+    async def obtain(self, name: str) -> str | None:
+        """Copy a file unless this master has it. Return why that has failed, or None."""
+        if self._store.has(name):
+            return None
+        try:
+            await self._fetch(name)
+        except ContentMissing:
+            return "no master has it any more"
+        except (ContentUnavailable, NoSpace) as error:
+            return f"it cannot be copied from another master ({error})"
+        return None
 
     async def _catch_up(self) -> None:
         """Wait until this master knows every job that was submitted before it met a leader."""

@@ -121,3 +121,18 @@ def test_an_unschedulable_update_fails_at_its_deadline_despite_a_failover(
     assert code == 1
     assert "`progress_deadline` of 10s" in errors
     assert "version 1 runs again" in errors
+
+
+def test_a_user_rolls_back_and_lists_the_versions(
+    start_cluster: StartCluster, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    cluster = start_cluster(masters=1, agents=1)
+    for version in (1, 2):
+        program = f"exec {sys.executable} {SERVER} $PORT {tmp_path}/lives {version}"
+        assert finish(deploy(cluster, tmp_path, program))[0] == 0
+    code, errors = finish(begin(cluster, "job", "rollback", "web", "--wait"))
+    assert code == 0
+    assert "web returns to version 1, as version 3" in errors
+    capfd.readouterr()
+    assert finish(begin(cluster, "job", "versions", "web"))[0] == 0
+    assert capfd.readouterr().out.count("replaced") == 2

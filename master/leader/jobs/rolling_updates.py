@@ -131,6 +131,10 @@ def _next_step(
             return [propose(state, _finish(job), now_ms)]
         rollouts.end(name)
         return []
+    is_restarting = job.restart_before > 0 and bool(survey.old or survey.leaving)
+    if is_restarting and job.progress is None and state.registry.has_rules_of_1_1:
+        # The restart began under the rules of release 1.0, and has no deadline yet.
+        return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
     effects: list[LeaderEffect] = []
     if survey.newly_proven and job.progress is not None:
         for version, numbers in survey.newly_proven.items():

@@ -21,7 +21,7 @@ class RecordProgress(JobCommand):
     """Marks instances as proven in a version, and starts the deadline of the rollout again.
 
     Attributes:
-        numbers: Empty to adopt an update that began under the rules of release 1.0.
+        numbers: Empty to adopt a rollout that began under the rules of release 1.0.
     """
 
     SINCE: ClassVar[int] = 2
@@ -32,7 +32,8 @@ class RecordProgress(JobCommand):
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
-        if job is None or not (job.is_updating or job.progress):
+        adopts_restart = job is not None and job.restart_before > 0 and not self.numbers
+        if job is None or not (job.is_updating or job.progress or adopts_restart):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} has no such rollout")
         for number in self.numbers:
             instance = state.jobs.instance(self.job, number)

@@ -65,11 +65,13 @@ class SubmitJob(JobCommand):
 
     Attributes:
         request_id: Lets a client repeat a request whose response was lost, or is "".
+        keeps_count: A job without items keeps its count, even if it was scaled meanwhile.
         pulls: Makes a new version of a service even without a change, to look its tag up again.
     """
 
     info: JobInfo
     request_id: str = ""
+    keeps_count: bool = False
     pulls: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
@@ -92,6 +94,8 @@ class SubmitJob(JobCommand):
         if known is None:
             return self._add_job(state, commit)
         info = self.info
+        if self.keeps_count and not info.run.items:
+            info = replace(info, count=known.info.count)
         if info.policy.scale is not None:  # The count of the job file is only the initial one.
             info = replace(info, count=info.policy.scale.clamp(known.info.count))
         if known.info == info and not self.pulls:
@@ -167,7 +171,7 @@ class SubmitJob(JobCommand):
 
     @property
     def since(self) -> int:
-        if self.pulls:
+        if self.pulls or self.keeps_count:
             return 2
         return find_required_version(self.info)
 

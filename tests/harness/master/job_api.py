@@ -62,3 +62,8 @@ class JobEdge:
                 own_id="m1", masters={}, find=lambda _id: m2, master_at=HttpPeer
             ),
         )
+
+
+async def obtain_no_file(_name: str) -> str:
+    """Answer like masters that have evicted all files."""
+    return "no master has it any more"

@@ -6,7 +6,7 @@ from typing import Any
 
 from aiohttp.test_utils import TestClient, TestServer
 
-from tests.harness.master.job_api import JobEdge
+from tests.harness.master.job_api import JobEdge, obtain_no_file
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.job_routes import JobRoutes
 from trimast.master.api.router import Router
@@ -27,7 +27,12 @@ def served(story: Story) -> Callable[[], None]:
         app = new_application()
         Router(edge.leader_check, edge.cluster.registry, edge).mount(
             app,
-            [JobRoutes(edge.waits), VersionRoutes(), AgentRoutes(), TaskRoutes(ClusterHistory())],
+            [
+                JobRoutes(edge.waits),
+                VersionRoutes(obtain_no_file),
+                AgentRoutes(),
+                TaskRoutes(ClusterHistory()),
+            ],
         )
         async with TestClient(TestServer(app)) as client:
 

@@ -1,7 +1,12 @@
 """Services list their versions, and return to earlier ones."""
 
+from msgspec.structs import replace
+
+from tests.harness.agent.job_tasks import a_job
 from tests.harness.master.job_api import JobEdge
 from tests.harness.master.job_requests import Send, served
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.model.command import STORED_FILE_URI, Uri
 
 
 @served
@@ -29,3 +34,25 @@ async def test_a_pull_needs_a_tag_and_may_be_repeated(edge: JobEdge, send: Send)
     for _ in range(2):
         await send("POST /v1/jobs/web/pull", {"nonce": 1})
         assert edge.cluster.job("web").version == 3
+
+
+@served
+async def test_the_new_default_grace_is_no_change(_edge: JobEdge, send: Send) -> None:
+    service = {"name": "web", "service": True, "command": "v1"}
+    for grace, version in (({"grace": "10s"}, 1), ({}, 1), ({"grace": "5m"}, 2)):
+        result = await send("POST /v1/jobs", {**service, "health": {"command": "true", **grace}})
+        assert result["version"] == version
+
+
+@served
+async def test_a_rollback_to_evicted_files_is_refused(edge: JobEdge, send: Send) -> None:
+    service = {"name": "web", "service": True, "command": "v1"}
+    job = a_job(**service)
+    uri = Uri(f"{STORED_FILE_URI}#sha256={'0' * 64}")
+    command = replace(job.run.template.command, uris=(uri,))
+    edge.cluster.decide(
+        SubmitJob(job.with_run(template=replace(job.run.template, command=command)))
+    )
+    await send("POST /v1/jobs", service)
+    assert (await send("POST /v1/jobs/web/rollback", {"version": 1}))["status"] == 409
+    assert edge.cluster.job("web").version == 2

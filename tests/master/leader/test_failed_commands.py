@@ -5,12 +5,16 @@ import pytest
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import Service
 from tests.harness.leader.service_addresses import WEB
+from trimast.master.leader.effects import propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.failed_commands import note_outcome, refuse_repetitions
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import StartInstances
-from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction
+from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, ScaleJob
 from trimast.master.registry.outcome import Outcome, refused
+from trimast.master.registry.pools import RequestMachines
 from trimast.master.views.job_explanations import explanation
 from trimast.master.views.job_health import summarize_jobs
 from trimast.model.ids import AgentId, TaskId
@@ -85,3 +89,15 @@ def test_a_report_that_raises_does_not_block_those_of_other_jobs() -> None:
     assert cluster.raised == 2
     assert cluster.job("other").done == 1
     assert cluster.job(WEB).is_set_aside
+
+
+@pytest.mark.parametrize(
+    "command",
+    [ScaleJob(WEB, 2, "load"), RequestMachines("cpu", ((AgentId("cpu-1"), b""),), "load")],
+)
+def test_scaling_that_has_raised_is_not_repeated(command: Command) -> None:
+    state = a_cluster().leader.state
+    refusal = refused(RefusalReason.INTERNAL_ERROR, "it has raised")
+    note_outcome(state, CommandDecided(command, 0, refusal, 0), 0)
+    repetition = propose(state, command, 0)
+    assert repetition not in refuse_repetitions(state, [repetition], 0)

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.agent.job_tasks import agent_running
 from tests.harness.agent.one_agent import (
     AGENT,
     INFO,
@@ -30,7 +31,7 @@ from trimast.agent.core.recovery import recover
 from trimast.agent.core.tasks.checks import TICK_MS
 from trimast.agent.core.tasks.task import ProbePurpose
 from trimast.agent.core.write_ahead import records_of
-from trimast.model.agent_link import KillTask, RunTask
+from trimast.model.agent_link import Inventory, KillTask, RunTask
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.ids import JOBS, TaskKey
@@ -291,3 +292,14 @@ def test_an_instance_that_was_never_healthy_is_told_how_to_get_more_time() -> No
     result = CheckResult(ProbeKind.HTTP)
     agent.handle(ProbeCompleted(key, FENCE, ProbePurpose.HEALTH, 1, result, False, "why"), 4_000)
     assert "--health-grace" in agent.state.tasks[key].stream.statuses[-1].message
+
+
+@pytest.mark.parametrize("fields", [{}, {"health": {"command": "true"}}])
+def test_the_inventory_says_whether_a_service_is_ready(fields: dict[str, object]) -> None:
+    agent = agent_running(service=True, ports=1, **fields)
+    agent.handle(ev.LinkOpened(LINK), 0)
+    effects = said(agent, welcome(send_inventory=True))
+    [inventory] = [effect for effect in effects if isinstance(effect, Inventory)]
+    [service] = inventory.services
+    assert len(service.ports) == 1
+    assert service.is_ready == (not fields)

@@ -5,6 +5,9 @@ from tests.harness.leader.service import Service
 from tests.harness.leader.service_addresses import WEB
 from trimast.master.registry.jobs.history import VERSIONS_MAX, find_rollback_target
 from trimast.master.registry.jobs.records import size_of
+from trimast.master.registry.jobs.submission import ScaleJob, SubmitJob
+from trimast.master.registry.ownership import validate_access
+from trimast.model.access import Grant, Level
 
 
 def test_each_version_has_its_own_failures() -> None:
@@ -27,3 +30,16 @@ def test_the_history_is_bounded_and_keeps_the_last_good_version() -> None:
     assert len(job.history) == VERSIONS_MAX
     assert find_rollback_target(job) == 1
     assert cluster.registry.jobs.sizes[WEB] > size_of(job)
+
+
+def test_a_rollback_needs_permission_and_keeps_a_simultaneous_scale() -> None:
+    cluster = Service()
+    cluster.deploy("v1", count=1)
+    rollback = SubmitJob(cluster.job(WEB).info, keeps_count=True)
+    cluster.deploy("v2", count=1)
+    for level in (Level.VIEWER, Level.DEVELOPER):
+        assert validate_access(cluster.registry, rollback, "stranger", Grant(level))
+    cluster.decide(ScaleJob(WEB, 5))
+    cluster.decide(rollback)
+    assert cluster.job(WEB).version == 3
+    assert cluster.job(WEB).info.count == 5
