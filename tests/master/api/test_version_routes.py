@@ -37,11 +37,11 @@ async def test_a_pull_needs_a_tag_and_may_be_repeated(edge: JobEdge, send: Send)
 
 
 @served
-async def test_the_new_default_grace_is_no_change(_edge: JobEdge, send: Send) -> None:
+async def test_the_new_default_grace_is_no_change(edge: JobEdge, send: Send) -> None:
     service = {"name": "web", "service": True, "command": "v1"}
     for grace, version in (({"grace": "10s"}, 1), ({}, 1), ({"grace": "5m"}, 2)):
-        result = await send("POST /v1/jobs", {**service, "health": {"command": "true", **grace}})
-        assert result["version"] == version
+        await send("POST /v1/jobs", {**service, "health": {"command": "true", **grace}})
+        assert edge.cluster.job("web").version == version
 
 
 @served
