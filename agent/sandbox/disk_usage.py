@@ -120,7 +120,8 @@ class DiskWatch:
             used_bytes = 0
             with working_for(user):
                 for directory in directories:
-                    used_bytes += await self._threads.run(_measure, directory) or 0
+                    measured_bytes = await self._threads.run(_measure, directory)
+                    used_bytes += measured_bytes or 0
             if used_bytes > limit_bytes:
                 self._exceeded.inc()
                 over = OverDisk(used_bytes, limit_bytes)
