@@ -31,17 +31,26 @@ from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget
-from trimast.master.registry.jobs.records import JobRecord, StopReason, Survivor, VersionRecord
+from trimast.master.registry.jobs.records import (
+    ImagePin,
+    JobRecord,
+    RolloutProgress,
+    StopReason,
+    Survivor,
+    VersionRecord,
+)
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.pool_records import PoolInfo
 from trimast.master.registry.pools import RequestMachines, SetPool
 from trimast.master.registry.records import (
     AgentCopy,
     Drain,
+    JobVolume,
     MachineId,
     MachineRecord,
     RoleRecord,
@@ -94,8 +103,10 @@ from trimast.model.container import (
 )
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, JobName, MasterId, TaskId
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.process_options import VolumeMount
+from trimast.model.jobs.volumes import VolumeClaim, VolumeKey
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
 from trimast.model.status_update import RunSummary, Upload
@@ -304,6 +315,7 @@ def a_full_registry() -> RegistryState:
     state.jobs.unused_attempts[JobName("past")] = 2
     state.jobs.set_survivors(AGENT, (Survivor(JobName("web"), 0, 1, AGENT, (31_000,)),))
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
+    add_database(state, jobs[1])
     state.access.revoked_users["carl"] = 7
     state.access.login_expiries[b"key"] = 8
     state.access.sessions[b"link"] = BrowserSession(b"link", b"key", 9, is_link=True)
@@ -317,6 +329,17 @@ def a_full_registry() -> RegistryState:
     machine_id = MachineId("host", "10.0.0.1")
     state.machines[machine_id] = MachineRecord(machine_id, 1, 5, 6, is_down=True)
     return state
+
+
+def add_database(state: RegistryState, service: JobInfo) -> None:
+    """Add a service with a named volume, a pinned image and a rollout."""
+    info = replace(service, name=JobName("db")).with_run(
+        claims=(VolumeClaim("data", "/data", 64),),
+    )
+    pin = ImagePin(1, "sha256:00", has_run=True)
+    state.jobs.put(JobRecord(info, 6, 7, progress=RolloutProgress(8), image_pins=(pin,)), 8)
+    key = VolumeKey("ann", "data", 0)
+    add_volume(state, JobVolume(key, AgentId("a2"), key.held_since(9), "eng", 64, "/data"))
 
 
 def test_snapshots() -> None:
@@ -340,7 +363,8 @@ def test_every_stored_type_has_an_example() -> None:
     for kind in (*COMMANDS, Entry, *get_type_hints(RegistrySnapshot).values()):
         stored |= set(types_named_by(kind))
     examples = (ENTRIES, capture(a_full_registry()))
-    assert stored - {Command} - set(types_in(examples)) == set()
+    # Only orders have mounts. A stored job has claims instead.
+    assert stored - {Command, VolumeMount} - set(types_in(examples)) == set()
 
 
 def types_named_by(kind: Any) -> Iterator[type]:

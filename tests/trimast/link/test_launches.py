@@ -47,7 +47,11 @@ UNKNOWN_FIELD: Final = bytes([0xFA, 0x7D, 1, 65])
 
 
 def released_order(name: str) -> RunTask:
-    return order_for(a_job(**RELEASED[name]["job"]))
+    fields = dict(RELEASED[name]["job"])
+    if "health" in fields:
+        # Release 1.0 has stored its own default with the job.
+        fields["health"] = {"grace": "10s", **fields["health"]}
+    return order_for(a_job(**fields))
 
 
 def encode(order: RunTask, link_version: int) -> bytes:

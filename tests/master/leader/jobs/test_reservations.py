@@ -212,16 +212,18 @@ def test_a_service_that_is_removed_before_its_change_is_announced_keeps_no_room(
     assert not cluster.scheduler.reservations.by_job
 
 
-def test_the_room_of_a_replacement_follows_a_change_of_its_size() -> None:
+def test_the_room_of_a_replacement_has_the_size_of_its_version() -> None:
     cluster = with_agents(2)
     cluster.deploy(count=1)
     cluster.decide(StopInstances(WEB, (0,), StopReason.MOVED))
     cluster.deploy(count=1, cpus=2)
     reserved = cluster.scheduler.reservations
-    assert reserved.on(A1).scalar_milli("cpus") == 2_000
+    assert reserved.on(A1).scalar_milli("cpus") == 1_000  # A move keeps the version.
     reserved.drop(WEB)
     cluster.step(advance_rolling_updates)
-    assert reserved.on(A1).scalar_milli("cpus") == 2_000
+    assert reserved.on(A1).scalar_milli("cpus") == 1_000
+    cluster.settle(2_000)
+    assert cluster.started[-1].task.resources.scalar_milli("cpus") == 2_000
 
 
 def test_a_service_at_its_limit_can_move_to_offered_room() -> None:

@@ -344,7 +344,9 @@ def test_a_refused_start_returns_its_resources_and_is_repeated() -> None:
     assert cluster.all_running == ["job.0.0"]
 
 
-@pytest.mark.parametrize("fields", [{}, {"image": "redis", "volumes": ["/srv/redis:/data"]}])
+@pytest.mark.parametrize(
+    "fields", [{}, {"image": "localhost/redis", "volumes": ["/srv/redis:/data"]}]
+)
 def test_retries_stay_within_the_limit_of_a_turn(fields: dict[str, Any]) -> None:
     cluster = with_agents(2)
     cluster.submit(count=2, retries=1, **fields)

@@ -1,5 +1,7 @@
 """The history of a service is bounded, and each version has its own failures."""
 
+from msgspec.structs import replace
+
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import Service
 from tests.harness.leader.service_addresses import WEB
@@ -8,14 +10,20 @@ from trimast.master.registry.jobs.records import size_of
 from trimast.master.registry.jobs.submission import ScaleJob, SubmitJob
 from trimast.master.registry.ownership import validate_access
 from trimast.model.access import Grant, Level
+from trimast.model.task_lifecycle import TaskState
 
 
 def test_each_version_has_its_own_failures() -> None:
     cluster = Service()
-    cluster.connect("a1", an_agent())
+    agent_id = cluster.connect("a1", an_agent())
     for program in ("v1", "bad", "v3"):
         cluster.deploy(program, count=1, update={"min_healthy_time": "1s"})
-        cluster.settle(8_000, fails="bad")
+        cluster.settle(800)
+        if program == "bad":
+            [task_id] = cluster.running[agent_id]
+            report = cluster.ended(task_id, TaskState.FAILED, agent_id)
+            cluster.report_from(agent_id, replace(report, exit_code=1))
+        cluster.settle(8_000)
     job = cluster.job(WEB)
     assert [bool(version.failures) for version in job.history] == [False, True, False]
     assert [version.is_proven for version in job.history] == [True, False, True]
