@@ -116,6 +116,9 @@ def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
     ]
     if len(due) < len(versions):
         scheduler.wake_for_retry(job)
+    elif any(version.info.run.claims for version in due):
+        # The due instances may wait for their data, while a later one has room on its own agent.
+        scheduler.wake_for_retry(job, from_ms=state.wall_ms(now_ms) + 1)
     else:
         scheduler.waiting.retry_at_ms.pop(name, None)
     if not due:

@@ -199,11 +199,12 @@ class JobScheduler:
         if self.jobs.records[name].at_version(reservation.version).version == start.version:
             self.reservations.consume(name, counts)
 
-    def wake_for_retry(self, job: JobRecord) -> None:
-        """Note when a job that cannot start an instance now has its next retry."""
+    def wake_for_retry(self, job: JobRecord, from_ms: int = 0) -> None:
+        """Note when a job has its next retry, at the wall-clock time `from_ms` or later."""
         name = job.info.name
         waiting = islice(self.jobs.waiting.get(name, ()), WAITING_CHECKED)
-        due = [self.jobs.instances[name][number].not_before_ms for number in waiting]
+        retries_ms = (self.jobs.instances[name][number].not_before_ms for number in waiting)
+        due = [retry_ms for retry_ms in retries_ms if retry_ms >= from_ms]
         if not due or job.held or job.cancelled:
             self.waiting.retry_at_ms.pop(name, None)
         elif job.info.policy.is_gang:

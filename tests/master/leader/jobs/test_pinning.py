@@ -182,3 +182,12 @@ def test_the_copy_on_a_cloned_agent_does_not_replace_a_volume() -> None:
     lose_home(cluster)
     cluster.wait(5_000)
     assert agents_of_starts(cluster) == [HOME]
+
+
+def test_an_instance_restarts_on_time_while_another_waits_for_its_machine() -> None:
+    cluster = deploy(NAMED | {"count": 2})
+    cluster.settle()
+    lose_home(cluster)
+    cluster.end("web.1.0")
+    cluster.wait(2_000)
+    assert "web.1.1" in cluster.all_running
