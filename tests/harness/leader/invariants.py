@@ -13,12 +13,13 @@ from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, 
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.targets import next_version, split_by_version
-from trimast.master.registry.records import AgentState, TaskRecord
+from trimast.master.registry.records import AgentState, JobVolume, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.container import Network
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JOBS, JobInfo, has_writable_volume, host_volumes_of, task_id_of
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import Resources, total_of
 from trimast.model.task_lifecycle import TaskState
@@ -158,11 +159,18 @@ def room_on(
     return max(0, free.times_covered(job.run.template.resources, most))
 
 
-def room_for(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offers: bool) -> float:
+def room_for(
+    state: LeaderState,
+    job: JobInfo,
+    tasks: list[TaskRecord],
+    *,
+    offers: bool,
+    barred: Collection[AgentId] = (),
+) -> float:
     """Return how many instances the agents and quotas allow beside these tasks and the offers."""
     registry, room = state.registry, 0
     offered = [each.offer for each in state.ledger.open_offers.values() if offers]
-    for agent_id in ready_agents(state):
+    for agent_id in set(ready_agents(state)).difference(barred):
         here = [task for task in tasks if task.agent_id == agent_id]
         taken = [task.info.resources for task in here]
         taken += [each.resources for each in offered if each.agent_id == agent_id]
@@ -187,7 +195,7 @@ def check_strategy(
     """
     registry = state.registry
     job = registry.jobs.records[start.job].at_version(start.version).info
-    if has_writable_volume(job.run.template):
+    if has_writable_volume(job.run.template) or job.run.claims:
         return  # Its instances return to their data.
     running = Counter(task.agent_id for task in of_job(holding(registry), job))
     for on in (on for each in (*earlier, start) if each.job == job.name for on in each.starts):
@@ -198,6 +206,7 @@ def check_strategy(
         for each in ready_agents(state)
         if each not in failing
         and each not in reserved
+        and each not in _kept_for_others(registry, job)
         and room_on(state, job, each, state.ledger.accounts[each].free, running[each])
     ]
     instances = registry.jobs.instances.get(job.name, {})
@@ -235,7 +244,8 @@ def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) ->
     wanted = sum(number < job.info.count for number in numbers)
     stopping = [task for task in of_job(holding(registry), job.info) if task.kill is not None]
     others = [task for task in holding(registry) if task not in stopped and task not in stopping]
-    room = room_for(state, job.info, others, offers=False)
+    barred = _agents_without_data(registry, job.info, numbers)
+    room = room_for(state, job.info, others, offers=False, barred=barred)
     require(not wanted or room >= wanted, "availability", f"{stop}, with room for {room}")
 
 
@@ -290,15 +300,15 @@ def list_rollouts(registry: RegistryState) -> list[JobName]:
     return [job.info.name for job in jobs if job.is_updating or job.progress]
 
 
-def _waiting(registry: RegistryState, job: JobRecord) -> list[Instance]:
+def _waiting(registry: RegistryState, job: JobRecord) -> dict[int, Instance]:
     """Return the open instances that wait to start `job.version`."""
     name = job.info.name
-    return [
-        instance
+    return {
+        number: instance
         for number, instance in registry.jobs.instances.get(name, {}).items()
         if not instance.is_running and number < job.info.count
         if next_version(registry.jobs, name, number) == job.version
-    ]
+    }
 
 
 def _has_unstarted(registry: RegistryState, job: JobRecord) -> bool:
@@ -325,7 +335,7 @@ def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
         ):
             return False
     waiting = _waiting(registry, job)
-    due = [each for each in waiting if each.not_before_ms <= before_ms]
+    due = [each for each in waiting.values() if each.not_before_ms <= before_ms]
     running = current(registry, holding(registry), info)
     if info.policy.is_gang:
         return not running and len(due) == len(waiting)
@@ -336,12 +346,68 @@ def is_choosy(registry: RegistryState, job: JobRecord, before_ms: int, patience_
     """Return whether all due instances may still be waiting for an agent that they do not avoid."""
     return not (_has_unstarted(registry, job) or job.info.policy.is_gang) and all(
         each.not_before_ms + (patience_ms if each.avoid else 0) > before_ms
-        for each in _waiting(registry, job)
+        for each in _waiting(registry, job).values()
     )
 
 
-def can_start(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offers: bool) -> bool:
-    return room_for(state, job, tasks, offers=offers) >= (job.count if job.policy.is_gang else 1)
+def can_start(
+    state: LeaderState,
+    job: JobInfo,
+    tasks: list[TaskRecord],
+    *,
+    offers: bool,
+    barred: Collection[AgentId] = (),
+) -> bool:
+    room = room_for(state, job, tasks, offers=offers, barred=barred)
+    return room >= (job.count if job.policy.is_gang else 1)
+
+
+def _volumes_of(registry: RegistryState, job: JobInfo, number: int) -> list[JobVolume]:
+    owner = registry.jobs.records[job.name].owner
+    keys = (VolumeKey(owner, claim.name, number) for claim in job.run.claims)
+    return [registry.job_volumes[key] for key in keys if key in registry.job_volumes]
+
+
+def _agents_without_data(
+    registry: RegistryState, job: JobInfo, numbers: Iterable[int]
+) -> set[AgentId]:
+    """Return the agents on which none of these instances may run, since its data is elsewhere."""
+    barred = set(registry.agents)
+    for number in numbers:
+        volumes = _volumes_of(registry, job, number)
+        if not volumes:
+            return set()
+        barred.discard(volumes[0].agent_id)
+    return barred
+
+
+def _barred_by_volumes(registry: RegistryState, job: JobRecord, before_ms: int) -> set[AgentId]:
+    """Return the agents on which their volumes let none of the due instances start."""
+    if not job.info.run.claims:
+        return set()
+    waiting = _waiting(registry, job)
+    due = [number for number, instance in waiting.items() if instance.not_before_ms <= before_ms]
+    if _has_unstarted(registry, job):
+        due.extend(job.never_tried)
+    alive = {task.job_instance for task in registry.tasks.values()}
+    without_writer = [
+        number
+        for number in due
+        if alive.isdisjoint(volume.last_user for volume in _volumes_of(registry, job.info, number))
+    ]
+    return _agents_without_data(registry, job.info, without_writer)
+
+
+def _kept_for_others(registry: RegistryState, job: JobInfo) -> set[AgentId]:
+    """Return the agents that keep room for another service that waits for its data there."""
+    return {
+        volume.agent_id
+        for other in registry.jobs.records.values()
+        if other.info.run.claims and other.info.policy.is_service
+        if other.info.name != job.name and not other.cancelled
+        for number in (*registry.jobs.waiting.get(other.info.name, ()), *other.never_tried)
+        for volume in _volumes_of(registry, other.info, number)
+    }
 
 
 class Stall(NamedTuple):
@@ -368,14 +434,17 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
             yield Stall("work conservation", name, "cannot use its reservation")
     for job in possible:
         info, name = job.info, job.info.name
+        barred = _barred_by_volumes(registry, job, before_ms) | _kept_for_others(registry, info)
         if name not in state.jobs.queue:
             # Only tasks that never exit by themselves may keep a job from waiting for its turn.
             lasting = [each for each in tasks if _is_lasting(registry, each, info)]
-            if can_start(state, info, lasting, offers=False):
+            if can_start(state, info, lasting, offers=False, barred=barred):
                 yield Stall("progress", name, "could run, but is not in the queue")
         if reserving - {name} or state.jobs.failing.of(name):
             continue
-        if not can_start(state, info, tasks, offers=offers) or _is_withheld(state, info, possible):
+        if not can_start(state, info, tasks, offers=offers, barred=barred):
+            continue
+        if _is_withheld(state, info, possible):
             continue
         if not is_choosy(registry, job, before_ms, float("inf")):
             yield Stall("work conservation", name, "waits beside free resources")

@@ -26,6 +26,7 @@ from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.volume_commands import DeleteVolume
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import Drain
 from trimast.model.agent import AgentInfo
@@ -33,6 +34,8 @@ from trimast.model.agent_link import RunTask
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, JobInfo
+from trimast.model.jobs.volumes import VolumeKey, parse_volume_id
+from trimast.model.refusal import Refused
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -53,9 +56,14 @@ _UNSCHEDULABLE: Final[tuple[dict[str, Any], ...]] = (
 
 @dataclasses.dataclass
 class CheckedCluster(JobCluster):
-    """Checks the invariants at every event, command and start of a process."""
+    """Checks the invariants at every event, command and start of a process.
+
+    Attributes:
+        writers: The order of the last process of each named volume that no user has given up.
+    """
 
     monitor: RegistryMonitor = dataclasses.field(default_factory=RegistryMonitor)
+    writers: dict[VolumeKey, RunTask] = dataclasses.field(default_factory=dict)
 
     def elect(self, leader_id: str = "m1") -> None:
         super().elect(leader_id)
@@ -71,9 +79,30 @@ class CheckedCluster(JobCluster):
         super()._run(agent_id, run)
         if len(self.started) > before:
             self.count_start(run.task.task_id, 1)
+            self._check_volumes(run)
+
+    def _check_volumes(self, run: RunTask) -> None:
+        """Compare a new process with what the agents have run, whatever the registry believes."""
+        for mount in run.options.mounts:
+            parsed = parse_volume_id(mount.volume_id)
+            if parsed is None:
+                continue
+            key = parsed[0]
+            previous = self.writers.get(key)
+            self.writers[key] = run
+            if previous is None:
+                continue
+            home = previous.task.agent_id
+            detail = f"{run.task.task_id} follows {previous.task.task_id} on the {key}"
+            has_data = run.task.agent_id == home and mount in previous.options.mounts
+            invariants.require(has_data, "pinning", detail)
+            has_ended = previous.task.task_id not in self.running[home]
+            invariants.require(has_ended, "one writer", detail)
 
     def _apply(self, entry: Entry) -> Outcome:
         outcome = super()._apply(entry)
+        if isinstance(entry.command, DeleteVolume) and not isinstance(outcome, Refused):
+            self.writers.pop(entry.command.key, None)
         self.monitor.check(self.registry, self.index)
         return outcome
 
@@ -283,6 +312,21 @@ class RandomServiceRun(RandomRun):
         for task_id in self._reachable_tasks():
             if self._random.random() < 0.15:
                 self.cluster.end(task_id, state=self._random.choice(_ENDS[4:]), wait_ms=0)
+
+
+class RandomVolumeRun(RandomServiceRun):
+    """One service shares named volumes with batch jobs, and a user sometimes gives one up."""
+
+    def _submit(self) -> None:
+        self.cluster.decide(draw_service_command(self._random, self._jobs, has_volumes=True))
+
+    def _control(self) -> None:
+        volumes = list(self.cluster.registry.job_volumes.values())
+        if volumes and self._random.random() < 0.5:
+            volume = self._random.choice(volumes)
+            self.cluster.decide(DeleteVolume(volume.key, volume.agent_id, volume.held.fence))
+        else:
+            super()._control()
 
 
 def place_beside_rivals(seed: int, *, rivals: int) -> list[list[tuple[TaskId, AgentId]]]:

@@ -113,6 +113,7 @@ def parse(fields: Mapping[str, Any]) -> JobInfo | None:
 SERVICES: Final = (JobName("web"), JobName("api"))
 UNHEALTHY: Final = "unhealthy"
 """The program that never passes its health check."""
+_VOLUME: Final = "db:data:1M"
 _PACES: Final[tuple[dict[str, Any], ...]] = (
     *({}, {"surge": "never"}, {"max_unavailable": 0}),
     {"max_parallel": 2, "max_unavailable": 1},
@@ -126,11 +127,14 @@ _UPDATES: Final[tuple[dict[str, Any], ...]] = (
 )
 
 
-def draw_service_command(random: Random, jobs: dict[JobName, dict[str, Any]]) -> Command:
+def draw_service_command(
+    random: Random, jobs: dict[JobName, dict[str, Any]], *, has_volumes: bool = False
+) -> Command:
     """Return an update, restart or scaling of a service, or a job that fills the cluster.
 
     Args:
         jobs: The fields of the jobs so far. A new job is added.
+        has_volumes: Whether the first service has a named volume, which some batch jobs use too.
     """
     name = random.choice(SERVICES)
     kind = random.choice(("update", "update", "update", "restart", "scale", "fill"))
@@ -143,6 +147,9 @@ def draw_service_command(random: Random, jobs: dict[JobName, dict[str, Any]]) ->
             "count": random.randint(1, 4),
             "update": {"min_healthy_time": "1s", "progress_deadline": "8s", **pace},
         }
+        if has_volumes and name == SERVICES[0]:
+            jobs[name] |= {"volumes": [_VOLUME], "gang": False}
+            jobs[name]["update"].pop("max_unavailable", None)  # It cannot surge.
     elif kind == "restart":
         return ControlJob(name, JobAction.RESTART)
     elif kind == "scale":
@@ -152,5 +159,7 @@ def draw_service_command(random: Random, jobs: dict[JobName, dict[str, Any]]) ->
     else:
         name = JobName(f"job{len(jobs)}")
         jobs[name] = {"count": 40, "priority": random.choice((0, 0, 50))}
+        if has_volumes and random.random() < 0.5:
+            jobs[name] |= {"volumes": [_VOLUME], "count": 2}
     jobs[name] |= {"name": name, "command": ["a"], "cpus": 0.5, "memory": 10}
     return SubmitJob(job_from_fields(jobs[name] | changes))

@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.faulty_schedulers import (
     forget_avoided_agents,
@@ -24,13 +25,20 @@ from tests.harness.leader.faulty_schedulers import (
 )
 from tests.harness.leader.invariants import require
 from tests.harness.leader.monitors import shorten_delays
-from tests.harness.leader.random_cluster import RandomRun, RandomServiceRun, place_beside_rivals
+from tests.harness.leader.random_cluster import (
+    RandomRun,
+    RandomServiceRun,
+    RandomVolumeRun,
+    place_beside_rivals,
+)
 from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY
 from tests.simulation.seeds import with_long
 from trimast.master.leader.jobs import feasibility, queue_updates, starts
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs import lifecycle, reports
+from trimast.master.registry.jobs import lifecycle, reports, volumes
 from trimast.master.registry.jobs.lifecycle import AttemptOutcome
+from trimast.master.registry.records import JobVolume
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
@@ -136,3 +144,34 @@ def test_a_broken_rollout_is_caught(
 ) -> None:
     variant(monkeypatch)
     assert is_caught(invariant, test_the_invariants_of_rollouts_hold)
+
+
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=2))
+def test_the_invariants_of_volumes_hold(seed: int) -> None:
+    run = RandomVolumeRun(seed)
+    run.run()
+    run.check_rollouts_end()
+    run.check_progress()
+
+
+def overlook_writers(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(volumes, "find_writer", lambda *_: None)
+
+
+def start_empty_each_time(patch: pytest.MonkeyPatch) -> None:
+    def forgetful(registry: RegistryState, volume: JobVolume) -> None:
+        put_job_volume(registry, replace(volume, held=volume.key.held_since(volume.last_fence)))
+
+    put_job_volume = RegistryState.put_job_volume
+    patch.setattr(RegistryState, "put_job_volume", forgetful)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("invariant", "variant"), [("one writer", overlook_writers), ("pinning", start_empty_each_time)]
+)
+def test_a_broken_volume_is_caught(
+    invariant: str, variant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    variant(monkeypatch)
+    assert is_caught(invariant, test_the_invariants_of_volumes_hold)
