@@ -9,7 +9,7 @@ from trimast.model.jobs.process_options import ProcessOptions
 from trimast.model.value import Value
 
 TRANSLATED: Final = {"options", "survives_oom"}
-SET_FOR_EACH_ORDER: Final = {"workdir", "counts_calls", "secret_variables", "peers"}
+SET_FOR_EACH_ORDER: Final = {"workdir", "counts_calls", "secret_variables", "peers", "mounts"}
 
 
 def test_a_field_that_release_1_0_lacks_is_marked_and_has_a_name_of_its_own() -> None:

@@ -61,6 +61,7 @@ def test_a_crash_loop_lasts_until_an_attempt_has_run_for_five_minutes() -> None:
 def test_a_new_version_ends_a_crash_loop() -> None:
     cluster = crashing_service()
     cluster.submit(service=True, command="repaired")
+    cluster.wait(1_000)  # The rollout takes its first step, long before the backoff ends.
     assert summary(cluster).failing == []
 
 
