@@ -128,6 +128,9 @@ class JobStory(Story):
                     self._request(command)
             elif isinstance(command, ControlJob) and not jobs.records[command.job].cancelled:
                 self._request(command)
+        for name, job in list(jobs.records.items()):
+            if job.is_set_aside:  # After an injected bug, the job waits for its user.
+                self._request(ControlJob(name, JobAction.RELEASE))
         if self.world.now_ms > 26_000 + PEACE_BEFORE_CANCEL_MS and self.versions_at_end is None:
             service = jobs.instances.get(SERVICE, {}).values()
             self.versions_at_end = [each.version for each in service]
