@@ -79,7 +79,7 @@ def _presume(
 ) -> list[LeaderEffect]:
     agents = state.agents
     link = AgentLink.from_hello(hello, agent_id, LinkStage.STANDBY, now_ms)
-    # As for any agent after a takeover, its last sign of life is about one ping old.
+    # As for any agent after a takeover, its last message is about one ping old.
     link.last_message_ms -= state.settings.agent_ping_ms
     agents.connect(link)
     agents.uninvited[link.link_id] = None

@@ -1,4 +1,4 @@
-"""What an agent tells the masters at which it waits. The tests run in virtual time."""
+"""The notices of an agent to the masters at which it waits. The tests run in virtual time."""
 
 import asyncio
 from typing import cast

@@ -1,4 +1,4 @@
-"""What happens to agents between the last word of one leader and the first of the next."""
+"""The state of agents between the last message of one leader and the first of the next."""
 
 import pytest
 

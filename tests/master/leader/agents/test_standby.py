@@ -33,7 +33,7 @@ STANDING_BY = AgentsStandingBy((HELLO,))
 
 @pytest.fixture
 def cluster() -> LedCluster:
-    """A new leader that has not heard of its agent."""
+    """A new leader to which its agent has not connected."""
     cluster = LedCluster()
     cluster.feed(HELLO)
     cluster.elect("m2")
