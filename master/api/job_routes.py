@@ -43,6 +43,7 @@ from trimast.master.views.job_rows import (
     job_details,
     job_row,
 )
+from trimast.master.views.restore_hold import validate_job_release
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
@@ -543,6 +544,8 @@ async def _control(
         if action is JobAction.RETRY:
             raise ApiError(409, f"only the result of {name} is still known; submit it again")
         return JobActionResult(name, is_changed=False)
+    if action is JobAction.RELEASE and (error := validate_job_release(call.leader.state, job)):
+        raise ApiError(409, f"{name} was not released: {error}")
     lost = body.lost if isinstance(body, RetryRequest) else ()
     only = bytearray()
     if isinstance(body, RetryRequest) and body.like is not None:

@@ -8,6 +8,7 @@ from enum import StrEnum
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.backups import HELD_BY_RESTORE
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.volumes import find_needs
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.strings import pluralize
@@ -83,9 +84,24 @@ def validate_release(state: LeaderState) -> str | None:
     jobs = registry.jobs.records.values()
     if not registry.job_volumes and not any(job.info.run.claims for job in jobs):
         return None
+    return _validate_agents_returned(state)
+
+
+def validate_job_release(state: LeaderState, job: JobRecord) -> str | None:
+    """Return the error of `validate_release` if it applies to this job alone, or None."""
+    registry = state.registry
+    if not (registry.restore.is_held and job.held and job.info.run.claims):
+        return None
+    # An instance whose volumes are all known waits for their agent.
+    if not any(find_needs(registry, job.info, number).missing for number in range(job.info.count)):
+        return None
+    return _validate_agents_returned(state)
+
+
+def _validate_agents_returned(state: LeaderState) -> str | None:
     absent = [
         agent.agent_id
-        for agent in registry.agents.values()
+        for agent in state.registry.agents.values()
         if not agent.is_removed and state.agents.active_link(agent.agent_id) is None
     ]
     if not absent:

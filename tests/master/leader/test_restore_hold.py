@@ -32,7 +32,7 @@ from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.master.views.job_explanations import explanation
-from trimast.master.views.restore_hold import hold_rows, validate_release
+from trimast.master.views.restore_hold import hold_rows, validate_job_release, validate_release
 from trimast.master.views.service_addresses import address_of
 from trimast.model.agent import HeldTask, ServiceTask
 from trimast.model.agent_link import Inventory, KillTask, LinkId
@@ -307,3 +307,17 @@ def test_a_release_waits_for_agents_that_may_have_newer_volumes() -> None:
     assert "such as a1" in str(validate_release(cluster.leader.state))
     cluster.connect("a1")
     assert validate_release(cluster.leader.state) is None
+
+
+def test_the_release_of_one_job_waits_only_if_it_lacks_a_volume() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    lost.submit(name="plain")
+    lost.submit(name="db", volumes=["db:data"], cpus=1000)  # It is too large to start.
+    cluster = restore(back_up(lost), lost)
+    state = cluster.leader.state
+    database = cluster.job(JobName("db"))
+    assert validate_job_release(state, cluster.job(JobName("plain"))) is None
+    assert "such as a1" in str(validate_job_release(state, database))
+    cluster.connect("a1")
+    assert validate_job_release(state, database) is None
