@@ -75,6 +75,12 @@ def _parse_named(spec: JobSpec, name: str, target: str, option: str) -> VolumeCl
 def _parse_path(spec: JobSpec, source: str, target: str, option: str) -> Volume:
     if not target.startswith("/") or option not in ("ro", "rw", "shared"):
         raise _invalid(f"{source}:{target}:{option}")
+    # A misspelled name must not become a directory of the sandbox, which loses its data.
+    if "/" not in source and source != "." and option != "ro":
+        raise ValueError(
+            f"{source[:80]!r} is not a valid volume name; use up to 100 letters, digits and _.-,"
+            " starting with a letter or digit, or put ./ before a path of the sandbox"
+        )
     if not spec.image:
         raise ValueError("needs `image`; other tasks see the agent's directories anyway")
     if _NAME.fullmatch(source) and not (spec.uris or spec.input_from):

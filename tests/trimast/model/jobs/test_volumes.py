@@ -36,6 +36,7 @@ def test_a_claim_is_kept_from_older_masters() -> None:
         ({"volumes": ["db:/db"]}, "example: db:data"),
         ({"volumes": ["db:a", "db:b"]}, "twice"),
         ({"volumes": ["db:/db:ro"], "image": "db"}, "cannot be read-only"),
+        ({"volumes": ["_db:/db"], "image": "db"}, "not a valid volume name"),
         ({"volumes": ["db:a"], "service": True, "update": {"surge": "always"}}, "one writer"),
     ],
 )
