@@ -18,6 +18,7 @@ from trimast.agent.core.connection import describe_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.failures import split_suspect_order, tasks_of
+from trimast.agent.core.limits import ImagePull
 from trimast.agent.core.shutdown import COPY_EXIT_CODE
 from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
 from trimast.agent.core.tasks.task import Task
@@ -420,7 +421,8 @@ class RunningAgent:
             from trimast.auth.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
             self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
-        if self._config.image_keep_ms:
+        # An agent that may no longer pull could not get its images back.
+        if self._config.image_keep_ms and self._config.image_pull != ImagePull.NEVER.value:
             collecting = self._containerizer.images.collector.keep_collecting(
                 self._config.image_keep_ms / 1000, self._disk_space.is_short
             )

@@ -77,6 +77,8 @@ class ImageCollector:
                 is_due = await asyncio.to_thread(_review, path, images.get(path.name), unused_s)
                 if is_due and not self._pauses:
                     await self._remove(path)
+                    # A removal is slow, and the operator may have tagged or run an image meanwhile.
+                    images = await self._podman.list_images()
 
     async def _remove(self, path: Path) -> None:
         try:
