@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from trimast.master.leader.agents.job_volumes import send_volumes
 from trimast.master.leader.effects import (
     LeaderEffect,
     LogOperation,
@@ -11,14 +12,12 @@ from trimast.master.leader.effects import (
 )
 from trimast.master.leader.events import CommandDecided, ConversionRequested, PauseRequested
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
-from trimast.master.leader.presence import LinkStage
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.volumes import volumes_to_reconcile
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import Participant
 from trimast.master.registry.reservations import ConvertResources, validate_volumes
-from trimast.model.agent_link import KeepVolumes, PauseTask
+from trimast.model.agent_link import PauseTask
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import FrameworkId, TaskKey
 from trimast.model.operation import OperationKind, validate_operation
@@ -68,14 +67,8 @@ def on_operators_conversion_decided(
     effects: list[LeaderEffect] = [
         LogOperation(NO_FRAMEWORK, agent_id, operation.kind.name, str(operation.resources), error)
     ]
-    link = state.agents.link_of.get(agent_id)
-    concerns_agent = operation.kind in {OperationKind.CREATE, OperationKind.DESTROY}
-    is_registered = link is not None and link.stage is not LinkStage.ADMITTING
-    if link is not None and is_registered and concerns_agent and not is_refused:
-        # An agent that is still registering receives its volumes afterwards.
-        effects.append(
-            SendOrder(link.link_id, KeepVolumes(volumes_to_reconcile(state.registry, agent_id)))
-        )
+    if operation.kind in {OperationKind.CREATE, OperationKind.DESTROY} and not is_refused:
+        effects += send_volumes(state, agent_id)
     return [*effects, RespondToOperator(event.correlation_id, event.outcome, event.index)]
 
 

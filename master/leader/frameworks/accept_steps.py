@@ -12,7 +12,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.leader.effects import LeaderEffect, LogOperation, Propose, SendOrder, propose
+from trimast.master.leader.agents.job_volumes import send_volumes
+from trimast.master.leader.effects import LeaderEffect, LogOperation, Propose, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.decline import add_filter
 from trimast.master.leader.frameworks.launch_proposals import (
@@ -26,11 +27,10 @@ from trimast.master.leader.frameworks.operation_feedback import (
     send_operation_update,
 )
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import FrameworkStream, LinkStage
+from trimast.master.leader.presence import FrameworkStream
 from trimast.master.leader.requests import respond_to_request
 from trimast.master.leader.state import Accept, LeaderState
 from trimast.master.leader.steps import InvalidOperation, Step
-from trimast.master.registry.jobs.volumes import volumes_to_reconcile
 from trimast.master.registry.reservations import (
     ConvertResources,
     RemoveDestroyedVolumes,
@@ -38,7 +38,7 @@ from trimast.master.registry.reservations import (
     validate_volumes,
 )
 from trimast.model.agent import VolumeRecord
-from trimast.model.agent_link import KeepVolumes, VolumesDestroyed
+from trimast.model.agent_link import VolumesDestroyed
 from trimast.model.ids import AgentId, FrameworkId, TaskKey
 from trimast.model.operation import Operation, OperationKind, validate_operation
 from trimast.model.refusal import Refused
@@ -223,15 +223,8 @@ def on_conversion_decided(
     state.ledger.convert(command.agent_id, operation.consumed, operation.converted)
     accept.left = accept.left - operation.consumed + operation.converted
     effects: list[LeaderEffect] = [_log_operation(command, "")]
-    link = state.agents.link_of.get(command.agent_id)
-    concerns_agent = operation.kind in {OperationKind.CREATE, OperationKind.DESTROY}
-    if concerns_agent and link is not None and link.stage is not LinkStage.ADMITTING:
-        # An agent that is still registering receives its volumes afterwards.
-        effects.append(
-            SendOrder(
-                link.link_id, KeepVolumes(volumes_to_reconcile(state.registry, command.agent_id))
-            )
-        )
+    if operation.kind in {OperationKind.CREATE, OperationKind.DESTROY}:
+        effects += send_volumes(state, command.agent_id)
     if operation.operation_id is not None:
         record = state.registry.operation(command.framework_id, operation.operation_id)
         assert record is not None
