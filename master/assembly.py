@@ -258,7 +258,14 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
     operator_requests = OperatorRequests()
     admission = Admission(lambda: leadership.leader is not None, leadership.submit, prometheus)
     links: Streams[Order] = Streams(replica.throttle)
-    replica.warm_up.count_connected = lambda: admission.waiting + len(links)
+
+    def count_connected() -> int:
+        # The links of an earlier epoch may take seconds to close, and do not count.
+        if leadership.leader is None:
+            return admission.waiting
+        return admission.backlog + len(leadership.leader.state.agents.links)
+
+    replica.warm_up.count_connected = count_connected
 
     def has_backlog() -> bool:
         is_warming_up = leadership.leader is not None and replica.warm_up.are_agents_arriving()
@@ -289,6 +296,7 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
     performer = EffectPerformer(
         links=links,
         admission=admission,
+        warm_up=replica.warm_up,
         streams=streams,
         operator_requests=operator_requests,
         watch=watch,

@@ -18,6 +18,7 @@ from trimast.master.server.failover_recorder import FailoverRecorder
 from trimast.master.server.hooks import HookRunner
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.streams import Streams
+from trimast.master.server.warm_up import WarmUp
 from trimast.model.agent_link import AgentRejected, LinkId, Order, Welcome
 from trimast.model.status import BRAKE_REMEDY
 
@@ -34,6 +35,7 @@ class EffectPerformer:
 
     links: Streams[Order]
     admission: Admission
+    warm_up: WarmUp
     streams: Streams[StreamEffect]
     operator_requests: OperatorRequests
     watch: ClusterWatch
@@ -108,6 +110,7 @@ class EffectPerformer:
     def close_all(self) -> None:
         """Disconnect all clients when leadership ends, so that they look for the new leader."""
         self.links.close_all()
+        self.warm_up.restart()
         self.streams.close_all()
         self.operator_requests.fail_all()
         self.watch.close_all()

@@ -1,4 +1,7 @@
-"""Allows for the time that thousands of agents need to connect to a master that has restarted."""
+"""Allows for the time that thousands of agents need to connect to a master.
+
+A master has none of their streams after a restart, and closes them when its leadership ends.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -29,17 +32,22 @@ class WarmUp:
         self._connected_max = 0
         self._arrived_ms = self._started_ms
 
+    def restart(self) -> None:
+        """Begin again, because the streams are being closed."""
+        self._started_ms = self._now_ms()
+        self._connected_max = 0
+
     def is_cold(self) -> bool:
         """Return whether another master could probably take over the agents much faster."""
         is_recent = self._now_ms() - self._started_ms < WARM_UP_MAX_MS
         return is_recent and self._count_registered() - self.count_connected() > MISSING_MAX
 
     def are_agents_arriving(self) -> bool:
-        """Return whether the missing agents may only be queueing for their TLS handshakes."""
+        """Return whether the missing agents may only be queueing to be accepted."""
         connected = self.count_connected()
         # Only a new maximum counts, so an agent that keeps reconnecting holds up no deadline.
         if connected > self._connected_max:
             self._connected_max = connected
             self._arrived_ms = self._now_ms()
         is_progressing = self._now_ms() - self._arrived_ms < ARRIVALS_APART_MAX_MS
-        return is_progressing and self._count_registered() - connected > MISSING_MAX
+        return is_progressing and self._count_registered() > max(connected, MISSING_MAX)

@@ -27,3 +27,17 @@ def test_only_additional_agents_hold_up_the_deadlines() -> None:
     for is_expected in (True, True, False, False, True):
         now_ms += ARRIVALS_APART_MAX_MS
         assert warm_up.are_agents_arriving() is is_expected
+
+
+def test_a_deposed_leader_warms_up_again_until_the_last_agent_has_arrived() -> None:
+    now_ms = 0
+    connected = 10_000
+    warm_up = WarmUp(lambda: now_ms, lambda: 10_000)
+    warm_up.count_connected = lambda: connected
+    assert not warm_up.are_agents_arriving()
+    now_ms = 2 * WARM_UP_MAX_MS
+    warm_up.restart()
+    connected = 8_000
+    assert warm_up.is_cold()
+    connected = 9_990
+    assert warm_up.are_agents_arriving()
