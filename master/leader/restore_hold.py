@@ -113,6 +113,7 @@ def _as_survivor(registry: RegistryState, agent_id: AgentId, task: ServiceTask) 
 def on_hold_released(state: LeaderState, command: ReleaseHold, now_ms: int) -> None:
     update_jobs(state, command.jobs, now_ms)
     if not state.registry.restore.is_held:
+        state.jobs.backlog.is_cluster_changed = True  # New volumes have waited for this.
         state.jobs.lost.check_at_ms.clear()
         state.reschedule(PeriodicTask.RESOLVE_DIFFERENCES, now_ms, is_more=True)
 

@@ -92,6 +92,9 @@ class Pins:
         job = self._job
         if len(needs.homes) > 1:
             return "its volumes are on different agents"
+        has_absent_agents = len(self._cluster.agents.link_of) < len(registry.agents)
+        if needs.missing and registry.restore.is_held and has_absent_agents:
+            return "an absent agent may have data that the backup lacks; see: trimast hold list"
         instance = registry.jobs.instance(job.name, number)
         is_running = instance is not None and instance.is_running
         for writer in needs.writers:

@@ -321,3 +321,18 @@ def test_the_release_of_one_job_waits_only_if_it_lacks_a_volume() -> None:
     assert "such as a1" in str(validate_job_release(state, database))
     cluster.connect("a1")
     assert validate_job_release(state, database) is None
+
+
+def test_a_new_job_gets_no_empty_volume_while_an_absent_agent_may_have_its_data() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    lost.connect("a2")
+    cluster = restore(back_up(lost), lost)
+    cluster.connect("a1")
+    cluster.submit(name="db", volumes=["db:data"])
+    cluster.wait(2_000)
+    assert not cluster.registry.job_volumes
+    assert "an absent agent" in str(explanation(cluster.leader.state, cluster.job(JobName("db"))))
+    cluster.connect("a2")
+    cluster.wait(2_000)
+    assert cluster.registry.job_volumes
