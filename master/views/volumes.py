@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Final
 
-from trimast.master.leader.jobs.pinning import PINNED_MAX, Pins
+from trimast.master.leader.jobs.volume_pins import PINNED_MAX, Pins
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.volumes import find_needs, find_writer

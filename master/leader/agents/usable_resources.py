@@ -5,7 +5,7 @@ recover.
 """
 
 from trimast.master.leader.interfaces import AgentResources
-from trimast.master.leader.jobs.pinning import keep_room_on
+from trimast.master.leader.jobs.volume_pins import keep_room_on
 from trimast.master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import kind_of

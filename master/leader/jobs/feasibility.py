@@ -16,8 +16,8 @@ from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgents
 from trimast.master.leader.jobs.memory.reservations import Purpose
-from trimast.master.leader.jobs.pinning import Pins, keep_room_on, list_next_starts
 from trimast.master.leader.jobs.ready_agents import update_agent_index
+from trimast.master.leader.jobs.volume_pins import Pins, keep_room_on, list_next_starts
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
 from trimast.model.attributes import Attribute

@@ -25,9 +25,9 @@ from trimast.master.leader.jobs.health import count_stoppable, is_instance_up, i
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.needed_offers import find_needed_offers
-from trimast.master.leader.jobs.pinning import Pins
 from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.reservations import find_next_slots
+from trimast.master.leader.jobs.volume_pins import Pins
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task

@@ -27,9 +27,9 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.interfaces import Cluster, QueueContext, QueueMemory
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.stops import LostAgents
-from trimast.master.leader.jobs.pinning import PINNED_MAX
 from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
+from trimast.master.leader.jobs.volume_pins import PINNED_MAX
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
