@@ -59,6 +59,7 @@ class ContainerSpec(Value):
         always_pull: Pull the image even if the machine has it.
         env_file: The contents of the container's environment file.
         user: The cluster user who owns the task, or "".
+        local_image_id: See `ProcessOptions`.
     """
 
     image: str
@@ -67,6 +68,7 @@ class ContainerSpec(Value):
     env_file: str
     volumes: ContainerVolumes
     user: str
+    local_image_id: str
 
 
 Prepared = tuple[StartTask, ContainerSpec | None]

@@ -13,7 +13,10 @@ from trimast.model.value import Value
 GPUS_LABEL: Final = "trimast.gpus"
 """The label with the numbers of the GPUs that an agent has given to a task, like 0,2."""
 IMAGE_DIGEST_LABEL: Final = "trimast.image_digest"
-"""The label with the digest that an agent has looked up for the image of a job's task."""
+"""The label with the digest that an agent has looked up for the image of a job's task.
+
+For an image that comes from no registry, the value is the id of the image.
+"""
 UUID_BYTES: Final = 16
 TIMESTAMP_MS_MAX: Final = 2**53
 """Executors choose their timestamps, and the log stores only 64 bits."""

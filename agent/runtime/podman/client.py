@@ -26,6 +26,7 @@ _STORAGE_COMMANDS: Final = ("pull", "rm", "rmi")
 _ANONYMOUS_NAME_CHARS: Final = 64
 _DIGESTS: Final = "{{.Digest}}{{range .RepoDigests}} {{.}}{{end}}"
 _ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
+_ALL_NAMES: Final = "{{range .RepoTags}} {{.}}{{end}}{{range .NamesHistory}} {{.}}{{end}}"
 _INHERITED_VARIABLES: Final = (
     "HTTP_PROXY",
     "HTTPS_PROXY",
@@ -141,6 +142,14 @@ class Podman:
         if code == 0 and name in words[1:]:
             return words[0]
         return None
+
+    async def list_names(self, image_id: str) -> list[str]:
+        """Return the present and former names of an image, if it exists. Raises PodmanFailed."""
+        code, _, _ = await self._run("image", "exists", image_id)
+        if code == 1:
+            return []
+        output = await self._call("image", "inspect", f"--format={_ALL_NAMES}", image_id)
+        return output.split()
 
     async def list_digests(self, image_id: str) -> list[str]:
         """Return the digests of an image's manifests, the main one first. Raises PodmanFailed."""

@@ -242,7 +242,7 @@ class Containers:
         await self._podman.check()
         # For a job, this is how the masters ask for the digest of a new version.
         if wanted.always_pull and wanted.record.launch.key.framework_id == JOBS:
-            return await self._images.resolve(wanted.image, wanted.user)
+            return await self._images.resolve(wanted.image, wanted.user, wanted.local_image_id)
         image_id = await self._images.provide(wanted.image, wanted.user, always=wanted.always_pull)
         return ProvidedImage(image_id)
 

@@ -15,7 +15,12 @@ from trimast.agent.runtime.podman.client import Podman, PodmanFailed
 from trimast.agent.runtime.podman.image_collector import ImageCollector
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.identity import is_name
-from trimast.model.jobs.image_reference import LOCAL_REGISTRY, parse_image_reference, with_digest
+from trimast.model.jobs.image_reference import (
+    LOCAL_REGISTRY,
+    is_local,
+    parse_image_reference,
+    with_digest,
+)
 from trimast.model.value import Value
 from trimast.process.fair_slots import FairSlots
 
@@ -23,10 +28,15 @@ PULLS_MAX: Final = 16
 
 
 class ProvidedImage(Value):
-    """An image on this machine. Its digest is "" unless a registry was asked for it."""
+    """An image on this machine. Its digest is "" unless the masters have asked for it."""
 
     image_id: str
     digest: str = ""
+
+    @classmethod
+    def local(cls, image_id: str) -> "ProvidedImage":
+        """Return an image from no registry, whose id is reported in place of a digest."""
+        return cls(image_id, digest=image_id)
 
 
 class Images:
@@ -58,16 +68,24 @@ class Images:
             await asyncio.to_thread(self.collector.record_use, image_id)
         return image_id
 
-    async def resolve(self, image: str, user: str = "") -> ProvidedImage:
-        """Return the image that a tag stands for now. Raises PodmanFailed, OSError, ValueError."""
-        if self._rules.pull is ImagePull.NEVER:
-            return ProvidedImage(await self.provide(image, user, always=False))
+    async def resolve(self, image: str, user: str = "", local_id: str = "") -> ProvidedImage:
+        """Return the image that a tag stands for now. Raises PodmanFailed, OSError, ValueError.
+
+        Args:
+            local_id: An image that takes precedence, if it is here and the user may run it.
+        """
+        if local_id and self._rules.pull is not ImagePull.ALWAYS:
+            names = await self._podman.list_names(local_id)
+            if any(self._may_use(user, name, local_id) for name in names):
+                return ProvidedImage.local(local_id)
+        if self._rules.pull is ImagePull.NEVER or is_local(image):
+            return ProvidedImage.local(await self.provide(image, user, always=False))
         reference = parse_image_reference(image)
         may_reuse = self._rules.pull is not ImagePull.ALWAYS
         if may_reuse and not reference.registry:
-            local_id = await self._podman.find_image(reference.full_name(LOCAL_REGISTRY))
-            if local_id is not None:
-                return ProvidedImage(local_id)
+            built_id = await self._podman.find_image(reference.full_name(LOCAL_REGISTRY))
+            if built_id is not None:
+                return ProvidedImage.local(built_id)
         name = reference.full_name()
         try:
             image_id = await self.provide(name, user, always=True)
@@ -76,7 +94,7 @@ class Images:
             loaded_id = await self._podman.find_image(name)
             if not may_reuse or loaded_id is None or not self._is_loaded_for(user, name, loaded_id):
                 raise
-            return ProvidedImage(loaded_id)
+            return ProvidedImage.local(loaded_id)
         return ProvidedImage(image_id, await self._find_digest(name, user, image_id))
 
     def _is_loaded_for(self, user: str, name: str, image_id: str) -> bool:
@@ -127,7 +145,7 @@ class Images:
 
     def _may_use(self, user: str, name: str, image_id: str) -> bool:
         """Return whether the operator has provided an image, or this user has pulled it."""
-        is_provided = self._rules.pull is ImagePull.NEVER or name.startswith(f"{LOCAL_REGISTRY}/")
+        is_provided = self._rules.pull is ImagePull.NEVER or is_local(name)
         return is_provided or not user or self._receipt(user, name, image_id).exists()
 
     async def _pull_and_adopt(self, user: str, name: str) -> str:

@@ -124,6 +124,7 @@ class PodmanOrders:
             env_file=env_file_of(order),
             volumes=volumes,
             user=sandboxes.owner_of(sandbox),
+            local_image_id=order.options.local_image_id,
         )
         podman_start = replace(
             start,

@@ -9,7 +9,7 @@ from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.jobs.dependencies import locate_input
-from trimast.master.registry.jobs.images import pin_image
+from trimast.master.registry.jobs.images import pin_image, pin_local_image
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.master.registry.records import AgentRecord, TaskRecord
@@ -100,6 +100,8 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
     peers = _peers(state, job, task)
     pinned = pin_image(state.registry, job, task)
     task_info = run_info(version, number, instance_id.attempt, pinned, peers)
+    options = options_of(version, number, task_info, peers)
+    options = pin_local_image(state.registry, job, task, options)
     return RunTask(
         JOBS,
         task_info,
@@ -111,7 +113,7 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
         results=_plan_results(job, version, number, instance_id.attempt),
         inputs=tuple(_locate_input(state, job, name) for name in job.info.policy.input_from),
         secrets=_select_secrets(state.registry, job, version, task.info),
-        options=_with_volumes(state.registry, task, options_of(version, number, task_info, peers)),
+        options=_with_volumes(state.registry, task, options),
     )
 
 

@@ -1,7 +1,8 @@
 """Pins each version of a job to one image, although its tag may move.
 
 Only agents have the credentials for registries. So the first attempt of a version pulls the tag and
-reports the digest, and all later attempts are told to run that digest.
+reports the digest, and all later attempts are told to run that digest. A local image has
+no digest. Its id is pinned instead, on the machines that have that image.
 """
 
 from msgspec.structs import replace
@@ -9,8 +10,9 @@ from msgspec.structs import replace
 from trimast.master.registry.jobs.records import ImagePin, JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.model.jobs.image_reference import is_digest, is_registry_tag, with_digest
+from trimast.model.jobs.image_reference import is_digest, is_image_id, is_local, is_tag, with_digest
 from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.process_options import ProcessOptions
 from trimast.model.status_update import IMAGE_DIGEST_LABEL, StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
@@ -28,24 +30,32 @@ def find_pin(job: JobRecord, version: int) -> ImagePin | None:
     return next((pin for pin in job.image_pins if pin.version == version), None)
 
 
-def with_open_pin(state: RegistryState, job: JobRecord) -> JobRecord:
+def local_id_of(job: JobRecord, version: int) -> str:
+    """Return the id of the local image that a version runs, or "" if there is none."""
+    pin = find_pin(job, version)
+    if pin is None:
+        return ""
+    return pin.local_id
+
+
+def with_open_pin(state: RegistryState, job: JobRecord, local_id: str = "") -> JobRecord:
     """Return a job whose version is new, prepared to record the digest of that version."""
     if not state.has_rules_of_1_1 or job.schedule is not None:
         return job
-    if not is_registry_tag(image_name_of(job.info.run.template)):
+    if not is_tag(image_name_of(job.info.run.template)):
         return job
-    return _with_pin(job, ImagePin(job.version))
+    return _with_pin(job, ImagePin(job.version, local_id=local_id))
 
 
 def pin_update(
-    state: RegistryState, before: JobRecord, job: JobRecord, *, has_new_tasks: bool
+    state: RegistryState, before: JobRecord, job: JobRecord, *, has_new_tasks: bool, local_id: str
 ) -> JobRecord:
     """Return an updated job with its pins. A version that only moves instances keeps the image."""
     needed = {version.number for version in job.earlier_versions}
     needed.update(version.number for version in job.history)
     job = replace(job, image_pins=tuple(pin for pin in job.image_pins if pin.version in needed))
     if has_new_tasks:
-        return with_open_pin(state, job)
+        return with_open_pin(state, job, local_id)
     pin = find_pin(before, before.version)
     if pin is None:
         return job
@@ -60,6 +70,8 @@ def awaits_digest(job: JobRecord) -> bool:
     """
     if not job.image_pins or job.newest_version > 1 or job.info.policy.is_gang:
         return False
+    if is_local(image_name_of(job.info.run.template)):
+        return False
     return not job.image_pins[0].has_run
 
 
@@ -73,14 +85,17 @@ def record_digest(state: RegistryState, task: TaskRecord, update: StatusUpdate, 
     pin = _pin_of_task(state, job, task)
     if pin is None:
         return True
-    digest = dict(update.labels).get(IMAGE_DIGEST_LABEL, "")
-    if not is_digest(digest):
-        digest = ""
+    reported = dict(update.labels).get(IMAGE_DIGEST_LABEL, "")
     if pin.digest:
-        return digest in ("", pin.digest)
+        return reported == pin.digest or not is_digest(reported)
     has_run = update.state in (TaskState.RUNNING, TaskState.FINISHED) or update.summary is not None
-    if digest or (has_run and not pin.has_run):
-        state.jobs.put(_with_pin(job, ImagePin(pin.version, digest, has_run=True)), at_ms)
+    if is_digest(reported):
+        pin = ImagePin(pin.version, reported)
+    elif is_image_id(reported) and not pin.local_id:
+        pin = replace(pin, local_id=reported)
+    elif pin.has_run or not has_run:
+        return True
+    state.jobs.put(_with_pin(job, replace(pin, has_run=True)), at_ms)
     return True
 
 
@@ -116,6 +131,16 @@ def pin_image(state: RegistryState, job: JobRecord, task: TaskRecord) -> TaskInf
     else:
         image = replace(container.image, always_pull=True)
     return replace(task.info, container=replace(container, image=image))
+
+
+def pin_local_image(
+    state: RegistryState, job: JobRecord, task: TaskRecord, options: ProcessOptions
+) -> ProcessOptions:
+    """Return the options of a task with the local image of its version, if that has one."""
+    pin = _pin_of_task(state, job, task)
+    if pin is None:
+        return options
+    return replace(options, local_image_id=pin.local_id)
 
 
 def current_image(job: JobRecord) -> str:

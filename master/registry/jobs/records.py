@@ -185,11 +185,13 @@ class ImagePin(Value):
     Attributes:
         digest: Like `sha256:…`, or "" until an agent has reported one.
         has_run: An attempt has run. Local images and agents of release 1.0 yield no digest.
+        local_id: The id of the first local image that has run, or "". Other machines may lack it.
     """
 
     version: int
     digest: str = ""
     has_run: bool = False
+    local_id: str = ""
 
 
 class JobRecord(Value):
@@ -234,7 +236,7 @@ class JobRecord(Value):
         superseded: The versions of unfinished earlier updates that instances still had when the
             current update began.
         history: The recent versions of a service, oldest first.
-        image_pins: The images of the recent versions that name a tag in a registry.
+        image_pins: The images of the recent versions that name a tag.
     """
 
     info: JobInfo

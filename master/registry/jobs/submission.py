@@ -14,7 +14,7 @@ from trimast.master.registry.jobs.dependencies import (
     validate_inputs,
 )
 from trimast.master.registry.jobs.history import note_submission, note_verdict
-from trimast.master.registry.jobs.images import pin_update, with_open_pin
+from trimast.master.registry.jobs.images import local_id_of, pin_update, with_open_pin
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from trimast.master.registry.jobs.records import (
@@ -67,12 +67,14 @@ class SubmitJob(JobCommand):
         request_id: Lets a client repeat a request whose response was lost, or is "".
         keeps_count: A job without items keeps its count, even if it was scaled meanwhile.
         pulls: Makes a new version of a service even without a change, to look its tag up again.
+        local_image_id: The local image to which a rollback returns, or "".
     """
 
     info: JobInfo
     request_id: str = ""
     keeps_count: bool = False
     pulls: bool = False
+    local_image_id: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
@@ -98,10 +100,13 @@ class SubmitJob(JobCommand):
             info = replace(info, count=known.info.count)
         if info.policy.scale is not None:  # The count of the job file is only the initial one.
             info = replace(info, count=info.policy.scale.clamp(known.info.count))
-        if known.info == info and not self.pulls:
+        pulls = self.pulls or self.local_image_id not in ("", local_id_of(known, known.version))
+        if known.info == info and not pulls:
             return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
         known = replace(known, request_id=self.request_id)
-        return change_job(state, known, info, commit.at_ms, pulls=self.pulls)
+        return change_job(
+            state, known, info, commit.at_ms, pulls=pulls, local_image_id=self.local_image_id
+        )
 
     def _add_job(self, state: RegistryState, commit: Commit) -> Outcome:
         """Add a job whose name is free, unless its inputs or dependencies are invalid."""
@@ -171,7 +176,7 @@ class SubmitJob(JobCommand):
 
     @property
     def since(self) -> int:
-        if self.pulls or self.keeps_count:
+        if self.pulls or self.keeps_count or self.local_image_id:
             return 2
         return find_required_version(self.info)
 
@@ -372,7 +377,13 @@ _FIXED = {
 
 
 def change_job(
-    state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int, *, pulls: bool = False
+    state: RegistryState,
+    job: JobRecord,
+    info: JobInfo,
+    at_ms: int,
+    *,
+    pulls: bool = False,
+    local_image_id: str = "",
 ) -> Outcome:
     error = _validate_change(job, info)
     if error is not None:
@@ -403,7 +414,13 @@ def change_job(
                 job = replace(job, good=StableVersion(job.version, job.info))
         job = replace(job, version=version, newest_version=version, is_updating=True)
         job = replace(job, again=job.again | job.failed, failed=0, failures=())
-        job = pin_update(state, before, replace(job, info=info), has_new_tasks=has_new_tasks)
+        job = pin_update(
+            state,
+            before,
+            replace(job, info=info),
+            has_new_tasks=has_new_tasks,
+            local_id=local_image_id,
+        )
     state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
     return APPLIED
 

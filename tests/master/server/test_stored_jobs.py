@@ -9,7 +9,14 @@ from trimast.model.jobs.process_options import ProcessOptions
 from trimast.model.value import Value
 
 TRANSLATED: Final = {"options", "survives_oom"}
-SET_FOR_EACH_ORDER: Final = {"workdir", "counts_calls", "secret_variables", "peers", "mounts"}
+SET_FOR_EACH_ORDER: Final = {
+    "workdir",
+    "counts_calls",
+    "secret_variables",
+    "peers",
+    "mounts",
+    "local_image_id",
+}
 
 
 def test_a_field_that_release_1_0_lacks_is_marked_and_has_a_name_of_its_own() -> None:

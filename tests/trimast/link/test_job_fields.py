@@ -73,6 +73,8 @@ FOR_THE_LEADER: Final = {
 }
 KINDS_OF_JOBS: Final = {"gang", "service"}
 """These are not a part of the version of a service."""
+OPTIONS_OF_FIELDS: Final = sorted(set(ProcessOptions.__struct_fields__) - {"local_image_id"})
+"""No job field sets the id of a local image: an agent reports it."""
 
 
 def orders_without_and_with(field: str) -> tuple[RunTask, RunTask]:
@@ -111,7 +113,7 @@ def test_a_changed_field_updates_a_service_and_is_rolled_back(field: str) -> Non
     assert order_for(replace(changed, run=plain.run)) == order_for(plain)
 
 
-@pytest.mark.parametrize("option", ProcessOptions.__struct_fields__)
+@pytest.mark.parametrize("option", OPTIONS_OF_FIELDS)
 def test_the_definition_shows_an_option(option: str) -> None:
     field = field_that_sets(option)
     _, job = jobs_without_and_with(field)
@@ -119,7 +121,7 @@ def test_the_definition_shows_an_option(option: str) -> None:
 
 
 @pytest.mark.parametrize("image", ["", "alpine"])
-@pytest.mark.parametrize("option", ProcessOptions.__struct_fields__)
+@pytest.mark.parametrize("option", OPTIONS_OF_FIELDS)
 def test_the_agent_acts_on_an_option(tmp_path: Path, option: str, image: str) -> None:
     _, example = orders_without_and_with(field_that_sets(option))
     options = replace(DEFAULT_OPTIONS, **{option: getattr(example.options, option)})

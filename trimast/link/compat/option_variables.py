@@ -24,8 +24,9 @@ def downgrade_order(order: RunTask) -> RunTask:
     """
     if order.framework_id != JOBS:
         return order
-    # The peers are in a documented variable, which the task has already.
-    options = replace(order.options, peers=())
+    # The peers are in a documented variable, which the task has already. That release runs
+    # a local image by its tag.
+    options = replace(order.options, peers=(), local_image_id="")
     variables = _variables_from_options(options)
     if options_from_variables(variables) != options:
         raise ValueError("the job uses a field that release 1.0 lacks; upgrade the agent")

@@ -83,13 +83,21 @@ def is_digest(text: str) -> bool:
     return _DIGEST.fullmatch(text) is not None
 
 
-def is_registry_tag(name: str) -> bool:
-    """Return whether a push to a registry may change what this name stands for."""
+def is_image_id(text: str) -> bool:
+    return is_digest(f"sha256:{text}")
+
+
+def is_local(name: str) -> bool:
+    """Return whether a name stands for an image that was built or imported on a machine."""
+    return name.startswith(f"{LOCAL_REGISTRY}/")
+
+
+def is_tag(name: str) -> bool:
+    """Return whether a push or a build may change what this name stands for."""
     try:
-        reference = parse_image_reference(name)
+        return parse_image_reference(name).version.startswith(":")
     except ValueError:
         return False
-    return reference.registry != LOCAL_REGISTRY and reference.version.startswith(":")
 
 
 def with_digest(name: str, digest: str) -> str:

@@ -36,6 +36,7 @@ class ProcessOptions(Value):
         secret_variables: The variables with secrets, which health checks inherit.
         peers: For a gang, the addresses of all instances, from which the agent writes `hostfile`.
         mounts: The named volumes.
+        local_image_id: The image to run if the machine has it, whatever the tag stands for now.
     """
 
     has_stdin: bool = False
@@ -49,6 +50,7 @@ class ProcessOptions(Value):
     secret_variables: tuple[str, ...] = ()
     peers: tuple[str, ...] = ()
     mounts: tuple[VolumeMount, ...] = ()
+    local_image_id: str = ""
 
     @property
     def merges_stderr(self) -> bool:

@@ -31,7 +31,17 @@ def test_an_image_that_the_operator_has_loaded_needs_no_registry(
     images: Images, tmp_path: Path
 ) -> None:
     (tmp_path / "home/podman/offline").touch()
-    assert asyncio.run(images.resolve("good")) == ProvidedImage("good")
+    assert asyncio.run(images.resolve("good")) == ProvidedImage.local("good")
+
+
+@pytest.mark.parametrize(
+    ("user", "local_id", "expected"),
+    [("", "good", "good"), ("", "absent", "far"), ("has-not-pulled-it", "good", "far")],
+)
+def test_a_pinned_local_image_runs_where_it_is_present_and_allowed(
+    images: Images, user: str, local_id: str, expected: str
+) -> None:
+    assert asyncio.run(images.resolve("far", user, local_id)).image_id == expected
 
 
 def test_only_our_own_unused_images_are_removed(images: Images, tmp_path: Path) -> None:

@@ -27,14 +27,15 @@ class Pulling(Service):
         self.connect("a1", an_agent(cpus=8))
 
     def report_running(self, task_id: TaskId, fence: int, agent_id: AgentId) -> None:
-        task = next(run.task for run in self.started if run.task.task_id == task_id)
+        order = next(run for run in self.started if run.task.task_id == task_id)
+        task = order.task
         assert task.container is not None
         assert task.container.image is not None
         report = self.running_report(self.registry.tasks[TaskKey(JOBS, task_id)])
         self.digests[task_id] = task.container.image.name.partition("@")[2]
         if task.container.image.always_pull:
-            self.digests[task_id] = self.pushed
-            report = replace(report, labels=((IMAGE_DIGEST_LABEL, self.pushed),))
+            self.digests[task_id] = order.options.local_image_id or self.pushed
+            report = replace(report, labels=((IMAGE_DIGEST_LABEL, self.digests[task_id]),))
         self.report_from(agent_id, report)
 
     def running_digests(self) -> list[str]:
@@ -109,17 +110,32 @@ def test_without_a_valid_digest_the_other_instances_still_start(reported: str) -
     assert not cluster.job().image_pins[0].digest
 
 
-@pytest.mark.parametrize(
-    ("image", "rules_version"), [("localhost/app", 2), (f"app@{OLD}", 2), (IMAGE, 1)]
-)
-def test_local_images_digests_and_jobs_of_1_0_are_not_pinned(
-    image: str, rules_version: int
-) -> None:
+@pytest.mark.parametrize(("image", "rules_version"), [(f"app@{OLD}", 2), (IMAGE, 1)])
+def test_digests_and_jobs_of_1_0_are_not_pinned(image: str, rules_version: int) -> None:
     cluster = Pulling()
     cluster.registry.rules_version = rules_version
     cluster.submit(image=image, count=3)
     assert len(cluster.all_running) == 3
     assert cluster.job().image_pins == ()
+
+
+def test_a_version_keeps_the_id_of_its_local_image() -> None:
+    first_id = "1" * 64
+    cluster = Pulling()
+    cluster.pushed = first_id
+    cluster.deploy(image="localhost/app", count=2)
+    cluster.settle(2 * HEALTHY_MS)
+    cluster.pushed = "2" * 64
+    cluster.deploy(image="localhost/app", count=3)
+    cluster.settle(HEALTHY_MS)
+    assert cluster.running_digests() == [first_id] * 3
+    info = cluster.job("web").info
+    cluster.decide(SubmitJob(info, pulls=True))
+    cluster.settle(5 * HEALTHY_MS)
+    assert cluster.running_digests() == [cluster.pushed] * 3
+    cluster.decide(SubmitJob(info, local_image_id=first_id))
+    cluster.settle(5 * HEALTHY_MS)
+    assert cluster.running_digests() == [first_id] * 3
 
 
 def test_a_pull_rolls_out_the_new_image_once() -> None:
