@@ -135,6 +135,18 @@ class Podman:
         output = await self._call("pull", "--quiet", *options, name, timeout_s=timeout_s)
         return _last_line(output)
 
+    async def sync_store(self) -> None:
+        """Wait until the files of all images are on disk. Raises PodmanFailed.
+
+        podman syncs its list of layers, but not their files. After a power cut, it would take an
+        image with empty files for complete, and never pull it again.
+        """
+        store = await self._call("info", "--format={{.Store.GraphRoot}}")
+        timeout_s = self._rules.pull_timeout_ms / 1000
+        code, _, errors = await _run(["sync", "-f", store.strip()], "sync", timeout_s)
+        if code != 0:
+            raise PodmanFailed(f"the image cannot be written to disk: {_last_line(errors)}")
+
     async def find_image(self, name: str) -> str | None:
         """Return the id of the local image with exactly this full name. Raises PodmanFailed."""
         code, output, _ = await self._run("image", "inspect", f"--format={_ID_AND_NAMES}", name)

@@ -153,10 +153,13 @@ class Images:
         try:
             present = await self._podman.list_images()
         except PodmanFailed:  # An image may have been removed during the listing.
-            return await self._pull(user, name)
+            present = None
         image_id = await self._pull(user, name)
-        if image_id not in present:
+        if present is not None:
+            if image_id in present:
+                return image_id
             await asyncio.to_thread(self.collector.record_pull, image_id, name, is_new=True)
+        await self._podman.sync_store()
         return image_id
 
     async def _pull(self, user: str, name: str) -> str:

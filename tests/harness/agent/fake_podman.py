@@ -39,6 +39,8 @@ def main(words: list[str]) -> int:
     match words[0]:
         case "version":
             say("fake")
+        case "info" if "GraphRoot" in options[0]:
+            say("/proc")  # Syncing it takes no time.
         case "info":
             say(str(PROGRAM))  # The path of the runtime.
         case "delete":
