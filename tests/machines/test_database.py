@@ -2,10 +2,11 @@
 
 import itertools
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
-from http.client import HTTPConnection, HTTPException
+from contextlib import contextmanager
+from http.client import HTTPException
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +18,8 @@ from tests.harness.machines.images import (
     ImageRegistry,
     add_podman_agent,
     enable_dns,
+    fetch,
+    find_addresses,
     image_registry,
 )
 
@@ -26,6 +29,7 @@ if [ ! -e $PGDATA/PG_VERSION ]; then
     initdb --pwfile=<(echo "$POSTGRES_PASSWORD")
     echo 'host all all all scram-sha-256' >> $PGDATA/pg_hba.conf
     echo 'create table notes (number int)' | postgres --single postgres
+    sync $PGDATA/pg_hba.conf
 fi
 exec postgres -h 0.0.0.0 -k /tmp -c jit=off
 """
@@ -40,11 +44,14 @@ printf 'Content-Type: text/plain\\r\\n\\r\\n'
 PGCONNECT_TIMEOUT=5 psql -Atc "$query" 2>&1
 END
 chmod +x /www/cgi-bin/notes
-trap 'exit 0' TERM
+trap 'kill $!; while busybox pidof notes; do sleep 0.1; done; sleep 0.1; exit 0' TERM
 setpriv --reuid www-data --regid www-data --clear-groups busybox httpd -f -p 80 -h /www &
 wait
 """
-"""Starts as root, writes to its root file system, and serves port 80 as another user."""
+"""Starts as root, writes to its root file system, and serves port 80 as another user.
+
+After SIGTERM, it finishes its requests, as docs/services.md asks.
+"""
 BAD_UPDATES: Final[dict[int, tuple[str, tuple[str, ...]]]] = {
     3: ("exit 1", ()),
     7: ("no-such-program", ()),
@@ -56,27 +63,13 @@ UPDATES_WITH_FAILOVER: Final = (2, 7, 14)
 REQUEST_INTERVAL_S: Final = 0.25
 
 
-def fetch(address: str, path: str) -> str:
-    with closing(HTTPConnection(address, timeout=15)) as connection:
-        connection.request("GET", path)
-        return connection.getresponse().read().decode().strip()
-
-
-def find_addresses(cluster: MachineCluster) -> list[str]:
-    """Return the addresses of the application, from the first master that responds."""
-    for master in cluster.masters:
-        with suppress(OSError, HTTPException):
-            rows = cluster.get("/v1/jobs/web/addresses", master)["addresses"]
-            return [row["address"] for row in rows]
-    return []
-
-
 class Writer:
     """Inserts numbers through the application, and repeats no request."""
 
     def __init__(self, cluster: MachineCluster) -> None:
         self.committed: list[int] = []
         self.failures: list[str] = []
+        self.slowest_s = 0.0
         self._cluster = cluster
         self._numbers = itertools.count()
 
@@ -98,7 +91,9 @@ class Writer:
     def _write_until(self, stop: threading.Event) -> None:
         while not stop.wait(REQUEST_INTERVAL_S):
             number = next(self._numbers)
+            started_s = time.monotonic()
             response = self._insert(number)
+            self.slowest_s = max(self.slowest_s, time.monotonic() - started_s)
             if response == "INSERT 0 1":
                 self.committed.append(number)
             else:
@@ -163,11 +158,15 @@ def test_no_row_is_lost_and_no_update_fails_a_request(
             for number in range(1, 21):
                 release(cluster, registry, number)
                 assert writer.failures == [], f"during update {number}"
+                print(f"update {number}: {len(writer.committed)} rows, <= {writer.slowest_s:.1f} s")
             writer.wait_for_commits()
             database.cut_power()
             cluster.wait_until(lambda: bool(writer.failures), "the database is missed")
+            booted_s = time.monotonic()
             database.boot()
             writer.wait_for_commits()
+            print(f"writes have resumed {time.monotonic() - booted_s:.0f} s after the boot began")
 
         stored = fetch(find_addresses(cluster)[0], "/cgi-bin/notes")
         assert set(writer.committed) <= set(map(int, stored.split()))
+        print(f"{len(writer.committed)} rows; {len(writer.failures)} failures in the power cut")

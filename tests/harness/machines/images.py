@@ -4,8 +4,8 @@ import hashlib
 import json
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from http.client import HTTPConnection
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Final
 
@@ -111,6 +111,22 @@ def image_registry(bed: Bed, directory: Path) -> Iterator[ImageRegistry]:
             process.kill()
 
 
+def fetch(address: str, path: str) -> str:
+    """Return what a container serves at a path. Raises OSError, HTTPException."""
+    with closing(HTTPConnection(address, timeout=15)) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().read().decode().strip()
+
+
+def find_addresses(cluster: MachineCluster, service: str = "web") -> list[str]:
+    """Return the addresses of a service, from the first master that responds."""
+    for master in cluster.masters:
+        with suppress(OSError, HTTPException):
+            rows = cluster.get(f"/v1/jobs/{service}/addresses", master)["addresses"]
+            return [row["address"] for row in rows]
+    return []
+
+
 def enable_dns(cluster: MachineCluster) -> None:
     """Set the masters up as docs/services/images.md says."""
     for master in cluster.masters:
@@ -128,7 +144,7 @@ def add_podman_agent(
     machine.runs_containers = True
     machine.variables.update(
         TRIMAST_IMAGE_UIDS="1000000000-1999999999",
-        TRIMAST_PORTS="5432-5432,31000-32000",
+        TRIMAST_RESOURCES="cpus:8;mem:2048;disk:4000;ports:[5432-5432,31000-32000]",
         TRIMAST_ATTRIBUTES=f"tier:{tier}",
         TRIMAST_ISOLATION="process",  # The host may give the machine no cgroup controllers.
     )
@@ -137,7 +153,7 @@ def add_podman_agent(
     _append(machine, "/etc/containers/registries.conf.d/test.conf", insecure)
     _append(machine, "/etc/systemd/system/test-nesting.service", _NESTING_UNIT)
     servers = " ".join(f"--dns={master.address}" for master in cluster.masters)
-    options = f"{servers} --dns-search=trimast --cgroups=disabled"
+    options = f"{servers} --dns-search=trimast --dns-option=timeout:1 --cgroups=disabled"
     unit = f'[Service]\nEnvironment="TRIMAST_PODMAN_RUN_ARGS={options}"'
     _append(machine, "/etc/systemd/system/trimast-agent.service.d/podman.conf", unit)
     machine.run("systemctl enable --now test-nesting; sync --file-system /")

@@ -1,0 +1,114 @@
+"""An image with its own user keeps its data, and each version its image, in real podman."""
+
+from pathlib import Path
+from typing import Final
+
+from tests.harness.machines.cluster import MachineCluster
+from tests.harness.machines.images import (
+    ImageRegistry,
+    add_podman_agent,
+    fetch,
+    find_addresses,
+    image_registry,
+)
+from tests.harness.machines.machine import Machine
+
+SERVER: Final = """
+cd /var/tmp
+echo $RELEASE > release
+grep -qs "$RELEASE$" /data/history || echo -n $RELEASE >> /data/history
+id -un > user
+cp /data/history /etc/app.conf .
+trap 'exit 0' TERM
+busybox httpd -f -p 80 &
+wait
+"""
+JOB_FILE: Final = """
+name = "site"
+service = true
+publish = [80]
+volumes = ["data:/data", "app.conf:/etc/app.conf:ro"]
+memory = "128M"
+health = {http = "/release", delay = "0s", interval = "1s"}
+"""
+
+
+class Site:
+    """A service that shows what its containers see."""
+
+    def __init__(self, cluster: MachineCluster, registry: ImageRegistry, directory: Path) -> None:
+        self._cluster = cluster
+        self._registry = registry
+        self._job_file = directory / "site.toml"
+        self._job_file.write_text(JOB_FILE)
+        self._settings = directory / "app.conf"
+        self._settings.write_text("marker")
+
+    def push(self, release: str) -> str:
+        return self._registry.push("site", f"RELEASE={release}\n{SERVER}", user="www-data")
+
+    def submit(self, image: str, *, count: int) -> None:
+        self._run(
+            *("submit", "--wait", "--image", image, "--count", str(count)),
+            *("--update-min-healthy-time", "1s", "--file", str(self._settings)),
+            str(self._job_file),
+        )
+
+    def order(self, verb: str) -> None:
+        self._run("job", verb, "site")
+        self._run("job", "wait", "--rollout", "site")
+
+    def read(self, name: str) -> list[str]:
+        """Return a file of each instance."""
+        addresses = find_addresses(self._cluster, "site")
+        return sorted(fetch(address, f"/{name}") for address in addresses)
+
+    def _run(self, *arguments: str) -> None:
+        outcome = self._cluster.command(*arguments)
+        assert outcome.code == 0, outcome.output
+
+
+def check_power_cut_after_pull(cluster: MachineCluster, site: Site, agent: Machine) -> None:
+    site.submit(site.push("a"), count=1)
+    agent.cut_power()
+    agent.boot()
+    cluster.wait_until(lambda: site.read("release") == ["a"], "the site is back")
+
+
+def check_image_of_registry(site: Site) -> None:
+    assert site.read("user") == ["www-data"]
+    assert site.read("app.conf") == ["marker"]
+    site.submit(site.push("b"), count=2)
+    assert site.read("release") == ["a", "a"]
+    site.order("pull")
+    assert site.read("history") == ["ab", "ab"]
+    site.order("rollback")
+    assert site.read("history") == ["aba", "aba"]
+
+
+def check_local_image(site: Site, agent: Machine) -> None:
+    def build(release: str) -> None:
+        image = site.push(release)
+        agent.run(f"podman pull {image}; podman tag {image} site; podman untag {image} {image}")
+
+    build("c")
+    site.submit("localhost/site", count=1)
+    build("d")
+    site.order("restart")
+    assert site.read("release") == ["c"]
+    site.order("pull")
+    assert site.read("release") == ["d"]
+    site.order("rollback")
+    assert site.read("release") == ["c"]
+
+
+def test_a_version_keeps_its_image_and_an_instance_its_data(
+    cluster: MachineCluster, podman_disk: Path, tmp_path: Path
+) -> None:
+    cluster.start()
+    with image_registry(cluster.bed, tmp_path) as registry:
+        agent = add_podman_agent(cluster, podman_disk, registry, tier="webapp")
+        site = Site(cluster, registry, tmp_path)
+        check_power_cut_after_pull(cluster, site, agent)
+        check_image_of_registry(site)
+        check_local_image(site, agent)
