@@ -13,6 +13,7 @@ from tests.harness.agent.one_agent import AGENT, KEY, OTHER
 from tests.harness.agent.sandbox_files import make_deep
 from trimast.agent.sandbox.collector.collector import Collector
 from trimast.agent.sandbox.collector.policy import Limits
+from trimast.agent.sandbox.collector.trash import TRASH
 from trimast.agent.sandbox.sandboxes import Sandboxes, open_to_container, owner_of
 from trimast.model.ids import TaskId, TaskKey
 
@@ -166,7 +167,8 @@ def test_a_sandbox_nested_deeper_than_the_recursion_limit_is_removed(tmp_path: P
     path = boxes.create(AGENT, KEY, 7)
     make_deep(path, 3000)
     boxes.release(AGENT, KEY, 7)
-    collect(boxes, until=lambda: not path.exists(), kept_max=0)
+    trash = tmp_path / TRASH
+    collect(boxes, until=lambda: not path.exists() and not any(trash.iterdir()), kept_max=0)
 
 
 def test_the_output_of_a_finished_task_is_checked_once_more(tmp_path: Path) -> None:
