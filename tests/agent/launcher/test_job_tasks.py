@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.launcher.cgroup_root import cgroup_root
+from tests.harness.launcher.cgroup_root import cgroup_root, find_cgroup_files
 from tests.harness.launcher.kept_rig import KeptRig, kept_rig
 from tests.harness.launcher.reports import output, report
 from tests.harness.launcher.rig import BOUNDS, Rig, await_that
@@ -50,9 +50,9 @@ def test_a_kill_of_any_process_for_memory_is_reported(rig: Rig, rest: str) -> No
 def test_a_task_without_a_request_is_the_first_victim_of_a_full_machine(rig: Rig) -> None:
     # The parent of the launcher's cgroups stands for the machine.
     for name in ("memory.limit_in_bytes", "memory.memsw.limit_in_bytes", "memory.max"):
-        for file in Path("/sys/fs/cgroup").glob(f"**/{rig.root}/{name}"):
+        for file in find_cgroup_files(f"{rig.root}/{name}"):
             file.write_text(str(180 << 20))
-    for file in Path("/sys/fs/cgroup").glob(f"**/{rig.root}/memory.swap.max"):
+    for file in find_cgroup_files(f"{rig.root}/memory.swap.max"):
         file.write_text("0")
     holds = "import os, time\nx = b'x' * (110 << 20)\nprint(1, flush=True)\n"
     holds += "while not os.path.exists('go'): time.sleep(0.01)"

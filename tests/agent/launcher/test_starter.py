@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.launcher.cgroup_root import cgroup_root
+from tests.harness.launcher.cgroup_root import cgroup_root, find_cgroup_files
 from tests.harness.launcher.reports import output, report
 from tests.harness.launcher.rig import (
     BOUNDS,
@@ -82,7 +82,7 @@ def test_the_next_task_has_all_limits(line: Rig) -> None:
     if kind_of(line) != CGROUP_1:
         expected = {"cpu.weight": "4", "cpu.max": "50000 100000"}
     for name, value in (expected | {"pids.max": "100"}).items():
-        [file] = Path("/sys/fs/cgroup").glob(f"**/{line.root}/g-a/{name}")
+        [file] = find_cgroup_files(f"{line.root}/g-a/{name}")
         assert file.read_text().strip() == value
 
 
@@ -208,7 +208,7 @@ def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line:
     name, unlimited = (
         ("cpu.cfs_quota_us", "-1") if kind_of(line) == CGROUP_1 else ("cpu.max", "max")
     )
-    [file] = Path("/sys/fs/cgroup").glob(f"**/{line.root}/g-a/{name}")
+    [file] = find_cgroup_files(f"{line.root}/g-a/{name}")
     line.kill()
     file.write_text(unlimited)
     line.run()
