@@ -194,7 +194,7 @@ def test_files_of_an_earlier_job_are_not_taken_for_results(
     assert run("fetch", "job.0", tmp_path / "to").exit_code == 0
     JOB.forget()
     served.core.submit()
-    served.finish("job.0.0", b="new")
+    served.finish("job.0.1", b="new")
     for command, stale in zip(commands, ("to/0/a", "out/job.1"), strict=True):
         result = run(*command)
         assert (result.exit_code, stale in result.stderr) == (1, True)
@@ -208,7 +208,7 @@ def test_an_earlier_job_with_the_same_name_does_not_count(served: ServedCluster)
     spread(served, 2)
     JOB.forget()
     served.core.submit()
-    served.core.end("job.0.0")
+    served.core.end("job.0.1")
     with pytest.raises(ResultsMissing, match="no longer has"):
         JOB.outputs()
 
