@@ -45,7 +45,7 @@ from trimast.model.resources import Resources
 
 STARTED_MAX: Final = 50
 """The most instances in one command, except for a gang."""
-CHECKS_MAX: Final = 1_000
+CHECKS_MAX: Final = 700
 """The approximate limit of job-to-agent comparisons in one event loop iteration."""
 CHECKS_PER_JOB: Final = 3
 CHECKS_PER_START: Final = 7
