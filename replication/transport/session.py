@@ -7,6 +7,7 @@ from typing import Final, Protocol, cast
 
 from trimast.model.addresses import join_host_port
 from trimast.model.identity import Identity
+from trimast.net.tcp_keepalive import enable_keepalive
 from trimast.replication.transport.tls_channel import (
     TlsChannel,
     TlsFailed,
@@ -127,7 +128,9 @@ class Session(asyncio.Protocol):
         # asyncio sets this only for outgoing connections. Without it, a second small message waits
         # up to 40 ms for the acknowledgement of the first.
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        _enable_keepalive(connection)
+        enable_keepalive(
+            connection, idle_s=_KEEPALIVE_IDLE_S, unacknowledged_max_ms=_TCP_USER_TIMEOUT_MS
+        )
         self._owner.connection_made(self)
         if self._transport.is_closing():
             return
@@ -193,12 +196,3 @@ class Session(asyncio.Protocol):
         self._is_aborted = True
         self._owner.connection_lost(self)
         self.ended.set()
-
-
-def _enable_keepalive(connection: socket.socket) -> None:
-    """Make the kernel close the connection if the peer disappears."""
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_IDLE_S)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _TCP_USER_TIMEOUT_MS)

@@ -1,4 +1,4 @@
-"""Turns on TCP keepalives for gRPC's connections, so that the kernels notice a vanished peer.
+"""Turns on TCP keepalives, so that the kernels notice a vanished peer.
 
 They cost the process nothing, and a busy peer still answers them. gRPC has no option for them and
 does not reveal its sockets, so these are found among the open files of the process.
@@ -15,10 +15,16 @@ UNACKNOWLEDGED_MAX_MS: Final = (IDLE_S + 3) * 1_000
 """`TCP_USER_TIMEOUT`. The kernel counts it from the last packet, so this allows three probes."""
 
 
-def enable_keepalive(connection: socket.socket) -> None:
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, IDLE_S)
+def enable_keepalive(
+    connection: socket.socket,
+    *,
+    idle_s: int = IDLE_S,
+    unacknowledged_max_ms: int = UNACKNOWLEDGED_MAX_MS,
+) -> None:
+    """Make the kernel probe an idle connection, and close it if the peer stops acknowledging."""
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MAX_MS)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, unacknowledged_max_ms)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
