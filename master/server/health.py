@@ -38,12 +38,12 @@ class MasterHealth:
     def validate_ready(self) -> str | None:
         """Return why this master does not count towards the quorum yet, or None if it does."""
         replicated_log = self.leader_check.replicated_log
-        is_voter = replicated_log.membership().is_voter
+        membership = replicated_log.membership()
         status = replicated_log.status()
-        voters = replicated_log.membership().configuration.members
+        voters = membership.configuration.members
         peers = [peer for peer in self.peers() if peer.replica_id in voters]
         return (
-            validate_ready(status, is_voter=is_voter)
+            validate_ready(status, is_voter=membership.is_voter)
             or validate_links(status.leader_id, peers)
             or self.validate_files()
         )
