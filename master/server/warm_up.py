@@ -9,7 +9,7 @@ from typing import Final
 WARM_UP_MAX_MS: Final = 300_000
 """Agents that are still missing after this time are probably missing at every master."""
 MISSING_MAX: Final = 500
-"""So many agents connect in about the time by which a cold master delays its candidacy."""
+"""The number of agents that can connect while a cold master delays its candidacy."""
 ARRIVALS_APART_MAX_MS: Final = 1_000
 
 

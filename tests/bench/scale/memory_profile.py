@@ -140,10 +140,10 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--agents", type=int, default=500)
-    parser.add_argument("--sites", type=int, default=0, help="show so many lines of Python")
+    parser.add_argument("--sites", type=int, default=0, help="number of allocation sites to show")
     parser.add_argument("--tls-only", action="store_true", help="run one cluster instead of three")
     parser.add_argument("--grpc", action="append", default=[], metavar="OPTION=NUMBER")
-    parser.add_argument("--trim-seconds", type=float, default=0.0, help="call malloc_trim so often")
+    parser.add_argument("--trim-seconds", type=float, default=0.0, help="interval of malloc_trim")
     options = parser.parse_args()
     raise_open_files_limit()
     with tempfile.TemporaryDirectory(prefix="trimast-profile-") as name:
