@@ -13,6 +13,7 @@ from trimast.master.leader.agents.capacity import (
 )
 from trimast.master.leader.agents.claims import on_hello, refuse_challenger, withdraw_challenge
 from trimast.master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
+from trimast.master.leader.agents.pings import expect_reports
 from trimast.master.leader.agents.registration import on_inventory_received
 from trimast.master.leader.agents.reports import on_agent_reported, on_report_acknowledged
 from trimast.master.leader.agents.result_audit import on_results_verified
@@ -76,7 +77,9 @@ class Leader:
         effects = self._react(event, now_ms)
         effects = refuse_repetitions(self.state, effects, now_ms)
         effects = put_rules_first(self.state, effects)
-        return hold_orders(self.state, effects, now_ms)
+        effects = hold_orders(self.state, effects, now_ms)
+        expect_reports(self.state, effects, now_ms)
+        return effects
 
     def _react(self, event: ev.LeaderEvent, now_ms: int) -> list[LeaderEffect]:
         state = self.state

@@ -169,6 +169,8 @@ class AgentPresence:
         links: All connected agents, in the order of their next pings.
         unanswered: The monotonic time and the listening time of the first ping that each link
             may not have answered.
+        ordered_ms: When each link was sent the first launch or kill that it may not have answered,
+            oldest first.
         lost_at_ms: The listening time at which each disconnected or stalled agent becomes
             unreachable.
         awaited: Those of them that have not connected to this leader yet.
@@ -199,6 +201,7 @@ class AgentPresence:
     to_exclude: dict[AgentId, None] = field(default_factory=dict)
     marking: set[AgentId] = field(default_factory=set)
     unanswered: dict[LinkId, tuple[int, int]] = field(default_factory=dict)
+    ordered_ms: OrderedDict[LinkId, int] = field(default_factory=OrderedDict)
     awaited: set[AgentId] = field(default_factory=set)
     past_brake: set[AgentId] = field(default_factory=set)
     confirmed_lost: set[AgentId] = field(default_factory=set)
@@ -250,6 +253,7 @@ class AgentPresence:
         self.uninvited.pop(link_id, None)
         self.held_orders.pop(link_id, None)
         self.without_rules.pop(link_id, None)
+        self.ordered_ms.pop(link_id, None)
         return self.links.pop(link_id, None)
 
     def schedule_ping(self, link: AgentLink, earliest_ms: int) -> None:

@@ -14,10 +14,11 @@ from trimast.master.leader.agents.loss import (
     mark_lost_agents,
     remove_agents,
 )
+from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.agents.result_audit import audit_results
 from trimast.master.leader.agents.standby import invite_agents
 from trimast.master.leader.allocation import allocate
-from trimast.master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder, propose
+from trimast.master.leader.effects import LeaderEffect, SendHeartbeat, propose
 from trimast.master.leader.frameworks.accept_steps import resume_paused
 from trimast.master.leader.frameworks.offers import expire_filters, rescind_expired
 from trimast.master.leader.frameworks.operation_feedback import repeat_operation_updates
@@ -35,16 +36,12 @@ from trimast.master.leader.jobs.stops import replace_lost_instances, stop_instan
 from trimast.master.leader.jobs.surges import advance_surges
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import scale_pools
-from trimast.master.leader.presence import LinkStage
 from trimast.master.leader.restore_hold import resolve_differences
 from trimast.master.leader.roles import count_past_usage
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
-from trimast.model.agent_link import Ping
 
-PINGS_MAX: Final = 25
-PINGS_APART_MS: Final = 50
 PROPOSED_AGAIN_MAX: Final = 100
 RULES_AGAIN_MS: Final = 3_000
 
@@ -64,29 +61,6 @@ def on_deadline_passed(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def next_deadline_ms(state: LeaderState) -> int:
     return min(state.due_ms.values())
-
-
-def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Ping a batch of the agents that are due."""
-    agents = state.agents
-    interval_ms = state.settings.agent_ping_ms
-    effects: list[LeaderEffect] = []
-    for link in list(islice(agents.links.values(), PINGS_MAX)):
-        if now_ms < link.ping_at_ms:
-            break
-        agents.schedule_ping(link, now_ms + interval_ms)
-        if link.stage is not LinkStage.ADMITTING:
-            # The timeout runs from the first unanswered ping, so later pings must not restart it.
-            asked_ms, _ = agents.unanswered.get(link.link_id, (link.last_message_ms, 0))
-            if link.last_message_ms >= asked_ms:
-                agents.unanswered[link.link_id] = now_ms, state.listening_ms(now_ms)
-            effects.append(SendOrder(link.link_id, Ping(link.ping_at_ms - now_ms)))
-    first = next(iter(agents.links.values()), None)
-    due_ms = now_ms + interval_ms // 2
-    if first is not None:
-        due_ms = min(due_ms, first.ping_at_ms)
-    state.schedule_by(PeriodicTask.PING_AGENTS, max(due_ms, now_ms + PINGS_APART_MS), now_ms)
-    return effects
 
 
 def send_heartbeats(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

@@ -7,8 +7,9 @@ from tests.harness.leader.led_cluster import (
     LedCluster,
     a_cluster_with_agent_and_framework,
 )
+from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.timers import ping_agents, remove_absent_frameworks
+from trimast.master.leader.timers import remove_absent_frameworks
 from trimast.master.registry.versions import AdoptRules
 
 

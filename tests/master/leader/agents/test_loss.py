@@ -23,10 +23,10 @@ from trimast.master.leader import effects as fx
 from trimast.master.leader.agents import loss
 from trimast.master.leader.agents.loss import MARKED_AGAIN_MS, MARKED_AGENTS_MAX
 from trimast.master.leader.agents.missing_tasks import report_task_removed
+from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.events import AgentDisconnected, CommandRequested
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import MORE_AFTER_MS
-from trimast.master.leader.timers import ping_agents
 from trimast.master.registry.agents import MarkAgentUnreachable, RemoveAgent
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import AgentState
