@@ -137,5 +137,6 @@ def confirm_presumption(state: LeaderState, hello: Hello, now_ms: int) -> list[L
         return effects + on_hello(state, hello, now_ms)
     state.agents.uninvited.pop(link.link_id, None)  # It may have asked for its invitation.
     link.digest = hello.digest
+    link.job_volumes = hello.job_volumes
     link.last_message_ms = now_ms
     return welcome(state, link, now_ms)

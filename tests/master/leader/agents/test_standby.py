@@ -90,6 +90,12 @@ def test_a_launch_that_the_last_leader_held_is_sent_by_the_next(cluster: LedClus
     assert len(orders_in(cluster.feed(Inventory(LINK, ())), RunTask)) == 1
 
 
+def test_a_volume_that_is_destroyed_in_standby_is_forgotten(cluster: LedCluster) -> None:
+    cluster.feed(AgentsStandingBy((replace(HELLO, job_volumes=("destroyed",)),)))
+    cluster.feed(HELLO)
+    assert cluster.leader.state.agents.links[LINK].job_volumes == ()
+
+
 def test_only_one_of_two_identical_machines_is_presumed(cluster: LedCluster) -> None:
     copy = replace(HELLO, link_id=LinkId(99))
     assert cluster.feed(AgentsStandingBy((HELLO, copy))) == [InviteAgent(copy.link_id)]
