@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 from functools import partial
-from itertools import islice
+from itertools import filterfalse, islice
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -10,6 +11,7 @@ from trimast.master.leader.agents import brake
 from trimast.master.leader.jobs.deadlines import UNAVAILABLE
 from trimast.master.leader.jobs.explanations import (
     Queue,
+    count_possible_in,
     explain,
     explain_cron_job,
     explain_too_few_agents,
@@ -21,6 +23,7 @@ from trimast.master.leader.jobs.feasibility import (
     Room,
     Snapshot,
     assess_limits,
+    count_possible,
     find_lasting_obstacle,
 )
 from trimast.master.leader.jobs.health import count_stoppable
@@ -41,6 +44,9 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import milli_text
 from trimast.model.status import FailureKind
+
+EXAMINED_MAX: Final = 200
+"""The most agents to describe for a warning, since every submission may cause one."""
 
 
 def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = True) -> list[str]:
@@ -103,14 +109,43 @@ def warnings_about(state: LeaderState, name: JobName) -> list[str]:
         case _ if state.agents.are_many_awaited:
             return []  # They are not indexed yet, and examining them all would delay the failover.
         case Obstacle.NO_AGENT if not can_pools_run(state, job.info, job.info.min_started):
-            # An agent that is away at the moment may be able to run it.
-            rooms = _all_rooms(state, job.info)
-            lines = explain_unschedulable(job.info, rooms)
-            if lines or not rooms:
-                return [*lines, *explain_pools(state, job.info)]
-            return []
+            return _warn_about_agents(state, job.info)
         case _:
             return _warn_about_replicas(state, job.info)
+
+
+def _warn_about_agents(state: LeaderState, job: JobInfo) -> list[str]:
+    """Explain why the agents can never start a job that the ready ones cannot start."""
+    possible = _count_ever_possible(state, job)
+    if possible >= job.min_started:
+        return []
+    if possible:
+        lines = list(explain_too_few_agents(job, possible))
+    else:
+        accounts = state.ledger.accounts
+        sample = Snapshot(state, job, islice(accounts, EXAMINED_MAX))
+        lines = explain_unschedulable(job, list(sample.rooms.values()))
+        if len(accounts) > EXAMINED_MAX:
+            lines.append(
+                f"these are {len(sample.rooms)} of {len(accounts)} agents; "
+                f"see all: trimast explain job {job.name}"
+            )
+    return [*lines, *_mention_unexamined(state), *explain_pools(state, job)]
+
+
+def _count_ever_possible(state: LeaderState, job: JobInfo) -> int:
+    """Return how many instances could run on idle agents, including some that are away now."""
+    # Only the ready agents are indexed.
+    away = filterfalse(state.allocator.agents.__contains__, state.ledger.accounts)
+    snapshot = Snapshot(state, job, islice(away, EXAMINED_MAX))
+    possible_away = count_possible_in(job, list(snapshot.rooms.values()))
+    return count_possible(state, job, without=()) + possible_away
+
+
+def _mention_unexamined(state: LeaderState) -> Iterator[str]:
+    unexamined = len(state.ledger.accounts) - len(state.allocator.agents) - EXAMINED_MAX
+    if unexamined > 0:
+        yield f"this disregards {unexamined} of the agents that take no tasks at the moment"
 
 
 def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
@@ -123,7 +158,9 @@ def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
     if obstacle is Obstacle.QUOTA_TOO_SMALL:
         return [f"not all instances can run: {line}" for line in _explain_quotas(state, whole)]
     if obstacle is Obstacle.NO_AGENT and not can_pools_run(state, job, job.count):
-        return list(explain_too_few_agents(job, _all_rooms(state, job)))
+        lines = list(explain_too_few_agents(job, _count_ever_possible(state, job)))
+        if lines:
+            return [*lines, *_mention_unexamined(state)]
     return []
 
 

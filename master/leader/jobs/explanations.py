@@ -154,7 +154,8 @@ def _explain_obstacles(
     yield from (f"  {limit}" for limit in queue.limits)
     yield from (f"  {line}" for line in queue.pools)
     if (info.policy.is_gang or info.policy.is_service) and not queue.can_grow:
-        yield from (f"  {line}" for line in explain_too_few_agents(info, rooms))
+        possible = count_possible_in(info, rooms)
+        yield from (f"  {line}" for line in explain_too_few_agents(info, possible))
     if job.is_updating and running:
         yield "  waiting instances count as down, so the update may pause until they run"
     if info.policy.is_gang:
@@ -184,21 +185,23 @@ def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
     """Explain why no agent can ever run the job. Return [] if one can or there are none."""
     if _are_permanent(_group_by_reason(job, rooms)):
         return [line.strip() for line in _explain_agents(job, rooms)]
-    if job.policy.is_gang:
-        return list(explain_too_few_agents(job, rooms))
     return []
 
 
-def explain_too_few_agents(job: JobInfo, rooms: list[Room]) -> Iterator[str]:
-    """Yield a line if the agents that can run a gang or service are too few for all instances."""
+def count_possible_in(job: JobInfo, rooms: list[Room]) -> int:
+    """Return how many instances these agents could run if they were ready and idle."""
     able = [room for room in rooms if not _are_permanent([unschedulable_reason(job, room)])]
-    most = sum(
+    return sum(
         count_fitting(job, room.total, job.policy.max_per_agent or job.count) for room in able
     )
-    if able and most < job.count:
+
+
+def explain_too_few_agents(job: JobInfo, possible: int) -> Iterator[str]:
+    """Yield a line if the `possible` instances of a gang or service are some, but not all."""
+    if 0 < possible < job.count:
         blocked = "it" if job.policy.is_gang else "the others"
         yield (
-            f"the agents can run only {most} of its {job.count} instances at a time, so "
+            f"the agents can run only {possible} of its {job.count} instances at a time, so "
             f"{blocked} cannot start unless more are added"
         )
 

@@ -1,0 +1,43 @@
+"""Warnings about a job examine a bounded number of agents."""
+
+import pytest
+
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from trimast.master.views import job_explanations
+from trimast.master.views.job_explanations import warnings_about
+from trimast.model.ids import AgentId
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> JobCluster:
+    """A cluster with more agents than a warning examines."""
+    monkeypatch.setattr(job_explanations, "EXAMINED_MAX", 2)
+    cluster = JobCluster()
+    for number in range(5):
+        cluster.connect(f"a{number}", an_agent(cpus=2))
+    return cluster
+
+
+def test_a_warning_describes_a_sample_of_the_agents(cluster: JobCluster) -> None:
+    verdict, reason, hint = warnings_about(cluster.leader.state, cluster.submit(cpus=3))
+    assert verdict.startswith("no agent can ever run it")
+    assert reason.startswith("2 agents are too small")
+    assert hint == "these are 2 of 5 agents; see all: trimast explain job job"
+
+
+def test_an_absent_agent_outside_the_sample_prevents_the_warning(cluster: JobCluster) -> None:
+    cluster.disconnect(cluster.connect("large", an_agent(cpus=4)))
+    assert warnings_about(cluster.leader.state, cluster.submit(cpus=3)) == []
+
+
+def test_ready_and_absent_agents_count_for_a_gang(cluster: JobCluster) -> None:
+    cluster.disconnect(AgentId("a4"))
+    [line] = warnings_about(cluster.leader.state, cluster.submit(count=11, gang=True))
+    assert "only 10 of its 11 instances" in line
+
+
+def test_a_warning_says_how_many_absent_agents_it_disregards(cluster: JobCluster) -> None:
+    for number in range(3):
+        cluster.disconnect(AgentId(f"a{number}"))
+    lines = warnings_about(cluster.leader.state, cluster.submit(cpus=3))
+    assert lines[-1].startswith("this disregards 1 of the agents")
