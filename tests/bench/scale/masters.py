@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+import time
 from pathlib import Path
 from random import Random
 from typing import Any, Final
@@ -117,11 +118,21 @@ class Masters:
         return sum(part.read_bytes().count(event.encode()) for part in parts)
 
     async def until_agents_wait(self, agents: int) -> None:
-        """Wait until all followers are ready to take over all agents."""
+        """Wait until all followers are ready to take over all agents.
+
+        Raises:
+            TimeoutError: No further agent has connected for `START_WITHIN_S`.
+        """
         streams = (len(self.cluster.masters) - 1) * agents
-        async with asyncio.timeout(START_WITHIN_S):
-            while sum(await asyncio.to_thread(self._agents_waiting)) < streams:  # noqa: ASYNC110
-                await asyncio.sleep(1)
+        highest = 0.0
+        progressed_s = time.monotonic()
+        while sum(waiting := await asyncio.to_thread(self._agents_waiting)) < streams:
+            if sum(waiting) > highest:
+                highest = sum(waiting)
+                progressed_s = time.monotonic()
+            if time.monotonic() - progressed_s > START_WITHIN_S:
+                raise TimeoutError(f"of {agents} agents, only {waiting} wait at the masters")
+            await asyncio.sleep(1)
 
     def _agents_waiting(self) -> list[float]:
         found = []
