@@ -62,7 +62,7 @@ async def start_replica(config: MasterConfig) -> Replica:
     settings = replace(config.leader_settings, token_key=token_key)
     leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
     registry_log.request_failed = leadership.refused_requests.add
-    warm_up = WarmUp(monotonic_ms, lambda: len(registry_log.state.agents))
+    warm_up = WarmUp(monotonic_ms, lambda: registry_log.state.count_reachable_agents())
     raft = replace(replication_config(config), is_cold=warm_up.is_cold)
     if raft.tls is not None:
         raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))

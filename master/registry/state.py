@@ -183,6 +183,9 @@ class RegistryState:
                 found[visible_state(state, self.agents.get(agent_id))] += number
         return +found  # The unary plus drops counts of 0.
 
+    def count_reachable_agents(self) -> int:
+        return len(self.agents) - len(self.inactive_agents())
+
     def inactive_agents(self) -> list[AgentRecord]:
         active = AgentState.ACTIVE
         return [agent for agent in self.agents.values() if agent.state is not active]

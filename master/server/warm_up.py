@@ -18,7 +18,7 @@ class WarmUp:
 
     Args:
         now_ms: A monotonic clock.
-        count_registered: Returns the number of agents in the registry.
+        count_registered: Returns the number of agents that are not marked unreachable.
 
     Attributes:
         count_connected: Returns the number of agents with a stream, once the master serves them.

@@ -188,3 +188,11 @@ def test_the_host_name_is_a_constraint(
     info = replace(HONEST, attributes=attributes_from_text(attributes))
     job = job_from_fields({"name": "job", "command": ["true"], "constraints": [constraint]})
     assert register_as(cluster, "node1", info).satisfies(job) is is_met
+
+
+def test_an_unreachable_agent_is_not_expected_to_connect() -> None:
+    cluster = a_cluster()
+    admitted(cluster, HONEST)
+    before = cluster.state.count_reachable_agents()
+    cluster.decide(MarkAgentUnreachable(ID))
+    assert cluster.state.count_reachable_agents() == before - 1
