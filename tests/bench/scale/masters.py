@@ -217,5 +217,7 @@ def _run_step(build: str, cluster: ClusterFile, step: str, *arguments: object) -
         python = Path(sys.executable)
     script = Path(__file__).with_name("build_steps.py")
     command = [python, "-P", script, step, cluster.directory, *arguments]
-    environment = {**os.environ, "PYTHONPATH": str(checkout)}
+    # The memory profile loads its probe through the inherited path.
+    paths = filter(None, [str(checkout), os.environ.get("PYTHONPATH")])
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(paths)}
     subprocess.run(list(map(str, command)), cwd=checkout, env=environment, check=True)
