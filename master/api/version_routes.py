@@ -11,7 +11,7 @@ from trimast.master.api.job_routes import Submission, commit_job, find_job, refr
 from trimast.master.api.redaction import may_read_output, without_output
 from trimast.master.api.router import ApiError, Body, Call, Count, route
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
-from trimast.master.registry.jobs.images import image_name_of, local_id_of, with_image_of
+from trimast.master.registry.jobs.images import local_id_of, with_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.state import RegistryState
@@ -19,6 +19,7 @@ from trimast.master.views.attempts import AttemptRow, attempt_row
 from trimast.master.views.job_definition import define_job
 from trimast.model.access import Verb
 from trimast.model.jobs.info import JobInfo
+from trimast.model.task import image_name_of
 
 _State = Literal["current", "updating", "failed", "replaced"]
 

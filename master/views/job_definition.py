@@ -2,12 +2,13 @@
 
 from typing import Any, Final
 
-from trimast.master.registry.jobs.images import current_image, image_name_of
+from trimast.master.registry.jobs.images import current_image
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.info import JobInfo, JobPolicy
 from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
+from trimast.model.task import image_name_of
 from trimast.model.units import duration_text
 
 CHARS_MAX: Final = 4_000

@@ -127,6 +127,13 @@ def has_image(task: TaskInfo) -> bool:
     return task.container is not None and task.container.image is not None
 
 
+def image_name_of(task: TaskInfo) -> str:
+    """Return the image of a task as its user has named it, or "" if it has none."""
+    if task.container is None or task.container.image is None:
+        return ""
+    return task.container.image.name
+
+
 def network_of(task: TaskInfo) -> Network:
     container = task.container
     if container is None:

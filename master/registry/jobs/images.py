@@ -14,15 +14,8 @@ from trimast.model.jobs.image_reference import is_digest, is_image_id, is_local,
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.process_options import ProcessOptions
 from trimast.model.status_update import IMAGE_DIGEST_LABEL, StatusUpdate
-from trimast.model.task import TaskInfo
+from trimast.model.task import TaskInfo, image_name_of
 from trimast.model.task_lifecycle import TaskState
-
-
-def image_name_of(task: TaskInfo) -> str:
-    """Return the image of a task as its user has named it, or "" if it has none."""
-    if task.container is None or task.container.image is None:
-        return ""
-    return task.container.image.name
 
 
 def find_pin(job: JobRecord, version: int) -> ImagePin | None:

@@ -2,8 +2,9 @@
 
 from typing import Final
 
-from trimast.model.jobs.image_reference import LOCAL_REGISTRY
+from trimast.model.jobs.image_reference import is_local, is_tag
 from trimast.model.jobs.info import JobInfo
+from trimast.model.task import image_name_of
 
 _NOTES_MAX: Final = 5
 
@@ -26,8 +27,5 @@ def list_notes(job: JobInfo) -> list[str]:
 
 
 def _has_local_image(job: JobInfo) -> bool:
-    container = job.run.template.container
-    if container is None or container.image is None:
-        return False
-    name = container.image.name
-    return name.startswith(f"{LOCAL_REGISTRY}/") and "@" not in name
+    name = image_name_of(job.run.template)
+    return is_tag(name) and is_local(name)
