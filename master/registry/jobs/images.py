@@ -82,7 +82,7 @@ def record_digest(state: RegistryState, task: TaskRecord, update: StatusUpdate, 
     if pin.digest:
         return reported == pin.digest or not is_digest(reported)
     has_run = update.state in (TaskState.RUNNING, TaskState.FINISHED) or update.summary is not None
-    if is_digest(reported):
+    if is_digest(reported) and not pin.local_id:
         pin = ImagePin(pin.version, reported)
     elif is_image_id(reported) and not pin.local_id:
         pin = replace(pin, local_id=reported)

@@ -158,3 +158,15 @@ def test_a_failed_pull_returns_to_the_old_image_and_can_be_retried() -> None:
     cluster.order(info.name, JobAction.RETRY)
     cluster.settle(5 * HEALTHY_MS)
     assert cluster.running_digests() == [NEW] * 2
+
+
+def test_a_digest_does_not_replace_the_id_of_a_local_image() -> None:
+    cluster = Pulling()
+    cluster.pushed = "1" * 64
+    cluster.submit(image=IMAGE, count=2)
+    cluster.run("job.0.0")
+    cluster.wait(1000)
+    task = cluster.registry.tasks[TaskKey(JOBS, TaskId("job.1.0"))]
+    report = replace(cluster.running_report(task), labels=((IMAGE_DIGEST_LABEL, NEW),))
+    cluster.report_from(task.agent_id, report)
+    assert cluster.job().image_pins[0].local_id == cluster.pushed
