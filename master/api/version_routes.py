@@ -11,7 +11,7 @@ from trimast.master.api.job_routes import Submission, commit_job, find_job, refr
 from trimast.master.api.redaction import may_read_output, without_output
 from trimast.master.api.router import ApiError, Body, Call, Count, route
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
-from trimast.master.registry.jobs.images import local_id_of, with_image_of
+from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.state import RegistryState
@@ -127,9 +127,9 @@ class VersionRoutes:
         if not info.run.items:  # Otherwise there is one instance for each item.
             info = replace(info, count=job.info.count)
         command = SubmitJob(
-            with_image_of(job, version.number, info),
+            info,
             keeps_count=call.registry.has_rules_of_1_1,
-            local_image_id=local_id_of(job, version.number),
+            pinned_image=pinned_image_of(job, version.number),
         )
         return await commit_job(call, command)
 

@@ -11,7 +11,6 @@ from trimast.master.registry.jobs.records import ImagePin, JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.jobs.image_reference import is_digest, is_image_id, is_local, is_tag, with_digest
-from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.process_options import ProcessOptions
 from trimast.model.status_update import IMAGE_DIGEST_LABEL, StatusUpdate
 from trimast.model.task import TaskInfo, image_name_of
@@ -23,32 +22,34 @@ def find_pin(job: JobRecord, version: int) -> ImagePin | None:
     return next((pin for pin in job.image_pins if pin.version == version), None)
 
 
-def local_id_of(job: JobRecord, version: int) -> str:
-    """Return the id of the local image that a version runs, or "" if there is none."""
+def pinned_image_of(job: JobRecord, version: int) -> str:
+    """Return the digest or local image id that a version runs, or "" if there is none."""
     pin = find_pin(job, version)
     if pin is None:
         return ""
-    return pin.local_id
+    return pin.digest or pin.local_id
 
 
-def with_open_pin(state: RegistryState, job: JobRecord, local_id: str = "") -> JobRecord:
+def with_open_pin(state: RegistryState, job: JobRecord, image: str = "") -> JobRecord:
     """Return a job whose version is new, prepared to record the digest of that version."""
     if not state.has_rules_of_1_1 or job.schedule is not None:
         return job
     if not is_tag(image_name_of(job.info.run.template)):
         return job
-    return _with_pin(job, ImagePin(job.version, local_id=local_id))
+    if is_digest(image):
+        return _with_pin(job, ImagePin(job.version, image, has_run=True))
+    return _with_pin(job, ImagePin(job.version, local_id=image))
 
 
 def pin_update(
-    state: RegistryState, before: JobRecord, job: JobRecord, *, has_new_tasks: bool, local_id: str
+    state: RegistryState, before: JobRecord, job: JobRecord, *, has_new_tasks: bool, image: str
 ) -> JobRecord:
     """Return an updated job with its pins. A version that only moves instances keeps the image."""
     needed = {version.number for version in job.earlier_versions}
     needed.update(version.number for version in job.history)
     job = replace(job, image_pins=tuple(pin for pin in job.image_pins if pin.version in needed))
     if has_new_tasks:
-        return with_open_pin(state, job, local_id)
+        return with_open_pin(state, job, image)
     pin = find_pin(before, before.version)
     if pin is None:
         return job
@@ -143,13 +144,3 @@ def current_image(job: JobRecord) -> str:
     if not name or pin is None or not pin.digest:
         return name
     return f"{name}@{pin.digest}"
-
-
-def with_image_of(job: JobRecord, version: int, info: JobInfo) -> JobInfo:
-    """Return the definition of a version such that submitting it again runs the same image."""
-    container = info.run.template.container
-    if version == job.version or container is None or container.image is None:
-        return info
-    name = current_image(replace(job, info=info, version=version))
-    container = replace(container, image=replace(container.image, name=name))
-    return info.with_run(template=replace(info.run.template, container=container))

@@ -14,7 +14,7 @@ from trimast.master.registry.jobs.dependencies import (
     validate_inputs,
 )
 from trimast.master.registry.jobs.history import note_submission, note_verdict
-from trimast.master.registry.jobs.images import local_id_of, pin_update, with_open_pin
+from trimast.master.registry.jobs.images import pin_update, pinned_image_of, with_open_pin
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from trimast.master.registry.jobs.records import (
@@ -67,14 +67,14 @@ class SubmitJob(JobCommand):
         request_id: Lets a client repeat a request whose response was lost, or is "".
         keeps_count: A job without items keeps its count, even if it was scaled meanwhile.
         pulls: Makes a new version of a service even without a change, to look its tag up again.
-        local_image_id: The local image to which a rollback returns, or "".
+        pinned_image: The local image to which a rollback returns, or "".
     """
 
     info: JobInfo
     request_id: str = ""
     keeps_count: bool = False
     pulls: bool = False
-    local_image_id: str = ""
+    pinned_image: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
@@ -100,12 +100,12 @@ class SubmitJob(JobCommand):
             info = replace(info, count=known.info.count)
         if info.policy.scale is not None:  # The count of the job file is only the initial one.
             info = replace(info, count=info.policy.scale.clamp(known.info.count))
-        pulls = self.pulls or self.local_image_id not in ("", local_id_of(known, known.version))
+        pulls = self.pulls or self.pinned_image not in ("", pinned_image_of(known, known.version))
         if known.info == info and not pulls:
             return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
         known = replace(known, request_id=self.request_id)
         return change_job(
-            state, known, info, commit.at_ms, pulls=pulls, local_image_id=self.local_image_id
+            state, known, info, commit.at_ms, pulls=pulls, pinned_image=self.pinned_image
         )
 
     def _add_job(self, state: RegistryState, commit: Commit) -> Outcome:
@@ -176,7 +176,7 @@ class SubmitJob(JobCommand):
 
     @property
     def since(self) -> int:
-        if self.pulls or self.keeps_count or self.local_image_id:
+        if self.pulls or self.keeps_count or self.pinned_image:
             return 2
         return find_required_version(self.info)
 
@@ -383,7 +383,7 @@ def change_job(
     at_ms: int,
     *,
     pulls: bool = False,
-    local_image_id: str = "",
+    pinned_image: str = "",
 ) -> Outcome:
     error = _validate_change(job, info)
     if error is not None:
@@ -419,7 +419,7 @@ def change_job(
             before,
             replace(job, info=info),
             has_new_tasks=has_new_tasks,
-            local_id=local_image_id,
+            image=pinned_image,
         )
     state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
     return APPLIED

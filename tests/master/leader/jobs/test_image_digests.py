@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
-from trimast.master.registry.jobs.images import with_image_of
+from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, SubmitJob
 from trimast.master.views.job_definition import warn_about_kept_image
 from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
@@ -86,7 +86,9 @@ def test_an_earlier_version_is_submitted_again_with_its_image() -> None:
     first = cluster.job("web").info
     cluster.deploy("v2", image=IMAGE, count=2)
     cluster.settle(3 * HEALTHY_MS)
-    cluster.decide(SubmitJob(with_image_of(cluster.job("web"), 1, first)))
+    cluster.decide(SubmitJob(first, pinned_image=pinned_image_of(cluster.job("web"), 1)))
+    cluster.settle(3 * HEALTHY_MS)
+    cluster.deploy(image=IMAGE, count=2)
     cluster.settle(3 * HEALTHY_MS)
     assert cluster.running_digests() == [OLD] * 2
 
@@ -133,7 +135,7 @@ def test_a_version_keeps_the_id_of_its_local_image() -> None:
     cluster.decide(SubmitJob(info, pulls=True))
     cluster.settle(5 * HEALTHY_MS)
     assert cluster.running_digests() == [cluster.pushed] * 3
-    cluster.decide(SubmitJob(info, local_image_id=first_id))
+    cluster.decide(SubmitJob(info, pinned_image=first_id))
     cluster.settle(5 * HEALTHY_MS)
     assert cluster.running_digests() == [first_id] * 3
 
