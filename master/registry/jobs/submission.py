@@ -67,7 +67,7 @@ class SubmitJob(JobCommand):
         request_id: Lets a client repeat a request whose response was lost, or is "".
         keeps_count: A job without items keeps its count, even if it was scaled meanwhile.
         pulls: Makes a new version of a service even without a change, to look its tag up again.
-        pinned_image: The local image to which a rollback returns, or "".
+        pinned_image: The digest or local image id to which a rollback returns, or "".
     """
 
     info: JobInfo
