@@ -54,6 +54,7 @@ class EndReason(StrEnum):
     """Its agent terminated it, because the machine, Pod or allocation was stopping."""
     MACHINE_RESTARTED = "machine_restarted"
     LAUNCHER_FAILED = "launcher_failed"
+    IMAGE_CHANGED = "image_changed"
 
 
 class Blame(Enum):
@@ -75,6 +76,7 @@ BLAME: Final = {
     EndReason.UPLOAD_FAILED: Blame.TASK,
     EndReason.OUTPUT_MISSING: Blame.TASK,
     EndReason.NEVER_STARTED: Blame.TASK,
+    EndReason.IMAGE_CHANGED: Blame.TASK,
     EndReason.KILLED: Blame.TASK,
     EndReason.LOST: Blame.PLATFORM,
     EndReason.AGENT_STOPPED: Blame.PLATFORM,

@@ -12,6 +12,7 @@ from trimast.model.task_lifecycle import TaskState
 MESSAGE_CHARS_MAX: Final = 500
 """Jobs keep many messages, and a message may contain a command or a URI."""
 LINE_CHARS_MAX: Final = 200
+TAG_MOVED: Final = "it ran another image than the rest of its job, because the tag was moved"
 _STOPS: Final = {
     StopReason.LOST: (EndReason.LOST, "its agent was lost"),
     StopReason.DRAINED: (EndReason.DRAINED, "its agent was drained"),
@@ -21,6 +22,7 @@ _STOPS: Final = {
         "it was preempted by a job with a higher priority or a guarantee",
     ),
     StopReason.RESTARTED: (EndReason.RESTARTED, "a user restarted it"),
+    StopReason.IMAGE_CHANGED: (EndReason.RESTARTED, TAG_MOVED),
     StopReason.CANCELLED: (EndReason.CANCELLED, "its job was cancelled"),
     StopReason.WITHDRAWN: (EndReason.CANCELLED, "a user cancelled it"),
     StopReason.UPDATED: (EndReason.UPDATED, "its job was updated"),
@@ -105,6 +107,8 @@ def _find_reason(update: StatusUpdate, outcome: AttemptOutcome) -> EndReason:
         return EndReason.KILLED
     if outcome is not AttemptOutcome.FAILED:
         return EndReason.LOST
+    if update.message == TAG_MOVED:
+        return EndReason.IMAGE_CHANGED
     if update.reason in _FAILURES:
         return _FAILURES[update.reason]
     if update.healthy is False and update.reason is not StatusReason.COMMAND_EXECUTOR_FAILED:

@@ -52,6 +52,7 @@ class StopReason(StrEnum):
     """Another instance of the gang has to restart."""
     DONE = "done"
     """An earlier attempt, on an agent that was unreachable, turned out to have succeeded."""
+    IMAGE_CHANGED = "image_changed"
 
 
 class Outgoing(Value):

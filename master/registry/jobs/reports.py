@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
-from trimast.master.registry.jobs.end_reasons import describe_attempt, explain_loss
+from trimast.master.registry.jobs.end_reasons import TAG_MOVED, describe_attempt, explain_loss
 from trimast.master.registry.jobs.history import note_attempt
 from trimast.master.registry.jobs.images import record_digest
 from trimast.master.registry.jobs.lifecycle import (
@@ -37,7 +37,6 @@ from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
 FAILURES_MAX: Final = 100
-_TAG_MOVED: Final = "it ran another image than the rest of its job, because the tag was moved"
 
 
 class UpdateInstanceStatuses(JobCommand):
@@ -63,7 +62,7 @@ class UpdateInstanceStatuses(JobCommand):
                 update = _as_health_failure(task, update)
             has_right_image = record_digest(state, task, update, commit.at_ms)
             if not has_right_image and update.state is TaskState.FINISHED:
-                update = replace(update, state=TaskState.FAILED, exit_code=None, message=_TAG_MOVED)
+                update = replace(update, state=TaskState.FAILED, exit_code=None, message=TAG_MOVED)
             taken.append(update)
             note_written(state, task, update.state)
             if update.state.is_terminal:
@@ -111,7 +110,7 @@ def _restart(state: RegistryState, task: TaskRecord, commit: Commit) -> tuple[Ta
     instance = state.jobs.instance(instance_id.job, instance_id.number)
     if instance is None or instance.attempt != instance_id.attempt:
         return ()
-    stop = StopInstances(instance_id.job, (instance_id.number,), StopReason.RESTARTED)
+    stop = StopInstances(instance_id.job, (instance_id.number,), StopReason.IMAGE_CHANGED)
     outcome = stop.apply(state, commit)
     if isinstance(outcome, Applied):
         return outcome.tasks

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
 from trimast.master.registry.jobs.images import pinned_image_of
+from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, SubmitJob
 from trimast.master.views.job_definition import warn_about_kept_image
 from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
@@ -98,6 +99,10 @@ def test_a_gang_restarts_if_the_tag_moves_while_it_starts() -> None:
     cluster.submit(image=IMAGE, count=2, gang=True)
     cluster.run("job.0.0")
     cluster.pushed = NEW
+    cluster.run("job.1.0")
+    instance = cluster.registry.jobs.instance(cluster.job().info.name, 1)
+    assert instance is not None
+    assert instance.stopping is StopReason.IMAGE_CHANGED
     cluster.settle(HEALTHY_MS)
     assert cluster.running_digests() == [OLD] * 2
 
