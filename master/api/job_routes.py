@@ -32,7 +32,7 @@ from trimast.master.views.attempts import (
     locate_outputs,
 )
 from trimast.master.views.failure_groups import item_of, select_like
-from trimast.master.views.job_definition import warn_about_kept_image
+from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
 from trimast.master.views.job_explanations import explanation, warnings_about
 from trimast.master.views.job_rows import (
     InstanceRow,
@@ -521,6 +521,8 @@ async def commit_job(call: Call, command: SubmitJob) -> Submission:
         is_repeated = bool(request_id) and before.request_id == request_id
         if not is_repeated:
             notes += warn_about_kept_image(stored)
+    if before is not None:
+        notes += warn_about_unpinned_image(before, stored)
     return Submission(
         name=job.name,
         index=stored.index,

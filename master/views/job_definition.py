@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from trimast.master.registry.jobs.images import current_image
+from trimast.master.registry.jobs.images import current_image, find_pin
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.info import JobInfo, JobPolicy
@@ -129,6 +129,20 @@ def warn_about_kept_image(job: JobRecord) -> list[str]:
     warning = (
         f"version {job.version} keeps its image {current_image(job)}; to roll out a newer image "
         f"with that tag: trimast job pull {job.info.name}"
+    )
+    return [warning]
+
+
+def warn_about_unpinned_image(before: JobRecord, job: JobRecord) -> list[str]:
+    """Return the warnings for an update whose pull moves the tag under the previous version."""
+    name = image_name_of(before.info.run.template)
+    if not before.info.policy.is_service or name != image_name_of(job.info.run.template):
+        return []
+    if find_pin(before, before.version) is not None or find_pin(job, job.version) is None:
+        return []
+    warning = (
+        f"version {before.version} is not pinned to an image, so a rollback may run the new {name};"
+        " to return to the old image, submit it with --image NAME@DIGEST"
     )
     return [warning]
 

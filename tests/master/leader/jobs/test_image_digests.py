@@ -8,7 +8,7 @@ from tests.harness.leader.service import HEALTHY_MS, Service
 from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, SubmitJob
-from trimast.master.views.job_definition import warn_about_kept_image
+from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
 from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
 from trimast.model.status_update import IMAGE_DIGEST_LABEL
 from trimast.model.task_lifecycle import TaskState
@@ -177,3 +177,11 @@ def test_a_digest_does_not_replace_the_id_of_a_local_image() -> None:
     report = replace(cluster.running_report(task), labels=((IMAGE_DIGEST_LABEL, NEW),))
     cluster.report_from(task.agent_id, report)
     assert cluster.job().image_pins[0].local_id == cluster.pushed
+
+
+def test_the_update_of_an_unpinned_version_gets_a_warning() -> None:
+    cluster = deploy_and_push()
+    before = cluster.job("web")
+    cluster.deploy("v2", image=IMAGE, count=2)
+    assert not warn_about_unpinned_image(before, cluster.job("web"))
+    assert warn_about_unpinned_image(replace(before, image_pins=()), cluster.job("web"))
