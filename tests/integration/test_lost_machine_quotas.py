@@ -86,3 +86,48 @@ def test_a_service_at_its_quota_limit_is_replaced(cluster: JoinedCluster) -> Non
     assert "instances: 4 running, 97 waiting" in cluster.run("status")
     assert count_starts(cluster, "once") == 1
     assert count_starts(cluster, "web") == 2
+
+
+def deploy_writer(cluster: JoinedCluster, word: str, *, code: int = 0) -> None:
+    """Roll out a service that appends a word to its volume and publishes it. "bad" crashes."""
+    published = cluster.directory / "rows"
+    published.touch()
+    script = f"test {word} != bad && echo {word} >> data/rows && cat data/rows > {published}"
+    job_file = cluster.directory / "db.toml"
+    job_file.write_text(
+        'name = "db"\nservice = true\nrole = "bob"\ncpus = 1\n'
+        f'command = "{script} && exec sleep 600"\n'
+        'volumes = ["db_data:data:100M"]\nupdate = {min_healthy_time = "2s"}\n'
+    )
+    cluster.run("submit", "--wait", str(job_file), user="bob", code=code)
+
+
+def test_a_named_volume_survives_faults_and_stays_with_its_user(cluster: JoinedCluster) -> None:
+    def read_rows() -> list[str]:
+        return (cluster.directory / "rows").read_text().split()
+
+    home = add_agent(cluster, cpus=2)
+    for user in ("alice", "bob"):
+        cluster.run("role", "set", user, "--limit", "cpus:2;disk:150", "--guarantee", "cpus:1")
+    deploy_writer(cluster, "one")
+    submit(cluster, "alice", "array", "--count", "100")
+    assert eventually(lambda: count_starts(cluster, "array") == 1)
+    deploy_writer(cluster, "two")
+    deploy_writer(cluster, "bad", code=1)
+    assert eventually(lambda: read_rows() == ["one", "two", "two"])
+
+    cluster.kill(cluster.leader())
+    cluster.kill(home, "agent")
+    kill_tasks_under(home / "agent")
+    cluster.run("volume", "delete", "db_data", "--instance", "0", user="alice", code=1)
+    cluster.run("start", "agent", "--dir", str(home))
+    assert eventually(lambda: read_rows() == ["one", "two", "two", "two"], within_s=40)
+
+    # The same name gives another user an empty volume.
+    cluster.run("cancel", "array", user="alice")
+    options = ("--wait", "--role", "alice", "--volume", "db_data:data:100M")
+    cluster.run("submit", *options, "--", "test", "!", "-e", "data/rows", user="alice")
+
+    submit(cluster, "bob", "second", "--volume", "more:data:100M")
+    assert eventually(lambda: "disk" in cluster.run("explain", "second", user="bob"))
+    assert count_starts(cluster, "second") == 0
