@@ -133,8 +133,7 @@ def _list_options(
             healthy.append(number)
     options = [_Option(dispensable, limit)]
     stop_first = _Option(healthy, min(limit, count_stoppable(cluster, job.info)))
-    # The policy is that of the newest version, which may have no named volumes.
-    if not policy.update.surges or any(claim.path for claim in job.info.run.claims):
+    if not policy.update.surges:
         return [*options, stop_first]
     options.append(_Option(healthy, limit, surges=True))
     if job.progress is None or reason is StopReason.DRAINED:

@@ -228,10 +228,20 @@ class JobInfo(Value):
         return self.run == other.run
 
     def with_version_of(self, other: "JobInfo") -> "JobInfo":
-        """Return a copy with what belongs to a version: the tasks, and where they may run."""
+        """Return a copy with what belongs to a version: the tasks, and where they may run.
+
+        Whether a service may surge depends on its volumes, so that setting goes with them.
+        """
         placed = self.with_policy(
             constraints=other.policy.constraints, max_per_agent=other.policy.max_per_agent
         )
+        surges = other.policy.update.surges
+        if surges != self.policy.update.surges and _data_of(other.run) != _data_of(self.run):
+            # A `max_unavailable` of 0 is valid only with surges, so it cannot stay behind.
+            placed = placed.with_policy(
+                update=replace(self.policy.update, surges=surges),
+                max_unavailable=other.policy.max_unavailable,
+            )
         return replace(placed, run=other.run)
 
     def with_run(self, **changes: Any) -> "JobInfo":
@@ -332,6 +342,12 @@ def host_volumes_of(task: TaskInfo) -> list[Volume]:
 def has_writable_volume(task: TaskInfo) -> bool:
     """Return whether a task can keep data on its agent."""
     return not all(volume.read_only for volume in host_volumes_of(task))
+
+
+def _data_of(run: JobRun) -> set[str]:
+    """Return the host paths and the names of the volumes in which tasks keep data."""
+    paths = {volume.host_path for volume in host_volumes_of(run.template) if not volume.read_only}
+    return paths | {claim.name for claim in run.claims}
 
 
 def run_info(

@@ -9,6 +9,7 @@ from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
 from tests.harness.programs.containers import ROOT
 from trimast.master.api.job_parser import check_launchable
+from trimast.master.registry.jobs.submission import FinishUpdate, JobAction
 from trimast.master.views.job_explanations import warnings_about
 from trimast.master.views.service_addresses import address_of
 from trimast.model.agent import AgentInfo
@@ -96,3 +97,26 @@ def test_invalid_settings_are_refused(fields: dict[str, Any], message: str) -> N
 def test_the_documented_job_files_are_valid(name: str) -> None:
     fields = tomllib.loads((ROOT / f"deploy/services/{name}.toml").read_text())
     check_launchable(job_from_fields(fields))
+
+
+@pytest.mark.parametrize(
+    ("volumes", "mistake", "attempts_at_once"),
+    [
+        (["/srv/redis:/data"], {}, 1),
+        (["/srv/redis:/data"], {"update": {"max_unavailable": 0}}, 1),
+        (["/srv/redis:/data"], {"volumes": ["/srv/b:/data"], "update": {"surge": "always"}}, 1),
+        ([], {"volumes": ["/srv/redis:/data"]}, 2),
+        ([], {"volumes": ["db:/data:1M"]}, 2),
+    ],
+)
+def test_a_rollback_restores_whether_the_volumes_allow_a_surge(
+    volumes: list[str], mistake: dict[str, Any], attempts_at_once: int
+) -> None:
+    cluster = deploy(volumes=volumes)
+    cluster.deploy(image="web", command=None, count=1, cpus=20, **mistake)
+    cluster.decide(FinishUpdate(WEB, 2, "it is bad"))
+    cluster.settle(2 * HEALTHY_MS)
+    cluster.order(WEB, JobAction.RESTART)
+    cluster.settle(3_000)
+    assert len(cluster.started) == 2
+    assert len(cluster.all_running) == attempts_at_once
