@@ -5,6 +5,7 @@ fails, or none becomes healthy before the deadline, the service is rolled back. 
 fits, nothing is stopped.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from trimast.master.leader.effects import LeaderEffect, propose
@@ -25,7 +26,12 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.submission import FinishUpdate, ScaleJob, SubmitJob
-from trimast.master.registry.jobs.targets import list_on_trial, needs_restart, next_version
+from trimast.master.registry.jobs.targets import (
+    list_on_trial,
+    needs_restart,
+    next_version,
+    runs_other_version,
+)
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import task_id_of
@@ -118,10 +124,10 @@ def _next_step(
     name = job.info.name
     rollout = rollouts.by_job[name]
     instances = state.registry.jobs.instances.get(name, {})
-    for number, instance in instances.items():
-        if job.is_updating and instance.version == job.version and instance.failures:
-            error = rollout.last_error or "it has failed"
-            return [propose(state, _finish(job, f"instance {number}: {error}"), now_ms)]
+    failed = _find_failed_instance(job, instances)
+    if failed is not None:
+        error = rollout.last_error or "it has failed"
+        return [propose(state, _finish(job, f"instance {failed}: {error}"), now_ms)]
     _measure_health(state.registry, rollout, job, now_ms)
     survey = _survey(state.registry, rollout, job)
     # A new version is unproven until the service has instances.
@@ -153,6 +159,28 @@ def _next_step(
     if not replaced:
         rollouts.without_room.add(name)
     return effects + stops
+
+
+def _find_failed_instance(job: JobRecord, instances: Mapping[int, Instance]) -> int | None:
+    """Return an instance whose failure ends an update or a rollback, or None."""
+    if not job.is_updating:
+        return None
+    failed = (
+        number
+        for number, instance in instances.items()
+        if instance.version == job.version and instance.failures
+    )
+    if job.good is not None or job.progress is None:
+        return next(failed, None)
+    # Nothing else would replace the rejected version, so only the deadline gives up on that.
+    # Meanwhile, failing instances count against `max_parallel`.
+    if runs_other_version(job, instances.values()):
+        return None
+    for number in failed:
+        # One crash says little about a version that has been good before.
+        if instances[number].failures > 1 and not instances[number].is_running:
+            return number
+    return None
 
 
 def _finish(job: JobRecord, error: str = "") -> FinishUpdate | FinishRestart:

@@ -4,6 +4,7 @@ See docs/decisions/0101-only-the-rollout-changes-versions.md.
 """
 
 from collections import Counter
+from collections.abc import Iterable
 from itertools import islice
 
 from msgspec.structs import replace
@@ -67,6 +68,16 @@ def list_on_trial(jobs: JobsState, job: JobRecord) -> set[int]:
         if version != job.good.number and not is_proven:
             on_trial.add(number)
     return on_trial
+
+
+def runs_other_version(job: JobRecord, instances: Iterable[Instance]) -> bool:
+    """Return whether any running attempt, even an outgoing one, lacks the job's version."""
+    for instance in instances:
+        if instance.is_running and instance.version != job.version:
+            return True
+        if instance.outgoing is not None and instance.outgoing.version != job.version:
+            return True
+    return False
 
 
 def move_to_version(

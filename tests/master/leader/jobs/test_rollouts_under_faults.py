@@ -260,3 +260,29 @@ def test_a_restart_from_release_1_0_gets_a_deadline() -> None:
     cluster.decide(AdoptRules(2))
     cluster.settle(2_000)
     assert fails_at_ms(cluster.job(WEB)) is not None
+
+
+def in_a_rollback() -> SteppedCluster:
+    """Return a service in which three of five instances run a version that has just failed."""
+    cluster = start(8, count=5)
+    cluster.deploy("v2", count=5, update=PACE)
+    while cluster.count("v2") < 3:
+        cluster.settle(100)
+    cluster.decide(FinishUpdate(WEB, 2, "it is bad"))
+    return cluster
+
+
+def test_a_crash_of_the_good_version_does_not_end_a_rollback() -> None:
+    cluster = in_a_rollback()
+    cluster.end("web.4.0", state=TaskState.FAILED)
+    cluster.settle(20_000)
+    assert cluster.count("v1") == 5
+    assert not cluster.job(WEB).is_updating
+    assert cluster.job(WEB).update_error == "version 2 has failed: it is bad"
+
+
+def test_a_rollback_to_a_version_that_keeps_failing_spares_the_instances_that_serve() -> None:
+    cluster = in_a_rollback()
+    cluster.settle(25_000, fails="v1")
+    assert cluster.count("v2") == 3
+    assert not cluster.job(WEB).is_updating
