@@ -79,6 +79,9 @@ def _drop_useless(
             job = job.at_version(reservation.version)
         if job is None or not _can_help(state, job.info, reservation, services(), now_ms):
             reservations.drop(name)
+        elif reservation.agents.total() > reservation.instances and _lacks_quota(state, job.info):
+            # The quota has run out since the surge began to wait: see `find_next_slots`.
+            reservations.release_spare_slots(name)
 
 
 def _reserve_for_starving(
@@ -106,8 +109,7 @@ def _reserve_for_starving(
         if current is not None and current.agents:
             continue
         job = first_in_line(state, job, now_ms)
-        verdict = assess_limits(Snapshot(state, job.info), job.info.min_started)
-        waits_for_quota = verdict.obstacle is Obstacle.QUOTA
+        waits_for_quota = _lacks_quota(state, job.info)
         if waits_for_quota:
             # Agents would idle in vain until the quota is free, so only the quota is reserved.
             may_reserve = current is None
@@ -206,7 +208,13 @@ def find_next_slots(cluster: Cluster, job: JobInfo, wanted: int) -> Counter[Agen
         return Counter()
     able = [room.agent_id for room in best_case.rooms.values() if count_placeable(job, room, 1)]
     able.sort(key=lambda agent_id: (missing_share(job, rooms[agent_id]), agent_id))
+    if _lacks_quota(cluster, job):
+        return Counter(able[:wanted])  # Further slots would idle at the expense of other roles.
     return Counter(able[:SLOTS_MAX])
+
+
+def _lacks_quota(cluster: Cluster, job: JobInfo) -> bool:
+    return assess_limits(Snapshot(cluster, job), job.min_started).obstacle is Obstacle.QUOTA
 
 
 def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:

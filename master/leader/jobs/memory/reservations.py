@@ -133,6 +133,10 @@ class Reservations:
             if agent_id not in reservation.agents:
                 drop_key(self.by_agent, agent_id, name)
 
+    def release_spare_slots(self, name: JobName) -> None:
+        """Keep only as many slots on agents as a job's reservation has instances."""
+        self.consume(name, started={})
+
     def on(self, agent_id: AgentId, against: JobInfo | None = None) -> Resources:
         """Return the resources of an agent that this job, or any framework, must leave alone."""
         reserved = NOTHING

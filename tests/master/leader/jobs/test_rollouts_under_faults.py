@@ -286,3 +286,24 @@ def test_a_rollback_to_a_version_that_keeps_failing_spares_the_instances_that_se
     cluster.settle(25_000, fails="v1")
     assert cluster.count("v2") == 3
     assert not cluster.job(WEB).is_updating
+
+
+@pytest.mark.parametrize("is_limited_later", [False, True])
+def test_a_surge_that_waits_for_its_quota_keeps_only_one_slot(is_limited_later: bool) -> None:
+    cluster = start(1, 1, 1, 1, 1, 1, count=1, role="eng")
+    cluster.submit(name="batch", role="eng", at_most_once=True)
+    if is_limited_later:
+        cluster.submit(name="filler", role="other", count=4)
+    else:
+        cluster.set_role("eng", limit="cpus:2")
+    cluster.settle()
+    cluster.deploy("v2", count=1, role="eng", update={"surge": "auto"})
+    cluster.settle(2_000)
+    if is_limited_later:
+        cluster.set_role("eng", limit="cpus:2")
+        cluster.order(JobName("filler"), JobAction.CANCEL)
+    cluster.submit(name="rival", command=["rival"], role="other", count=4)
+    cluster.settle(2_000)
+    assert cluster.count("rival") >= 3
+    cluster.end("batch.0.0", wait_ms=200)
+    assert (cluster.count("v1"), cluster.count("v2")) == (1, 1)
