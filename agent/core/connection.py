@@ -13,7 +13,7 @@ from trimast.agent.core.write_ahead import write
 from trimast.model import agent_link
 from trimast.model.agent import SERVICE_TASKS_MAX, HeldTask, ServiceTask, inventory_digest
 from trimast.model.agent_link import Welcome
-from trimast.model.task_lifecycle import TaskState
+from trimast.model.status_update import is_ready_status
 
 
 def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx.AgentEffect]:
@@ -126,8 +126,9 @@ def _list_services(state: AgentState) -> tuple[ServiceTask, ...]:
             continue
         watch = task.metadata.watch
         is_checked = watch is not None and watch.health_check is not None
-        is_running = task.state is TaskState.RUNNING and not task.is_paused
-        is_ready = is_running and (bool(task.healthy) or not is_checked)
+        is_ready = is_ready_status(
+            task.state, is_paused=task.is_paused, is_checked=is_checked, healthy=task.healthy
+        )
         services.append(ServiceTask(task.key.task_id, ports, is_checked, is_ready))
     return tuple(services[:SERVICE_TASKS_MAX])
 

@@ -26,8 +26,7 @@ from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.choices import PORTS_MAX
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
-from trimast.model.status_update import StatusUpdate
-from trimast.model.task_lifecycle import TaskState
+from trimast.model.status_update import StatusUpdate, is_ready_status
 
 
 def must_postpone_loss(state: LeaderState, task: TaskRecord) -> bool:
@@ -64,8 +63,12 @@ def follow_unknown_tasks(link: AgentLink, reports: Iterable[StatusUpdate]) -> No
             del link.unknown_tasks[key]
         service = link.unknown_services.get(update.task_id)
         if service is not None and update.framework_id == JOBS:
-            is_running = update.state is TaskState.RUNNING and not update.is_paused
-            is_ready = is_running and (bool(update.healthy) or not service.is_checked)
+            is_ready = is_ready_status(
+                update.state,
+                is_paused=update.is_paused,
+                is_checked=service.is_checked,
+                healthy=update.healthy,
+            )
             link.unknown_services[update.task_id] = replace(service, is_ready=is_ready)
 
 

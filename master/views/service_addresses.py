@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from trimast.master.registry.jobs.readiness import is_ready
 from trimast.master.registry.jobs.records import JobRecord, Survivor
 from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.master.registry.records import TaskRecord
@@ -9,7 +10,6 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.addresses import join_host_port
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, ports_of, task_id_of
-from trimast.model.task_lifecycle import TaskState
 
 
 class InstanceAddress(NamedTuple):
@@ -82,19 +82,7 @@ def serving_task(registry: RegistryState, name: JobName, number: int) -> TaskRec
     if instance.is_running and instance.stopping is None:
         newest = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
     tasks = (newest, outgoing_task(registry, name, number))
-    return next((task for task in tasks if task is not None and _can_serve(registry, task)), None)
-
-
-def _can_serve(registry: RegistryState, task: TaskRecord) -> bool:
-    """Return whether a task runs on a reachable agent, is healthy, and not paused or stopping."""
-    if task.state is not TaskState.RUNNING or task.kill is not None:
-        return False
-    if task.latest is not None and task.latest.is_paused:
-        return False
-    if task.info.health_check is not None and not (task.latest and task.latest.healthy):
-        return False
-    agent = registry.agents.get(task.agent_id)
-    return agent is not None and agent.rules.is_discoverable
+    return next((task for task in tasks if task is not None and is_ready(registry, task)), None)
 
 
 def services_of(registry: RegistryState) -> list[JobRecord]:

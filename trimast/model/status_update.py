@@ -158,3 +158,17 @@ class StatusUpdate(Value):
     container: ContainerStatus | None = None
     unreachable_ms: int = 0
     summary: RunSummary | None = None
+
+
+def is_ready_status(
+    state: TaskState, *, is_paused: bool, is_checked: bool, healthy: bool | None
+) -> bool:
+    """Return whether a task can serve requests, as far as its own status shows.
+
+    Args:
+        is_checked: Whether the task has a health check.
+        healthy: The result of that check, or None if there is none yet.
+    """
+    if state is not TaskState.RUNNING or is_paused:
+        return False
+    return bool(healthy) or not is_checked

@@ -1,21 +1,21 @@
 """Decides whether an instance of a service is up, for rolling updates, drains and surges."""
 
 from trimast.master.leader.jobs.interfaces import Cluster
+from trimast.master.registry.jobs.readiness import is_ready
 from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
-from trimast.model.task_lifecycle import TaskState
 
 
 def is_instance_up(registry: RegistryState, name: JobName, number: int) -> bool:
-    """Return whether the newest attempt of an open instance is running and healthy."""
+    """Return whether the newest attempt of an open instance was ready at its last report."""
     instance = registry.jobs.instances[name][number]
     task = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
     if task is None or not instance.is_running or instance.stopping is not None:
         return False
-    return _is_healthy(registry, task)
+    return is_ready(registry, task)
 
 
 def is_outgoing_up(cluster: Cluster, name: JobName, number: int) -> bool:
@@ -54,12 +54,4 @@ def _is_available(cluster: Cluster, name: JobName, number: int) -> bool:
 
 
 def _is_serving(cluster: Cluster, task: TaskRecord) -> bool:
-    if task.kill is not None or not cluster.agents.is_working(task.agent_id):
-        return False
-    return _is_healthy(cluster.registry, task)
-
-
-def _is_healthy(registry: RegistryState, task: TaskRecord) -> bool:
-    if task.info.health_check is not None and not (task.latest and task.latest.healthy):
-        return False
-    return registry.state_of(task) is TaskState.RUNNING
+    return cluster.agents.is_working(task.agent_id) and is_ready(cluster.registry, task)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
@@ -307,3 +308,25 @@ def test_a_surge_that_waits_for_its_quota_keeps_only_one_slot(is_limited_later: 
     assert cluster.count("rival") >= 3
     cluster.end("batch.0.0", wait_ms=200)
     assert (cluster.count("v1"), cluster.count("v2")) == (1, 1)
+
+
+def pause(cluster: SteppedCluster, number: int) -> None:
+    task = cluster.registry.task_of_instance(WEB, number)
+    cluster.report_from(task.agent_id, replace(cluster.running_report(task), is_paused=True))
+
+
+def test_an_update_replaces_a_paused_instance_before_the_one_that_serves() -> None:
+    cluster = start(4)
+    pause(cluster, 1)
+    cluster.deploy("v2", count=2)
+    cluster.wait(2_000)
+    assert cluster.killed == {"web.1.0"}
+
+
+def test_a_surge_keeps_the_old_attempt_while_the_new_one_is_paused() -> None:
+    cluster = start(4, count=1)
+    cluster.deploy("v2", count=1, update={"surge": "auto"})
+    cluster.settle(3_000)
+    pause(cluster, 0)
+    cluster.settle(12_000)
+    assert cluster.count("v1") == 1

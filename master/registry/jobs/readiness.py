@@ -1,0 +1,19 @@
+"""Decides whether a task can serve requests, for service discovery and rollouts alike."""
+
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.model.status_update import is_ready_status
+
+
+def is_ready(registry: RegistryState, task: TaskRecord) -> bool:
+    """Return whether a task runs on a reachable agent, is healthy, and not paused or stopping."""
+    agent = registry.agents.get(task.agent_id)
+    if agent is None or not agent.rules.is_discoverable or task.kill is not None:
+        return False
+    latest = task.latest
+    return is_ready_status(
+        task.state,
+        is_paused=latest is not None and latest.is_paused,
+        is_checked=task.info.health_check is not None,
+        healthy=None if latest is None else latest.healthy,
+    )
