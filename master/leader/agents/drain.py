@@ -6,7 +6,7 @@ from typing import Final
 from trimast.master.leader.effects import LeaderEffect, RespondToOperator, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
-from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.health import is_known_up
 from trimast.master.leader.jobs.prefetch import revoke_prefetched
 from trimast.master.leader.jobs.replacements import replace_instances
 from trimast.master.leader.jobs.stops import stop_attempts
@@ -153,7 +153,8 @@ def _move(
     for number, old_attempt in list(moved.items()):
         instance = instances.get(number)
         if instance is None or (
-            instance.attempt != old_attempt and is_instance_up(state.registry, name, number)
+            instance.attempt != old_attempt
+            and is_known_up(state.registry, state.agents, name, number)
         ):
             del moved[number]
     # An instance that is both here and in `moved` has not been stopped yet, or has come back.
@@ -190,7 +191,7 @@ def _down_for_update(state: LeaderState, job: JobRecord) -> set[int]:
     return {
         number
         for number, instance in state.registry.jobs.instances[name].items()
-        if not is_instance_up(state.registry, name, number)
+        if not is_known_up(state.registry, state.agents, name, number)
         or (
             job.is_updating
             and instance.version == job.version

@@ -1,9 +1,9 @@
 """Decides whether an instance of a service is up, for rolling updates, drains and surges."""
 
 from trimast.master.leader.jobs.interfaces import Cluster
+from trimast.master.leader.presence import AgentPresence
 from trimast.master.registry.jobs.readiness import is_ready
 from trimast.master.registry.jobs.surges import outgoing_task
-from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
@@ -18,10 +18,23 @@ def is_instance_up(registry: RegistryState, name: JobName, number: int) -> bool:
     return is_ready(registry, task)
 
 
+def is_known_up(registry: RegistryState, agents: AgentPresence, name: JobName, number: int) -> bool:
+    """Return whether an instance is up, and its agent would report if that changed.
+
+    A task on an unresponsive agent may or may not serve. So relying on an instance requires this,
+    while treating it as dispensable requires that `is_instance_up` is false.
+    """
+    if not is_instance_up(registry, name, number):
+        return False
+    return agents.is_working(registry.task_of_instance(name, number).agent_id)
+
+
 def is_outgoing_up(cluster: Cluster, name: JobName, number: int) -> bool:
     """Return whether an instance has an outgoing attempt that is known to serve."""
     task = outgoing_task(cluster.registry, name, number)
-    return task is not None and _is_serving(cluster, task)
+    if task is None:
+        return False
+    return cluster.agents.is_working(task.agent_id) and is_ready(cluster.registry, task)
 
 
 def count_stoppable(cluster: Cluster, job: JobInfo) -> int:
@@ -44,14 +57,9 @@ def count_stoppable(cluster: Cluster, job: JobInfo) -> int:
 def _is_available(cluster: Cluster, name: JobName, number: int) -> bool:
     if is_outgoing_up(cluster, name, number):
         return True
-    if not is_instance_up(cluster.registry, name, number):
+    if not is_known_up(cluster.registry, cluster.agents, name, number):
         return False
     task = cluster.registry.task_of_instance(name, number)
     reservation = cluster.jobs.reservations.by_job.get(name)
-    if reservation is not None and reservation.replaces.get(number) == task.instance_id.attempt:
-        return False  # Its stop is proposed.
-    return _is_serving(cluster, task)
-
-
-def _is_serving(cluster: Cluster, task: TaskRecord) -> bool:
-    return cluster.agents.is_working(task.agent_id) and is_ready(cluster.registry, task)
+    # Until a proposed stop is committed, only the reservation knows of it.
+    return reservation is None or reservation.replaces.get(number) != task.instance_id.attempt

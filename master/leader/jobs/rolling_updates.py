@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.deadlines import describe_stall, is_overdue
-from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.health import is_instance_up, is_known_up
 from trimast.master.leader.jobs.memory.rollouts import Rollout, Rollouts
 from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.jobs.queue_updates import update_jobs
@@ -22,6 +22,7 @@ from trimast.master.leader.jobs.replacements import (
 )
 from trimast.master.leader.jobs.stops import kill_tasks, stop_later
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
@@ -128,8 +129,8 @@ def _next_step(
     if failed is not None:
         error = rollout.last_error or "it has failed"
         return [propose(state, _finish(job, f"instance {failed}: {error}"), now_ms)]
-    _measure_health(state.registry, rollout, job, now_ms)
-    survey = _survey(state.registry, rollout, job)
+    _measure_health(state.registry, state.agents, rollout, job, now_ms)
+    survey = _survey(state.registry, state.agents, rollout, job)
     # A new version is unproven until the service has instances.
     is_untried = job.good is not None and all(number >= job.info.count for number in instances)
     if not (survey.old or survey.leaving or survey.unproven or is_untried):
@@ -189,7 +190,9 @@ def _finish(job: JobRecord, error: str = "") -> FinishUpdate | FinishRestart:
     return FinishRestart(job.info.name, job.restart_before, error)
 
 
-def _measure_health(registry: RegistryState, rollout: Rollout, job: JobRecord, now_ms: int) -> None:
+def _measure_health(
+    registry: RegistryState, agents: AgentPresence, rollout: Rollout, job: JobRecord, now_ms: int
+) -> None:
     """Note the instances that have been healthy for long enough, also in a superseded version."""
     name = job.info.name
     versions = {job.version, *(version.number for version in job.superseded)}
@@ -199,7 +202,7 @@ def _measure_health(registry: RegistryState, rollout: Rollout, job: JobRecord, n
             rollout.proven.discard((number, job.version))
         if instance.version not in versions or needs_restart(registry, job, number, instance):
             rollout.proven.discard((number, instance.version))
-        elif is_instance_up(registry, name, number):
+        elif is_known_up(registry, agents, name, number):
             task_id = task_id_of(name, number, instance.attempt)
             healthy_since_ms[task_id] = rollout.healthy_since_ms.get(task_id, now_ms)
             if now_ms - healthy_since_ms[task_id] >= job.info.policy.update.healthy_ms:
@@ -208,13 +211,15 @@ def _measure_health(registry: RegistryState, rollout: Rollout, job: JobRecord, n
     rollout.healthy_since_ms = healthy_since_ms
 
 
-def _survey(registry: RegistryState, rollout: Rollout, job: JobRecord) -> _Survey:
+def _survey(
+    registry: RegistryState, agents: AgentPresence, rollout: Rollout, job: JobRecord
+) -> _Survey:
     name = job.info.name
     survey = _Survey()
     for number, instance in registry.jobs.instances.get(name, {}).items():
         if number >= job.info.count:
             continue
-        is_up = is_instance_up(registry, name, number)
+        is_up = is_known_up(registry, agents, name, number)
         is_well = is_up or instance.has_done_its_work
         is_proven = instance.proven_index > job.restart_before
         if is_well and not is_proven and (number, instance.version) in rollout.proven:

@@ -4,7 +4,7 @@ from collections import defaultdict
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
-from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.health import is_known_up
 from trimast.master.leader.jobs.memory.rollouts import SurgeClocks, SurgePhase
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import AgentPresence
@@ -43,7 +43,7 @@ def _choose_steps(
     phases: list[SurgePhase] = []
     for number in registry.jobs.surging[name]:
         instance = registry.jobs.instances[name][number]
-        is_up = is_instance_up(registry, name, number)
+        is_up = is_known_up(registry, agents, name, number)
         phases.append(SurgePhase(number, instance.attempt, instance.is_running, is_up))
     steps: defaultdict[SurgeStep, list[int]] = defaultdict(list)
     for phase, since_ms in clocks.observe(name, phases, now_ms).items():
@@ -65,9 +65,7 @@ def _choose_step(
         return SurgeStep.RETIRE
     if registry.restore.protects(task):
         return None
-    if is_instance_up(registry, name, number):
-        if not agents.is_working(registry.task_of_instance(name, number).agent_id):
-            return None  # Its health is unknown.
+    if is_known_up(registry, agents, name, number):
         # Meanwhile, load balancers learn the new address, and the old one finishes its requests.
         if for_ms < job.info.policy.update.healthy_ms:
             return None

@@ -330,3 +330,20 @@ def test_a_surge_keeps_the_old_attempt_while_the_new_one_is_paused() -> None:
     pause(cluster, 0)
     cluster.settle(12_000)
     assert cluster.count("v1") == 1
+
+
+@pytest.mark.parametrize(
+    "lose_contact", [lambda cluster: cluster.disconnect(A1), lambda cluster: cluster.elect("m2")]
+)
+def test_an_unresponsive_agent_proves_no_version(
+    lose_contact: Callable[[SteppedCluster], object],
+) -> None:
+    cluster = start(4, count=1)
+    cluster.deploy("v2", count=1)
+    cluster.settle(3_000)
+    lose_contact(cluster)
+    cluster.wait(12_000)
+    assert cluster.job(WEB).is_updating
+    cluster.connect(A1, an_agent(cpus=4))
+    cluster.settle(12_000)
+    assert (cluster.job(WEB).version, cluster.job(WEB).is_updating) == (2, False)
