@@ -63,8 +63,8 @@ def note_verdict(state: RegistryState, job: JobRecord, error: str) -> JobRecord:
     if not state.has_rules_of_1_1:
         return job
     version = find_version(job, job.version)
-    if not error and version is not None and version.is_proven:
-        return job  # The job has returned to this version.
+    if version is not None and version.is_proven:
+        return job  # The job has rolled back to this version, which stays good even if that fails.
     return _change(job, job.version, is_proven=not error, decided_at_ms=state.at_ms, error=error)
 
 

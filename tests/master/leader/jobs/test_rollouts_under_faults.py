@@ -15,6 +15,7 @@ from trimast.master.leader.jobs.deadlines import (
     progress_deadline_ms,
 )
 from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.jobs.history import find_rollback_target
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, ScaleJob
@@ -347,3 +348,16 @@ def test_an_unresponsive_agent_proves_no_version(
     cluster.connect(A1, an_agent(cpus=4))
     cluster.settle(12_000)
     assert (cluster.job(WEB).version, cluster.job(WEB).is_updating) == (2, False)
+
+
+def stop_a_rollback(cluster: SteppedCluster) -> None:
+    cluster.deploy("v2", count=2, cpus=20, update=PACE)
+    cluster.decide(FinishUpdate(WEB, 2, "it is bad"))
+    cluster.decide(FinishUpdate(WEB, 1, "no agent has room"))
+
+
+def test_the_good_version_stays_a_target_after_a_stopped_rollback() -> None:
+    cluster = start(4)
+    stop_a_rollback(cluster)
+    cluster.deploy("v3", count=2)
+    assert find_rollback_target(cluster.job(WEB)) == 1
