@@ -34,6 +34,7 @@ from trimast.master.registry.jobs.targets import (
     keep_versions_in_use,
     must_move_instances,
     next_version,
+    runs_other_version,
 )
 from trimast.master.registry.jobs.volumes import validate_claims
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
@@ -481,6 +482,8 @@ class ScaleJob(JobCommand):
             return refused(RefusalReason.JOB_EXISTS, f"{self.job} cannot be scaled: {error}")
         if job.info.count == self.count:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} already has this count")
+        if state.has_rules_of_1_1 and not self.reason:
+            job = _without_stopped_rollout(state.jobs, job)
         state.jobs.put(replace(job, info=replace(job.info, count=self.count)), commit.at_ms)
         return APPLIED
 
@@ -501,6 +504,16 @@ class ScaleJob(JobCommand):
 
     def __str__(self) -> str:
         return f"scale job {self.job} to {self.count}"
+
+
+def _without_stopped_rollout(jobs: JobsState, job: JobRecord) -> JobRecord:
+    """Clear the verdict of a stopped rollout, unless a failed version still runs."""
+    if runs_other_version(job, jobs.instances.get(job.info.name, {}).values()):
+        return job
+    if job.rejected is None:
+        return replace(job, update_error="")
+    # The rest of the error explains why the rejected specification is refused.
+    return replace(job, update_error=job.update_error.removesuffix(f": {UPDATE_STOPPED}"))
 
 
 class FinishUpdate(JobCommand):

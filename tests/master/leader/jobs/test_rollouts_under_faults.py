@@ -16,6 +16,7 @@ from trimast.master.leader.jobs.deadlines import (
 )
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.history import find_rollback_target
+from trimast.master.registry.jobs.progress import FinishRestart
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, ScaleJob
@@ -25,6 +26,7 @@ from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.compat.stored_jobs import flatten_record, restore_record
 from trimast.master.views.job_explanations import explanation
 from trimast.master.views.job_rows import job_row
+from trimast.master.views.rollouts import describe_rollout
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 
@@ -361,3 +363,35 @@ def test_the_good_version_stays_a_target_after_a_stopped_rollback() -> None:
     stop_a_rollback(cluster)
     cluster.deploy("v3", count=2)
     assert find_rollback_target(cluster.job(WEB)) == 1
+
+
+def stop_a_restart(cluster: SteppedCluster) -> None:
+    cluster.order(WEB, JobAction.RESTART)
+    cluster.decide(FinishRestart(WEB, cluster.job(WEB).restart_before, "no agent has room"))
+
+
+def rollout_state(cluster: SteppedCluster) -> str:
+    wall_ms = cluster.leader.state.wall_ms(cluster.now_ms)
+    return describe_rollout(cluster.registry, cluster.job(WEB), wall_ms).state
+
+
+@pytest.mark.parametrize("stop_rollout", [stop_a_restart, stop_a_rollback])
+def test_scaling_succeeds_after_a_stopped_rollout(
+    stop_rollout: Callable[[SteppedCluster], None],
+) -> None:
+    cluster = start(4)
+    stop_rollout(cluster)
+    assert rollout_state(cluster) == "failed"
+    cluster.decide(ScaleJob(WEB, 1))
+    cluster.settle(5_000)
+    assert rollout_state(cluster) == "complete"
+
+
+def test_a_stopped_rollback_is_reported_until_the_failed_version_is_replaced() -> None:
+    cluster = in_a_rollback()
+    cluster.decide(FinishUpdate(WEB, 1, "no agent has room"))
+    cluster.decide(ScaleJob(WEB, 4))
+    assert rollout_state(cluster) == "failed"
+    cluster.order(WEB, JobAction.RESTART)
+    cluster.settle(20_000)
+    assert (rollout_state(cluster), cluster.count("v1")) == ("complete", 4)
