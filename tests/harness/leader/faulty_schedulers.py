@@ -1,7 +1,7 @@
 """Deliberate bugs in the scheduler, which the invariants must catch."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 import pytest
 from msgspec.structs import replace
@@ -61,6 +61,25 @@ def ignore_max_unavailable(patch: pytest.MonkeyPatch) -> None:
 
 def ignore_deadlines(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(rolling_updates, "is_overdue", lambda *_: False)
+
+
+def reuse_attempt_numbers(patch: pytest.MonkeyPatch) -> None:
+    def forgetful(*arguments: Any) -> Any:
+        step = lifecycle.next_step(*arguments)
+        if isinstance(step, Instance):
+            return replace(step, attempt=step.attempt - 1)
+        return step
+
+    patch.setattr(reports, "next_step", forgetful)
+
+
+BROKEN_ROLLOUTS: Final = (
+    ("unique task ids", reuse_attempt_numbers),
+    ("unproven versions", restart_in_the_newest_version),
+    ("minimum", ignore_max_unavailable),
+    ("rollouts end", ignore_deadlines),
+)
+"""Each invariant of rollouts, with a bug that violates it."""
 
 
 def is_caught(invariant: str, test: Callable[[int], None]) -> bool:

@@ -306,6 +306,24 @@ class RandomServiceRun(RandomRun):
         move = StopInstances(self._random.choice(SERVICES), (0,), StopReason.MOVED)
         self.cluster.decide(move)
 
+    def _fault(self) -> None:
+        if self._random.random() < 0.25:
+            self._cut_power(self._random.choice(list(self._agents)))
+        else:
+            super()._fault()
+
+    def _cut_power(self, agent_id: AgentId) -> None:
+        """Turn a machine off. When its agent connects again, it has no tasks."""
+        cluster = self.cluster
+        cluster.release_log()
+        if self._is_connected(agent_id):
+            cluster.disconnect(agent_id)
+        cluster.running[agent_id].clear()
+        for predecessor, run in list(cluster.prefetched.items()):
+            if run.task.agent_id == agent_id:
+                del cluster.prefetched[predecessor]
+        self._agents[agent_id] = replace(self._agents[agent_id], boot_id=f"boot-{cluster.now_ms}")
+
     def _end_some(self) -> None:
         """End few tasks, so that some updates succeed."""
         self.cluster.release_log()

@@ -119,9 +119,11 @@ _PACES: Final[tuple[dict[str, Any], ...]] = (
     {"max_parallel": 2, "max_unavailable": 1},
     {"max_parallel": 2, "surge": "never"},
 )
+_FAST_CHECKS: Final = {"delay": "1s", "interval": "1s", "grace": "4s"}
 _UPDATES: Final[tuple[dict[str, Any], ...]] = (
     *({"command": ["b"]}, {"command": ["c"], "ports": 1}, {"cpus": 1}),
-    {"command": [UNHEALTHY], "health": {"command": "false"}},
+    {"command": ["d"], "health": {"command": "true", **_FAST_CHECKS}},
+    {"command": [UNHEALTHY], "health": {"command": "false", **_FAST_CHECKS}},
     *({"cpus": 20}, {"constraints": ["rack=none"]}),
     *({"constraints": ["rack=a"]}, {"max_per_agent": 1}),
 )

@@ -17,6 +17,7 @@ from trimast.agent.server.link_codec import message_to_protos, order_from_proto
 from trimast.model.agent import NO_INCARNATION, AgentInfo, Incarnation
 from trimast.model.agent_link import AgentMessage, Hello, LinkId
 from trimast.model.attributes import Attribute
+from trimast.model.checks import CheckResult
 from trimast.model.resources import Resources
 from trimast.protos.trimast.v1 import agent_link_pb2
 
@@ -197,6 +198,8 @@ class AgentActor:
                 self.killed.add(launch)
                 end = partial(self.processes.end, launch, signal=15)
                 self.launcher.admit(lambda: self.world.after(5, end))
+            case fx.RunProbe():
+                self._probe(effect)
             case fx.UploadResults():
                 self._upload((effect.key, effect.fence))
             case fx.LimitUpload():
@@ -210,6 +213,19 @@ class AgentActor:
                     self._send(message)
             case _:
                 pass  # Notes, and sandboxes that are not here.
+
+    def _probe(self, order: fx.RunProbe) -> None:
+        """Pass every check, except for the command `false`."""
+        command = order.probe.command
+        completed = ev.ProbeCompleted(
+            key=order.key,
+            fence=order.fence,
+            purpose=order.purpose,
+            number=order.number,
+            result=CheckResult(order.probe.kind),
+            is_healthy=command is None or command.value != "false",
+        )
+        self._feed_later(completed)
 
     def _upload(self, launch: Launch) -> None:
         assert launch not in self._uploading, f"{launch} is uploaded twice at once"

@@ -24,6 +24,7 @@ from tests.harness.leader.random_jobs import (
     draw_service_command,
     parse,
 )
+from tests.harness.leader.rollout_coverage import SITUATIONS, RolloutCoverage
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import SETTINGS
@@ -49,6 +50,7 @@ from trimast.model.resource_syntax import resources_from_text
 ACTIONS: Final = tuple(each for each in JobAction if each is not JobAction.FORGET)
 PATIENCE_MS: Final = 1_500
 """The time in which a job must start. The framework answers an offer much sooner."""
+ROLLOUTS_END_MS: Final = 200_000
 FINISH_MS: Final = 600_000
 """The time in which all jobs must finish after the faults, including the longest backoff."""
 
@@ -175,6 +177,12 @@ class RandomJobs(Story):
 class RandomServices(RandomJobs):
     """Updates, restarts and scales two services. Each is cancelled once its rollout has ended."""
 
+    def check_rollouts_end(self) -> None:
+        end_ms = self.world.now_ms + ROLLOUTS_END_MS
+        while rollouts := invariants.list_rollouts(self.masters.registry_log.state):
+            invariants.require(self.world.now_ms < end_ms, "rollouts end", rollouts)
+            self.wait(100)
+
     def _must_cancel(self, job: JobRecord) -> bool:
         rollouts = invariants.list_rollouts(self.masters.registry_log.state)
         return job.info.policy.is_service and job.info.name not in rollouts
@@ -208,7 +216,7 @@ def test_the_invariants_of_scheduling_hold(seed: int) -> None:
 def test_the_invariants_of_rollouts_hold(seed: int) -> None:
     story = RandomServices(seed)
     story.tell()
-    story.until(lambda: not invariants.list_rollouts(story.masters.registry_log.state), FINISH_MS)
+    story.check_rollouts_end()
     story.wait(2_000)  # The last service is cancelled.
     story.check_progress()
 
@@ -254,3 +262,24 @@ def test_a_broken_variant_is_caught(
 ) -> None:
     variant(monkeypatch)
     assert variants.is_caught(invariant, test_the_invariants_of_scheduling_hold)
+
+
+@pytest.mark.long
+def test_rollouts_meet_every_kind_of_update_and_fault() -> None:
+    seen: set[str] = set()
+    for seed in range(30):
+        coverage = RolloutCoverage()
+        RandomServices(seed, monitor=coverage).tell()
+        seen |= coverage.seen
+        if seen == SITUATIONS:
+            break
+    assert seen == SITUATIONS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("invariant", "variant"), variants.BROKEN_ROLLOUTS)
+def test_a_broken_rollout_is_caught(
+    invariant: str, variant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    variant(monkeypatch)
+    assert variants.is_caught(invariant, test_the_invariants_of_rollouts_hold)

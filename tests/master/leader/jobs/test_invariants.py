@@ -12,15 +12,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.faulty_schedulers import (
+    BROKEN_ROLLOUTS,
     forget_avoided_agents,
-    ignore_deadlines,
     ignore_max_per_agent,
-    ignore_max_unavailable,
     is_caught,
     miss_freed_resources,
     never_return_to_an_agent,
     restart_everything,
-    restart_in_the_newest_version,
     stop_without_room,
 )
 from tests.harness.leader.invariants import require
@@ -32,6 +30,7 @@ from tests.harness.leader.random_cluster import (
     place_beside_rivals,
 )
 from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY
+from tests.harness.leader.rollout_coverage import SITUATIONS, RolloutCoverage
 from tests.simulation.seeds import with_long
 from trimast.master.leader.jobs import feasibility, queue_updates, starts
 from trimast.master.leader.state import LeaderState
@@ -131,14 +130,20 @@ def test_the_invariants_of_rollouts_hold(seed: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("invariant", "variant"),
-    [
-        ("unproven versions", restart_in_the_newest_version),
-        ("minimum", ignore_max_unavailable),
-        ("rollouts end", ignore_deadlines),
-    ],
-)
+def test_rollouts_meet_every_kind_of_update_and_fault() -> None:
+    seen: set[str] = set()
+    for run in map(RandomServiceRun, range(30)):
+        coverage = RolloutCoverage()
+        run.cluster.monitor = coverage
+        run.run()
+        seen |= coverage.seen
+        if seen == SITUATIONS:
+            break
+    assert seen == SITUATIONS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("invariant", "variant"), BROKEN_ROLLOUTS)
 def test_a_broken_rollout_is_caught(
     invariant: str, variant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
