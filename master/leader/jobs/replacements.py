@@ -259,7 +259,7 @@ def _plan_with_volumes(
         if assess_limits(trial, wanted).instances < wanted:
             continue
         if Pins(trial.cluster, trial.job, [*pending, *chosen, number]).blocked.get(number):
-            continue  # The volumes of the others have taken the quota.
+            continue  # The volumes of the others have taken the quota or the disk.
         if placed := place_with_volumes(trial, [number], 1, PortPicker()):
             snapshot = trial
             agents.update(placed.keys())

@@ -48,6 +48,8 @@ class Pins:
         self.new: dict[int, VolumeNeeds] = {}
         self.has_new = False
         self.blocked: dict[int, str] = {}
+        self._grown_mib: Counter[AgentId] = Counter()
+        self._added: Counter[AgentId] = Counter()
         quota_mib = _measure_quota_mib(cluster, job)
         for number in numbers:
             needs = find_needs(cluster.registry, job, number)
@@ -58,7 +60,10 @@ class Pins:
                 continue
             quota_mib -= needs.quota_mib
             if needs.existing:
-                self.pinned[number] = needs.existing[0].agent_id
+                home = needs.existing[0].agent_id
+                self.pinned[number] = home
+                self._grown_mib[home] += needs.disk_mib
+                self._added[home] += needs.missing
             else:
                 self.new[number] = needs
         self._pinned_on = Counter(self.pinned.values())
@@ -107,7 +112,12 @@ class Pins:
         for home in needs.homes:
             if not self._can_mount(home):
                 return "that agent must be upgraded"
-            if not count_storable(registry, job, needs, home):
+            # The volumes of the earlier instances grow on the same disk.
+            together = needs._replace(
+                disk_mib=needs.disk_mib + self._grown_mib[home],
+                missing=needs.missing + self._added[home],
+            )
+            if not count_storable(registry, job, together, home):
                 return "that agent has no room for more or larger volumes"
         return None
 

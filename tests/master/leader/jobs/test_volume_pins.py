@@ -20,6 +20,7 @@ from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunk
 from trimast.master.views.job_explanations import explanation
 from trimast.model.access import Grant, Level
 from trimast.model.ids import AgentId, JobName
+from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
 WEB = JobName("web")
@@ -191,3 +192,21 @@ def test_an_instance_restarts_on_time_while_another_waits_for_its_machine() -> N
     cluster.end("web.1.0")
     cluster.wait(2_000)
     assert "web.1.1" in cluster.all_running
+
+
+def test_an_update_stops_only_the_instances_whose_larger_volumes_fit_together() -> None:
+    cluster = Service()
+    cluster.connect(
+        HOME,
+        replace(
+            an_agent(), resources=Resources.of({"cpus": 4_000, "mem": 4_096_000, "disk": 5_000_000})
+        ),
+    )
+    cluster.deploy(count=2, volumes=["db:data:1G"])
+    cluster.settle()
+    cluster.deploy(
+        "v2", count=2, volumes=["db:data:3G"], update={"max_parallel": 2, "max_unavailable": 2}
+    )
+    cluster.settle(5_000)
+    assert cluster.count("v2") == 1
+    assert len(cluster.all_running) == 2
