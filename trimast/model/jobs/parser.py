@@ -41,6 +41,7 @@ from trimast.model.jobs.spec import (
 )
 from trimast.model.jobs.validation import check_job
 from trimast.model.jobs.volume_syntax import parse_volumes
+from trimast.model.jobs.volumes import VolumeClaim
 from trimast.model.ports import as_resources, number_of_ports, variable_of
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
@@ -82,7 +83,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     with field_errors("results"):
         store = _choose_store(spec, default_store)
     items, array_limit = _build_items(spec)
-    policy = _build_policy(spec, template, array_limit)
+    update = _build_update(spec, template, volumes.claims)
+    policy = _build_policy(spec, update, array_limit)
     count = _choose_count(spec, items, policy.scale)
     is_array = bool(items) or count > 1 or policy.scale is not None
     cwd = spec.cwd or ""
@@ -116,7 +118,7 @@ def _build_options(spec: JobSpec) -> ProcessOptions:
     return ProcessOptions(**values, has_stdin=spec.stdin, survives_oom=survives_oom)
 
 
-def _build_policy(spec: JobSpec, template: TaskInfo, array_limit: int | None) -> JobPolicy:
+def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) -> JobPolicy:
     with field_errors("constraints"):
         constraints = tuple(map(constraint_from_text, spec.constraints))
     input_from = dict.fromkeys(map(JobName, spec.input_from))
@@ -146,7 +148,7 @@ def _build_policy(spec: JobSpec, template: TaskInfo, array_limit: int | None) ->
         lost_after_ms=parse_duration_or_never(spec.lost_after),
         progress_deadline_ms=_parse_progress_deadline(spec.update.progress_deadline),
         max_unavailable=spec.update.max_unavailable,
-        update=_build_update(spec, template),
+        update=update,
         scale=scale,
     )
 
@@ -158,11 +160,11 @@ def _build_routes(spec: JobSpec, template: TaskInfo) -> Routes | None:
     return parse_routes(spec.name or "", template.labels)
 
 
-def _build_update(spec: JobSpec, template: TaskInfo) -> UpdatePace:
+def _build_update(spec: JobSpec, template: TaskInfo, claims: tuple[VolumeClaim, ...]) -> UpdatePace:
     update = spec.update
     if spec.gang and update.surge is Surge.ALWAYS:
         raise ValueError("update.surge: a gang is replaced as a whole, so it must be auto or never")
-    has_named_volume = any(claim.path for claim in parse_volumes(spec).claims)
+    has_named_volume = any(claim.path for claim in claims)
     if has_named_volume and update.surge is Surge.ALWAYS:
         raise ValueError("update.surge: a named volume has one writer, so it must be auto or never")
     is_exclusive = spec.gang or has_named_volume or has_writable_volume(template)
