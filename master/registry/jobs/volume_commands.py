@@ -10,6 +10,7 @@ from trimast.master.registry.jobs.reports import StopInstances, is_awaited
 from trimast.master.registry.jobs.volumes import add_volume, find_writer
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import JobVolume
+from trimast.master.registry.restore import ATTEMPT_MS
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 from trimast.model.jobs.volumes import VolumeKey, parse_volume_id
@@ -17,6 +18,8 @@ from trimast.model.refusal import RefusalReason, Refused
 
 ADOPTED_MAX: Final = 2_000
 """An agent with this many volumes can add no more by reporting them."""
+ADOPTION_MS: Final = 24 * 3_600_000
+"""For how long after a restore or a recovery a reported volume gets its original name."""
 
 
 class DeleteVolume(Command):
@@ -70,16 +73,19 @@ class AdoptVolumes(Command):
     agent_id: AgentId
     volume_ids: tuple[str, ...]
 
-    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         agent = state.agents.get(self.agent_id)
         machine = state.pool_machines.get(self.agent_id)
         if agent is None or agent.is_removed or (machine is not None and machine.stage.is_leaving):
             return refused(RefusalReason.AGENT_GONE, f"{self.agent_id} is being removed")
         known = {record.volume for record in state.volumes.get(self.agent_id, ())}
+        # Later, a compromised agent must not attract instances with the names of their volumes.
+        resumed_ms = state.restore.first_attempt * ATTEMPT_MS
+        is_late = not state.restore.is_held and commit.at_ms - resumed_ms > ADOPTION_MS
         for original, held in filter(None, map(parse_volume_id, self.volume_ids)):
             key = original
-            if key in state.job_volumes:
-                # Only the user knows which of the two has the right data, so both stay.
+            if is_late or key in state.job_volumes:
+                # Only the user knows which data is right, so it stays under another name.
                 key = replace(key, name=f"{key.name}-{held.fence}")
             if held not in known and key not in state.job_volumes and len(known) < ADOPTED_MAX:
                 known.add(held)

@@ -10,7 +10,7 @@ from tests.harness.leader.service import Service
 from trimast.master.leader.jobs.replacements import can_move
 from trimast.master.registry.agents import DrainAgent, RemoveAgent
 from trimast.master.registry.jobs.submission import JobAction, ScaleJob
-from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
+from trimast.master.registry.jobs.volume_commands import ADOPTION_MS, AdoptVolumes, DeleteVolume
 from trimast.master.registry.jobs.volumes import can_claim, validate_claims, volumes_to_reconcile
 from trimast.master.registry.ownership import validate_access
 from trimast.master.registry.pools import has_data
@@ -165,6 +165,7 @@ def test_adopted_volumes_replace_none_and_survive_a_snapshot() -> None:
     cluster = deploy(NAMED)
     [key] = cluster.registry.job_volumes
     ids = tuple(found.held_since(999).persistence_id for found in (key, replace(key, number=1)))
+    cluster.registry.restore = replace(cluster.registry.restore, is_held=True)
     for _ in range(2):
         cluster.decide(AdoptVolumes(OTHER, ids))
     decoder = SnapshotDecoder()
@@ -210,3 +211,11 @@ def test_an_update_stops_only_the_instances_whose_larger_volumes_fit_together() 
     cluster.settle(5_000)
     assert cluster.count("v2") == 1
     assert len(cluster.all_running) == 2
+
+
+def test_a_volume_that_is_reported_long_after_a_restore_attracts_no_instance() -> None:
+    cluster = deploy(NAMED)
+    [key] = cluster.registry.job_volumes
+    cluster.now_ms += ADOPTION_MS
+    cluster.decide(AdoptVolumes(OTHER, (replace(key, number=1).held_since(999).persistence_id,)))
+    assert [found.name for found in cluster.registry.job_volumes] == ["db", "db-999"]
