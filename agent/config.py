@@ -319,6 +319,12 @@ class AgentConfig:
     volume_host_roots: tuple[str, ...] = ()
     """Directories of this machine that containers may mount, with everything below them. Every task
     can mount them. Empty: none."""
+    moved_from: str = ""
+    """Confirms that a work directory with volumes was moved to this machine, and is not a copy.
+
+    The agent logs the value when the masters ask for it. It is valid for one move. The value
+    "anywhere" confirms all moves, for platforms that move disks by themselves.
+    """
     user_calls_max: Annotated[int, AtLeast(1)] = 100
     """Maximum number of concurrent HTTP requests per user, except for operators.
 

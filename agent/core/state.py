@@ -57,6 +57,7 @@ class AgentRules(Value):
     keeps_job_volumes: bool = False
     job_volumes: tuple[str, ...] = ()
     """The ids of the named volumes that were on the disk when the agent started."""
+    moved_from: str = ""
 
 
 @dataclass(slots=True)

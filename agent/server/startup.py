@@ -105,6 +105,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
         has_gpus=bool(gpus or detect_gpus()),
         can_bridge=not validate_bridge_support(),
         volume_roots=tuple(map(os.path.normpath, config.volume_host_roots)),
+        moved_from=config.moved_from,
         keeps_job_volumes=True,
         job_volumes=list_job_volumes(config.work_dir / VOLUMES),
     )

@@ -260,6 +260,7 @@ class Hello(Value):
         is_stopping: See `StopAnnounced`.
         keeps_job_volumes: Whether it can give jobs named volumes.
         job_volumes: The persistence ids of those that it has, which a restored registry may lack.
+        moved_from: The incarnation whose disk this is according to an operator, or "".
     """
 
     link_id: LinkId
@@ -277,6 +278,7 @@ class Hello(Value):
     is_stopping: bool = False
     keeps_job_volumes: bool = False
     job_volumes: tuple[str, ...] = ()
+    moved_from: str = ""
 
 
 class StopAnnounced(Value):

@@ -24,6 +24,8 @@ DISPLACED_AGAIN_MS: Final = 10_000
 """Two copies of a running machine look like one agent, except that they keep reconnecting."""
 COPY_RECORDED_MS: Final = 60_000
 """The shortest time between two records of a refused copy, which may try again forever."""
+ANYWHERE: Final = "anywhere"
+"""The `moved_from` of an agent whose platform moves its disk, and never copies it."""
 
 
 class Claim(Enum):
@@ -32,14 +34,17 @@ class Claim(Enum):
     GRANTED = auto()
     POSTPONED = auto()
     """The disk was moved or cloned. Which of the two shows when the original returns or not."""
+    UNCONFIRMED = auto()
+    """A clone would serve old data from its volumes, so an operator must confirm the move."""
     COPY = auto()
 
 
-def judge_claim(record: AgentRecord, hello: Hello, *, is_vacant: bool) -> Claim:
+def judge_claim(record: AgentRecord, hello: Hello, *, is_vacant: bool, has_volumes: bool) -> Claim:
     """Decide whether the sender of a hello may act as the recorded agent.
 
     Args:
         is_vacant: Whether the recorded incarnation has stopped or is overdue.
+        has_volumes: Whether instances of jobs keep their data on the agent.
     """
     recorded = record.incarnation
     claimed = hello.incarnation
@@ -51,6 +56,8 @@ def judge_claim(record: AgentRecord, hello: Hello, *, is_vacant: bool) -> Claim:
     # The recorded incarnation began after this disk was copied, so the two have diverged.
     if claimed.ancestors and recorded.id not in claimed.ancestors:
         return Claim.COPY
+    if has_volumes and hello.moved_from not in (recorded.id, ANYWHERE):
+        return Claim.UNCONFIRMED
     if is_vacant:
         return Claim.GRANTED
     return Claim.POSTPONED
@@ -128,11 +135,20 @@ def _decide(state: LeaderState, agent_id: AgentId, hello: Hello, now_ms: int) ->
     record = state.registry.agents.get(agent_id)
     if record is None:
         return on_agent_connected(state, hello, now_ms)
-    match judge_claim(record, hello, is_vacant=_is_vacant(state, record, now_ms)):
+    is_vacant = _is_vacant(state, record, now_ms)
+    has_volumes = any(state.registry.job_volumes_on(agent_id))
+    match judge_claim(record, hello, is_vacant=is_vacant, has_volumes=has_volumes):
         case Claim.GRANTED:
             return on_agent_connected(state, hello, now_ms)
         case Claim.COPY:
             return _refuse_copy(state, agent_id, record.info, hello, now_ms, is_final=True)
+        case Claim.UNCONFIRMED:
+            reason = (
+                f"{agent_id} has volumes, and last ran at {record.info.http_address}. If this is"
+                " the same disk and not an older copy, restart the agent with the setting"
+                f' moved_from = "{record.incarnation.id}". On a copy, run: trimast agent reset'
+            )
+            return [SendOrder(hello.link_id, AgentRejected(reason))]
         case Claim.POSTPONED:
             reason = (
                 f"{agent_id} last ran on another machine, at {record.info.http_address}; this one"

@@ -344,6 +344,7 @@ class Hello(_message.Message):
     VOLUME_ROOTS_FIELD_NUMBER: _builtins.int
     KEEPS_JOB_VOLUMES_FIELD_NUMBER: _builtins.int
     JOB_VOLUMES_FIELD_NUMBER: _builtins.int
+    MOVED_FROM_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
     LINK_VERSION_FIELD_NUMBER: _builtins.int
     INCARNATION_FIELD_NUMBER: _builtins.int
@@ -363,6 +364,8 @@ class Hello(_message.Message):
     """Whether the agent supports bridge networking for tasks without an image."""
     keeps_job_volumes: _builtins.bool
     """Whether the agent can give jobs named volumes, and the persistence ids of those that it has."""
+    moved_from: _builtins.str
+    """The incarnation whose disk this is according to an operator."""
     stall: _builtins.str
     """As in Stall."""
     link_version: _builtins.int
@@ -404,6 +407,7 @@ class Hello(_message.Message):
         volume_roots: _abc.Iterable[_builtins.str] | None = ...,
         keeps_job_volumes: _builtins.bool = ...,
         job_volumes: _abc.Iterable[_builtins.str] | None = ...,
+        moved_from: _builtins.str = ...,
         stall: _builtins.str = ...,
         link_version: _builtins.int = ...,
         incarnation: Global___Incarnation | None = ...,
@@ -414,7 +418,7 @@ class Hello(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation", "info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

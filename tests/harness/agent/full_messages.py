@@ -25,6 +25,7 @@ FULL_HELLO: Final = Hello(
     can_bridge=True,
     broken_gpus=(BrokenGpu("0", "too hot"),),
     volume_roots=("/srv",),
+    moved_from="first",
     keeps_job_volumes=True,
     job_volumes=("data+0+7+ann",),
     stall="its disk hangs",

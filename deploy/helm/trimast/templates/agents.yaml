@@ -44,6 +44,7 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: TRIMAST_MOVED_FROM, value: anywhere}
             - {name: TRIMAST_HOSTNAME, value: "$(POD_NAME).{{ $name }}.{{ .Release.Namespace }}.svc"}
             - {name: TRIMAST_HTTP_HOST, value: 0.0.0.0}
             - {name: TRIMAST_MASTERS, value: "{{ .Release.Name }}.{{ .Release.Namespace }}.svc:5052"}

@@ -53,7 +53,7 @@ def test_a_claim_is_judged_by_place_and_descent(
     record = AgentRecord(AGENT, AGENT_INFO, AgentState.ACTIVE, 0, 0, incarnation=recorded)
     info = replace(AGENT_INFO, hostname=hostname)
     hello = Hello(LinkId(1), AGENT, info, b"", 0, incarnation=claimed)
-    assert judge_claim(record, hello, is_vacant=is_vacant) is expected
+    assert judge_claim(record, hello, is_vacant=is_vacant, has_volumes=False) is expected
 
 
 def repel(cluster: MachineCluster, incarnation: Incarnation) -> AgentRejected:
@@ -165,3 +165,18 @@ def test_after_an_announced_stop_a_moved_disk_is_admitted_at_once() -> None:
     cluster = with_job()
     cluster.feed(StopAnnounced(cluster.current_link))
     assert orders_in(cluster.reconnect(CLONE), Welcome)
+
+
+@pytest.mark.parametrize("moved_from", ["first", "anywhere"])
+def test_another_machine_gets_the_volumes_of_an_absent_agent_only_after_a_confirmation(
+    moved_from: str,
+) -> None:
+    cluster = MachineCluster()
+    cluster.hello(keeps_job_volumes=True)
+    cluster.submit(volumes=["db:data"])
+    cluster.feed(StopAnnounced(cluster.current_link))
+    cluster.disconnect(AGENT)
+    [rejection] = orders_in(cluster.hello(CLONE, moved_from="earlier"), AgentRejected)
+    assert 'moved_from = "first"' in rejection.reason
+    assert not rejection.is_copy
+    assert orders_in(cluster.hello(CLONE, moved_from=moved_from), Welcome)
