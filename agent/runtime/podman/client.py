@@ -136,11 +136,7 @@ class Podman:
         return _last_line(output)
 
     async def sync_store(self) -> None:
-        """Wait until the files of all images are on disk. Raises PodmanFailed.
-
-        podman syncs its list of layers, but not their files. After a power cut, it would take an
-        image with empty files for complete, and never pull it again.
-        """
+        """Wait until the files of all images are on disk. Raises PodmanFailed."""
         store = await self._call("info", "--format={{.Store.GraphRoot}}")
         timeout_s = self._rules.pull_timeout_ms / 1000
         code, _, errors = await _run(["sync", "-f", store.strip()], "sync", timeout_s)

@@ -6,6 +6,7 @@ with an image of any registry, which another user may have pulled.
 
 import asyncio
 import hashlib
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
@@ -13,6 +14,7 @@ from weakref import WeakValueDictionary
 from trimast.agent.core.limits import ImagePull
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed
 from trimast.agent.runtime.podman.image_collector import ImageCollector
+from trimast.agent.runtime.podman.pull_journal import Pull, PullJournal
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.identity import is_name
 from trimast.model.jobs.image_reference import (
@@ -51,6 +53,8 @@ class Images:
         self._rules = rules
         self._receipts = receipts
         self.collector: Final = ImageCollector(podman, receipts / "images")
+        self._journal = PullJournal(podman, receipts.with_name("unsynced-pulls"))
+        self._repairing = asyncio.Lock()
         self._slots = FairSlots("pulls", PULLS_MAX)
         self._locks = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
 
@@ -65,6 +69,7 @@ class Images:
         """
         async with self.collector.paused():
             image_id = await self._find_or_pull(image, user, always=always)
+            await self._journal.sync(image_id)
             await asyncio.to_thread(self.collector.record_use, image_id)
         return image_id
 
@@ -141,12 +146,40 @@ class Images:
                 raise PodmanFailed(
                     f"image {image} is not on this machine, and the agent has --image-pull never"
                 )
-            return await self._pull_and_adopt(user, reference.full_name())
+            return await self._repair_and_pull(user, reference.full_name())
 
     def _may_use(self, user: str, name: str, image_id: str) -> bool:
         """Return whether the operator has provided an image, or this user has pulled it."""
+        if self._rules.pull is not ImagePull.NEVER and self._journal.may_be_damaged(name, image_id):
+            return False
         is_provided = self._rules.pull is ImagePull.NEVER or is_local(name)
         return is_provided or not user or self._receipt(user, name, image_id).exists()
+
+    async def _repair_and_pull(self, user: str, name: str) -> str:
+        """Pull an image without reusing a layer that a power cut may have damaged."""
+        if self._journal.list_interrupted(name):
+            async with self._repairing:
+                if interrupted := self._journal.list_interrupted(name):
+                    await self._remove_damaged(interrupted)
+                    image_id = await self._pull_and_adopt(user, name)
+                    # Until now, the registry may have been away, and the removal incomplete.
+                    for pull in interrupted:
+                        await self._journal.forget(pull)
+                    return image_id
+        return await self._pull_and_adopt(user, name)
+
+    async def _remove_damaged(self, interrupted: list[Pull]) -> None:
+        damaged: set[str] = set()
+        for pull in interrupted:
+            found = {await self._podman.find_image(pull.name)}
+            # podman deletes layers only with their image, so the pull must be completed first.
+            with suppress(PodmanFailed):
+                found.add(await self._pull(pull.user, pull.name))
+            damaged.update(filter(None, found - pull.earlier_ids))
+        for image_id, image in (await self._podman.list_images()).items():
+            # A container is created only after a sync, so its image is sound.
+            if image_id in damaged and not image.is_used:
+                await self._podman.remove_image(image_id)
 
     async def _pull_and_adopt(self, user: str, name: str) -> str:
         """Pull an image, and leave it to the collector if the machine has certainly lacked it."""
@@ -154,12 +187,16 @@ class Images:
             present = await self._podman.list_images()
         except PodmanFailed:  # An image may have been removed during the listing.
             present = None
-        image_id = await self._pull(user, name)
-        if present is not None:
-            if image_id in present:
-                return image_id
+        try:
+            async with self._journal.record(user, name, frozenset(present or ())) as pull:
+                image_id = await self._pull(user, name)
+        except PodmanFailed:
+            await self._journal.sync()  # Some layers may have arrived.
+            raise
+        if image_id in pull.earlier_ids:
+            await self._journal.forget(pull)
+        elif present is not None:
             await asyncio.to_thread(self.collector.record_pull, image_id, name, is_new=True)
-        await self._podman.sync_store()
         return image_id
 
     async def _pull(self, user: str, name: str) -> str:

@@ -7,6 +7,7 @@ import pytest
 
 from tests.harness.agent.container_node import fake_rules
 from tests.harness.agent.fake_podman import DIGEST, INDEX
+from trimast.agent.runtime.podman import pull_journal
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 
@@ -67,3 +68,27 @@ def test_a_tag_for_several_architectures_is_resolved_to_its_index(
 ) -> None:
     (tmp_path / "home/podman/indexed").touch()
     assert asyncio.run(images.resolve("far")).digest == INDEX
+
+
+@pytest.mark.parametrize(("has_rebooted", "removals"), [(True, 1), (False, 0)])
+def test_a_pull_without_a_sync_is_synced_later_or_repeated_after_a_reboot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_rebooted: bool, removals: int
+) -> None:
+    class Interrupted(Podman):
+        async def sync_store(self) -> None:
+            raise InterruptedError
+
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    with pytest.raises(InterruptedError):
+        asyncio.run(
+            Images(Interrupted(rules), rules, tmp_path / "pulls").provide("far", always=False)
+        )
+    if has_rebooted:
+        monkeypatch.setattr(pull_journal, "boot_id", lambda: "another boot")
+    for _ in range(2):
+        restarted = Images(Podman(rules), rules, tmp_path / "pulls")
+        assert asyncio.run(restarted.provide("far", always=False)) == "far"
+    calls = (tmp_path / "home/podman/calls").read_text()
+    assert calls.count('"rmi"') == removals
+    assert calls.count("GraphRoot") == 1
+    assert (tmp_path / "home/podman/pulled").exists()

@@ -1,0 +1,102 @@
+"""Remembers the pulls whose files may not be on disk yet.
+
+podman syncs its list of layers, but not their files. After a power cut, it would take a layer with
+empty files for complete, and never download it again.
+"""
+
+import asyncio
+import secrets
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from msgspec import DecodeError, json
+
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.runtime.podman.client import Podman
+from trimast.model.value import Value
+from trimast.process.durable_files import replace_file, sync_directory
+
+
+class Pull(Value):
+    """One pull of an image by its full name.
+
+    Attributes:
+        earlier_ids: The images that the machine had before, which it cannot have damaged.
+    """
+
+    file_name: str
+    boot_id: str
+    user: str
+    name: str
+    earlier_ids: frozenset[str]
+
+
+class PullJournal:
+    """A directory with a file for each such pull. Coroutines raise OSError and PodmanFailed."""
+
+    def __init__(self, podman: Podman, directory: Path) -> None:
+        self._podman = podman
+        self._directory = directory
+        self._boot_id = boot_id()
+        self._running: set[Pull] = set()
+        self._unsynced: set[Pull] = set()
+        self._interrupted: set[Pull] = set()
+        for path in directory.glob("*.json"):
+            try:
+                pull = json.decode(path.read_bytes(), type=Pull)
+            except DecodeError:
+                continue  # A damaged entry must not keep the agent from starting.
+            if pull.boot_id == self._boot_id:
+                self._unsynced.add(pull)
+            else:
+                self._interrupted.add(pull)
+
+    def list_interrupted(self, name: str) -> list[Pull]:
+        """Return the pulls from the registry of this full name that a reboot has interrupted."""
+        registry = name.partition("/")[0]
+        return [pull for pull in self._interrupted if pull.name.startswith(f"{registry}/")]
+
+    def may_be_damaged(self, name: str, image_id: str) -> bool:
+        return any(image_id not in pull.earlier_ids for pull in self.list_interrupted(name))
+
+    @asynccontextmanager
+    async def record(
+        self, user: str, name: str, earlier_ids: frozenset[str]
+    ) -> AsyncIterator[Pull]:
+        """Record a pull durably before it begins. The entry stays until `sync` or `forget`."""
+        pull = Pull(f"{secrets.token_hex(8)}.json", self._boot_id, user, name, earlier_ids)
+        self._running.add(pull)
+        try:
+            await asyncio.to_thread(self._write, pull)
+            yield pull
+        finally:
+            self._running.remove(pull)
+            self._unsynced.add(pull)
+
+    async def sync(self, image_id: str = "") -> None:
+        """Wait until all finished pulls are on disk, and this image, whoever has pulled it."""
+        finished = list(self._unsynced)
+        if finished or any(image_id not in pull.earlier_ids for pull in self._running):
+            await self._podman.sync_store()
+        for pull in finished:
+            await self.forget(pull)
+
+    async def forget(self, pull: Pull) -> None:
+        self._unsynced.discard(pull)
+        self._interrupted.discard(pull)
+        await asyncio.to_thread(self._delete, pull)
+
+    def _write(self, pull: Pull) -> None:
+        self._directory.mkdir(0o700, exist_ok=True)
+        sync_directory(self._directory.parent)
+        path = self._directory / pull.file_name
+        replace_file(path, json.encode(pull), draft=path.with_suffix(".new"), sync=True)
+
+    def _delete(self, pull: Pull) -> None:
+        try:
+            (self._directory / pull.file_name).unlink()
+        except FileNotFoundError:
+            return
+        # If the entry returned after a power cut, a sound image would need its registry again.
+        sync_directory(self._directory)
