@@ -7,6 +7,7 @@ modification time is its last use. An image without a file, or with another name
 import asyncio
 import os
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from typing import Final
 import structlog
 
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed, StoredImage
+from trimast.model.jobs.image_reference import parse_image_reference
 
 log = structlog.get_logger()
 
@@ -30,17 +32,18 @@ class ImageCollector:
         self._podman = podman
         self._directory = directory
         self._removing = asyncio.Lock()
-        self._pauses = 0
+        self._pauses: Counter[str] = Counter()
 
     @asynccontextmanager
-    async def paused(self) -> AsyncIterator[None]:
-        """Remove nothing while a task chooses its image."""
+    async def paused(self, name: str) -> AsyncIterator[None]:
+        """Remove no image of this name's repository while a task chooses among them."""
+        pause = Counter([parse_image_reference(name).repository])
         async with self._removing:
-            self._pauses += 1
+            self._pauses += pause
         try:
             yield
         finally:
-            self._pauses -= 1
+            self._pauses -= pause
 
     def record_pull(self, image_id: str, name: str, *, is_new: bool) -> None:
         """Note a pull. `is_new` says that the machine lacked the image. Raises OSError."""
@@ -75,10 +78,14 @@ class ImageCollector:
         for path in paths:
             async with self._removing:
                 is_due = await asyncio.to_thread(_review, path, images.get(path.name), unused_s)
-                if is_due and not self._pauses:
+                if is_due and not await self._is_paused(path):
                     await self._remove(path)
                     # A removal is slow, and the operator may have tagged or run an image meanwhile.
                     images = await self._podman.list_images()
+
+    async def _is_paused(self, path: Path) -> bool:
+        names = (await asyncio.to_thread(path.read_text)).split()
+        return any(parse_image_reference(name).repository in self._pauses for name in names)
 
     async def _remove(self, path: Path) -> None:
         try:

@@ -67,7 +67,7 @@ class Images:
 
         Raises PodmanFailed, OSError, ValueError.
         """
-        async with self.collector.paused():
+        async with self.collector.paused(parse_image_reference(image).full_name()):
             image_id = await self._find_or_pull(image, user, always=always)
             await self._journal.sync(image_id)
             await asyncio.to_thread(self.collector.record_use, image_id)

@@ -92,3 +92,16 @@ def test_a_pull_without_a_sync_is_synced_later_or_repeated_after_a_reboot(
     assert calls.count('"rmi"') == removals
     assert calls.count("GraphRoot") == 1
     assert (tmp_path / "home/podman/pulled").exists()
+
+
+def test_a_slow_pull_keeps_only_the_images_of_its_repository(
+    images: Images, tmp_path: Path
+) -> None:
+    async def is_kept_during_pull(name: str) -> bool:
+        async with images.collector.paused(f"docker.io/library/{name}"):
+            await images.collector.collect(0)
+        return (tmp_path / "home/podman/pulled").exists()
+
+    asyncio.run(images.provide("far", always=False))
+    assert asyncio.run(is_kept_during_pull("far:2"))
+    assert not asyncio.run(is_kept_during_pull("other"))
