@@ -37,8 +37,8 @@ def with_open_pin(state: RegistryState, job: JobRecord, image: str = "") -> JobR
     if not is_tag(image_name_of(job.info.run.template)):
         return job
     if is_digest(image):
-        return _with_pin(job, ImagePin(job.version, image, has_run=True))
-    return _with_pin(job, ImagePin(job.version, local_id=image))
+        return _with_pin(job, ImagePin(job.version, image, has_run=True, is_from_rollback=True))
+    return _with_pin(job, ImagePin(job.version, local_id=image, is_from_rollback=bool(image)))
 
 
 def pin_update(

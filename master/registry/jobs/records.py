@@ -187,12 +187,14 @@ class ImagePin(Value):
         digest: Like `sha256:…`, or "" until an agent has reported one.
         has_run: An attempt has run. Local images and agents of release 1.0 yield no digest.
         local_id: The id of the first local image that has run, or "". Other machines may lack it.
+        is_from_rollback: The image was taken from an earlier version, and not from the tag.
     """
 
     version: int
     digest: str = ""
     has_run: bool = False
     local_id: str = ""
+    is_from_rollback: bool = False
 
 
 class JobRecord(Value):

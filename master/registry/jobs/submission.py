@@ -14,7 +14,7 @@ from trimast.master.registry.jobs.dependencies import (
     validate_inputs,
 )
 from trimast.master.registry.jobs.history import note_submission, note_verdict
-from trimast.master.registry.jobs.images import pin_update, pinned_image_of, with_open_pin
+from trimast.master.registry.jobs.images import find_pin, pin_update, pinned_image_of, with_open_pin
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from trimast.master.registry.jobs.records import (
@@ -460,7 +460,12 @@ def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
     assert job.rejected is not None
     info = _with_version(state, job.info, job.rejected)
     pulls = _has_failed_pull(state, job)
-    return change_job(state, replace(job, rejected=None), info, at_ms, pulls=pulls)
+    pin = find_pin(job, job.newest_version)
+    image = ""
+    if pin is not None and pin.is_from_rollback:
+        image = pinned_image_of(job, pin.version)
+    job = replace(job, rejected=None)
+    return change_job(state, job, info, at_ms, pulls=pulls, pinned_image=image)
 
 
 class ScaleJob(JobCommand):

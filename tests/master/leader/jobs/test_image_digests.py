@@ -185,3 +185,15 @@ def test_the_update_of_an_unpinned_version_gets_a_warning() -> None:
     cluster.deploy("v2", image=IMAGE, count=2)
     assert not warn_about_unpinned_image(before, cluster.job("web"))
     assert warn_about_unpinned_image(replace(before, image_pins=()), cluster.job("web"))
+
+
+def test_a_retried_rollback_keeps_the_earlier_image() -> None:
+    cluster = deploy_and_push()
+    first = cluster.job("web").info
+    cluster.deploy("v2", image=IMAGE, count=2)
+    cluster.settle(3 * HEALTHY_MS)
+    cluster.decide(SubmitJob(first, pinned_image=OLD))
+    cluster.decide(FinishUpdate(first.name, 3, "no agent has room"))
+    cluster.order(first.name, JobAction.RETRY)
+    cluster.settle(3 * HEALTHY_MS)
+    assert cluster.running_digests() == [OLD] * 2
