@@ -31,6 +31,12 @@ volumes = ["data:/data", "app.conf:/etc/app.conf:ro"]
 memory = "128M"
 health = {http = "/release", delay = "0s", interval = "1s"}
 """
+BLOCK_SYNC: Final = """
+printf '#!/bin/sh\\ntouch /run/syncing; sleep 600' > /usr/local/bin/blocked-sync
+chmod +x /usr/local/bin/blocked-sync
+mount --bind /usr/local/bin/blocked-sync /usr/bin/sync
+"""
+"""Keeps a pull from reaching the disk, until the next boot."""
 
 
 class Site:
@@ -47,9 +53,10 @@ class Site:
     def push(self, release: str) -> str:
         return self._registry.push("site", f"RELEASE={release}\n{SERVER}", user="www-data")
 
-    def submit(self, image: str, *, count: int) -> None:
+    def submit(self, image: str, *, count: int, waits: bool = True) -> None:
         self._run(
-            *("submit", "--wait", "--image", image, "--count", str(count)),
+            *("submit", "--image", image, "--count", str(count)),
+            *(["--wait"] if waits else []),
             *("--update-min-healthy-time", "1s", "--file", str(self._settings)),
             str(self._job_file),
         )
@@ -68,11 +75,15 @@ class Site:
         assert outcome.code == 0, outcome.output
 
 
-def check_power_cut_after_pull(cluster: MachineCluster, site: Site, agent: Machine) -> None:
-    site.submit(site.push("a"), count=1)
-    agent.cut_power()
-    agent.boot()
-    cluster.wait_until(lambda: site.read("release") == ["a"], "the site is back")
+def check_power_cuts_around_pull(cluster: MachineCluster, site: Site, agent: Machine) -> None:
+    agent.run(BLOCK_SYNC)
+    site.submit(site.push("a"), count=1, waits=False)
+    cluster.wait_until(lambda: agent.try_run("test -e /run/syncing").code == 0, "it is pulled")
+    for moment in ("before", "after"):
+        agent.cut_power()
+        agent.boot()
+        description = f"the site runs despite a power cut {moment} the sync"
+        cluster.wait_until(lambda: site.read("release") == ["a"], description)
 
 
 def check_image_of_registry(site: Site) -> None:
@@ -109,6 +120,6 @@ def test_a_version_keeps_its_image_and_an_instance_its_data(
     with image_registry(cluster.bed, tmp_path) as registry:
         agent = add_podman_agent(cluster, podman_disk, registry, tier="webapp")
         site = Site(cluster, registry, tmp_path)
-        check_power_cut_after_pull(cluster, site, agent)
+        check_power_cuts_around_pull(cluster, site, agent)
         check_image_of_registry(site)
         check_local_image(site, agent)
