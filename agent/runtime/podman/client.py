@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from trimast.agent.runtime.command_line import PATH
@@ -23,6 +24,8 @@ PING_TIMEOUT_S: Final = 330.0
 """Longer than the stall monitor waits for a busy component."""
 _STORAGE_COMMANDS: Final = ("pull", "rm", "rmi")
 """Commands that lock podman's storage for a time that depends on the image or the task."""
+_NOT_AN_INDEX: Final = "single images as manifest lists"
+"""Part of the error with which podman declines to show the manifest of one architecture."""
 _ANONYMOUS_NAME_CHARS: Final = 64
 _DIGESTS: Final = "{{.Digest}}{{range .RepoDigests}} {{.}}{{end}}"
 _ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
@@ -165,15 +168,22 @@ class Podman:
         return list(dict.fromkeys(word.rpartition("@")[2] for word in output.split()))
 
     async def is_index(self, name: str, credentials: Path | None) -> bool:
-        """Return whether the registry confirms that a name stands for a list of architectures."""
-        attempts = [[name]]
-        if credentials is not None:  # Older releases of podman lack this option.
-            attempts.insert(0, [f"--authfile={credentials}", name])
-        for arguments in attempts:
-            with contextlib.suppress(PodmanFailed, ValueError):
-                manifest = json.loads(await self._call("manifest", "inspect", *arguments))
-                return isinstance(manifest, dict) and bool(manifest.get("manifests"))
-        return False
+        """Return whether a name stands for a list of architectures.
+
+        Raises PodmanFailed, OSError.
+        """
+        with _credential_variables(credentials) as variables:
+            code, output, errors = await self._run("manifest", "inspect", name, variables=variables)
+        if code != 0:
+            if _NOT_AN_INDEX in errors:
+                return False
+            raise PodmanFailed(f"podman manifest inspect {name}: {_last_line(errors)}")
+        try:
+            return bool(json.loads(output).get("manifests"))
+        except (ValueError, AttributeError) as error:
+            raise PodmanFailed(
+                f"podman manifest inspect returned {output[:80]!r}: {error}"
+            ) from None
 
     async def list_images(self) -> dict[str, StoredImage]:
         """Return all images of the machine by id. Raises PodmanFailed."""
@@ -248,20 +258,28 @@ class Podman:
             )
         return output
 
-    async def _run(self, *args: str, timeout_s: float = COMMAND_TIMEOUT_S) -> tuple[int, str, str]:
+    async def _run(
+        self,
+        *args: str,
+        timeout_s: float = COMMAND_TIMEOUT_S,
+        variables: dict[str, str] | None = None,
+    ) -> tuple[int, str, str]:
         command = [self.program(), *self._rules.args, *args]
         self._running_commands[args[0]] += 1
         try:
-            return await _run(command, f"podman {_command_name(args)}", timeout_s)
+            return await _run(command, f"podman {_command_name(args)}", timeout_s, variables)
         finally:
             self._running_commands[args[0]] -= 1
 
 
-async def _run(command: list[str], name: str, timeout_s: float) -> tuple[int, str, str]:
+async def _run(
+    command: list[str], name: str, timeout_s: float, variables: dict[str, str] | None = None
+) -> tuple[int, str, str]:
     """Run a command, and return its exit code, stdout and stderr. Raises PodmanFailed.
 
     Args:
         name: The name of the command in error messages.
+        variables: Additions to its environment.
     """
     try:
         process = await asyncio.create_subprocess_exec(
@@ -269,7 +287,7 @@ async def _run(command: list[str], name: str, timeout_s: float) -> tuple[int, st
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
-            env=environment(),
+            env=environment() | (variables or {}),
             start_new_session=True,
         )
     except OSError as error:
@@ -299,6 +317,21 @@ def environment() -> dict[str, str]:
     # Podman would write its warning into the stderr of each task.
     quiet = {"PODMAN_IGNORE_CGROUPSV1_WARNING": "1"}
     return {"PATH": path, "HOME": os.environ.get("HOME") or "/root", **quiet, **inherited}
+
+
+@contextlib.contextmanager
+def _credential_variables(credentials: Path | None) -> Iterator[dict[str, str]]:
+    """Yield the variables that give `podman manifest inspect` the credentials of a pull.
+
+    In podman 4.3, it knows neither --authfile nor REGISTRY_AUTH_FILE, but reads Docker's settings.
+    """
+    auth_file = credentials or os.environ.get("REGISTRY_AUTH_FILE")
+    if not auth_file:
+        yield {}
+        return
+    with TemporaryDirectory(prefix="trimast-auth-") as directory:
+        Path(directory, "config.json").symlink_to(Path(auth_file).absolute())
+        yield {"REGISTRY_AUTH_FILE": str(auth_file), "DOCKER_CONFIG": directory}
 
 
 def _parse_image(image: Any) -> StoredImage:

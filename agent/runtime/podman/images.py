@@ -114,7 +114,8 @@ class Images:
         """
         failure = PodmanFailed(f"podman lists no digest for the image {name}")
         pullable: list[str] = []
-        for digest in await self._podman.list_digests(image_id):
+        digests = await self._podman.list_digests(image_id)
+        for digest in digests:
             try:
                 if await self._pull(user, with_digest(name, digest)) == image_id:
                     pullable.append(digest)
@@ -122,12 +123,14 @@ class Images:
                 failure = error
         if not pullable:
             raise failure
-        if len(pullable) > 1:
+        if len(digests) > 1:
             # Only the digest of an index also suits the agents of other architectures.
             credentials = self._find_credentials(user)
             for digest in pullable:
                 if await self._podman.is_index(with_digest(name, digest), credentials):
                     return digest
+            if pullable != digests and await self._podman.is_index(name, credentials):
+                raise failure  # The pull of the index has failed.
         return pullable[0]
 
     async def _find_or_pull(self, image: str, user: str, *, always: bool) -> str:

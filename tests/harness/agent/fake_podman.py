@@ -53,7 +53,7 @@ def main(words: list[str]) -> int:
             if (HOME / "indexed").exists():
                 say(f" docker.io/library/{names[0]}@{INDEX}")
         case "manifest":
-            say(json.dumps({"manifests": [{}] if words[-1].endswith(INDEX) else None}))
+            return inspect_manifest(words[-1])
         case "image_exists" | "image_inspect":
             is_pulled = id_of(names[0]) == "far" and (HOME / "pulled").exists()
             is_present = is_pulled or id_of(names[0]) in {"good", "bad", "deaf"}
@@ -68,6 +68,8 @@ def main(words: list[str]) -> int:
             (HOME / "pulled").unlink()
         case "pull" if (HOME / "offline").exists():
             return fail("the registry is unreachable")
+        case "pull" if names[0].endswith(INDEX) and (HOME / "throttled_pull").exists():
+            return fail("too many requests")
         case "pull":
             if id_of(names[0]) not in {"good", "far"}:
                 return fail("no such image anywhere")
@@ -207,6 +209,19 @@ def remove(name: str) -> None:
 def delete(name: str) -> None:
     signal_all(name, signal.SIGKILL)
     (RUNTIME / name).unlink(missing_ok=True)
+
+
+def inspect_manifest(name: str) -> int:
+    """Respond like podman 4.3, which takes credentials only from Docker's settings."""
+    credentials = Path(os.environ.get("DOCKER_CONFIG", HOME), "config.json")
+    if (HOME / "private").exists() and not credentials.exists():
+        return fail("authentication required")
+    if name.endswith(DIGEST) or not (HOME / "indexed").exists():
+        return fail("Treating single images as manifest lists is not implemented")
+    if (HOME / "throttled_manifest").exists():
+        return fail("too many requests")
+    say(json.dumps({"manifests": [{}]}))
+    return 0
 
 
 def inspect(name: str) -> int:

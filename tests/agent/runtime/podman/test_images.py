@@ -105,3 +105,23 @@ def test_a_slow_pull_keeps_only_the_images_of_its_repository(
     asyncio.run(images.provide("far", always=False))
     assert asyncio.run(is_kept_during_pull("far:2"))
     assert not asyncio.run(is_kept_during_pull("other"))
+
+
+@pytest.mark.parametrize("command", ["manifest", "pull"])
+def test_an_error_of_the_registry_does_not_pin_one_architecture(
+    images: Images, tmp_path: Path, command: str
+) -> None:
+    (tmp_path / "home/podman/indexed").touch()
+    (tmp_path / f"home/podman/throttled_{command}").touch()
+    with pytest.raises(PodmanFailed, match="too many requests"):
+        asyncio.run(images.resolve("far"))
+
+
+def test_a_private_index_is_inspected_with_the_credentials_of_the_pull(
+    images: Images, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "home/podman/indexed").touch()
+    (tmp_path / "home/podman/private").touch()
+    (tmp_path / "auth.json").write_text("{}")
+    monkeypatch.setenv("REGISTRY_AUTH_FILE", str(tmp_path / "auth.json"))
+    assert asyncio.run(images.resolve("far")).digest == INDEX
