@@ -36,7 +36,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedC
 
 
 def add_agent(cluster: JoinedCluster, cpus: int) -> Path:
-    cluster.agent_settings["resources"] = f"cpus:{cpus};mem:4096"
+    cluster.agent_settings["resources"] = f"cpus:{cpus};mem:4096;disk:1000"
     cluster.set_up("join", cluster.token("agent"))
     return cluster.machines[-1]
 
@@ -116,10 +116,13 @@ def test_a_named_volume_survives_faults_and_stays_with_its_user(cluster: JoinedC
     deploy_writer(cluster, "bad", code=1)
     assert eventually(lambda: read_rows() == ["one", "two", "two"])
 
+    add_agent(cluster, cpus=3)
     cluster.kill(cluster.leader())
     cluster.kill(home, "agent")
     kill_tasks_under(home / "agent")
-    cluster.run("volume", "delete", "db_data", "--instance", "0", user="alice", code=1)
+    assert eventually(lambda: "unreachable" in cluster.run("agents"), within_s=60)
+    assert "which has its data" in cluster.run("explain", "db", user="bob")
+    cluster.run("volume", "delete", "db_data", "--user", "bob", "--yes", user="alice", code=1)
     cluster.run("start", "agent", "--dir", str(home))
     assert eventually(lambda: read_rows() == ["one", "two", "two", "two"], within_s=40)
 
