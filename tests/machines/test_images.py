@@ -53,6 +53,10 @@ class Site:
     def push(self, release: str) -> str:
         return self._registry.push("site", f"RELEASE={release}\n{SERVER}", user="www-data")
 
+    def push_index(self, release: str) -> str:
+        scripts = {"arm64": "exit 1", "amd64": f"RELEASE={release}\n{SERVER}"}
+        return self._registry.push_index("site", scripts, user="www-data")
+
     def submit(self, image: str, *, count: int, waits: bool = True) -> None:
         self._run(
             *("submit", "--image", image, "--count", str(count)),
@@ -123,3 +127,26 @@ def test_a_version_keeps_its_image_and_an_instance_its_data(
         check_power_cuts_around_pull(cluster, site, agent)
         check_image_of_registry(site)
         check_local_image(site, agent)
+
+
+def test_a_tag_for_several_architectures_is_pinned_by_its_index(
+    cluster: MachineCluster, podman_disk: Path, tmp_path: Path
+) -> None:
+    cluster.start()
+    with image_registry(cluster.bed, tmp_path) as registry:
+        agent = add_podman_agent(cluster, podman_disk, registry, tier="webapp")
+        site = Site(cluster, registry, tmp_path)
+        image = f"{registry.address}/site"
+        index_digest = site.push_index("a")
+        site.submit(image, count=1)
+        [version] = cluster.get("/v1/jobs/site/versions")["versions"]
+        pinned_image = version["fields"]["image"]
+        assert pinned_image.endswith(f"@{index_digest}")
+
+        site.push_index("b")
+        site.submit(image, count=2)
+        assert site.read("release") == ["a", "a"]
+
+        pull = f"podman pull --quiet --arch arm64 {pinned_image}"
+        architecture = agent.run(f"podman image inspect --format={{{{.Architecture}}}} $({pull})")
+        assert architecture.strip() == "arm64"

@@ -17,6 +17,7 @@ from tests.harness.machines.machine import Machine
 
 PODMAN_PACKAGES: Final = ("podman", "crun", "netavark", "iptables", "docker-registry")
 IMAGE_PACKAGES: Final = "postgresql-15,busybox"
+WORDPRESS_PACKAGES: Final = "wordpress,apache2,libapache2-mod-php,php-mysql,mariadb-server"
 _OCI: Final = "application/vnd.oci.image"
 # systemd-nspawn covers parts of /proc and /sys. A user namespace may mount these file systems only
 # if they are fully visible somewhere, and podman's bridge needs the settings of the network.
@@ -42,44 +43,66 @@ def build_caches(package: Path) -> None:
     """Download what the tests need, before they lose the network of the host."""
     cache.disk(package, *PODMAN_PACKAGES)
     cache.image_layer(IMAGE_PACKAGES)
+    cache.image_layer(WORDPRESS_PACKAGES)
 
 
 class ImageRegistry:
     """A client of Debian's docker-registry. All images share one layer, so a push is cheap."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, packages: str) -> None:
         self.address = address
         assert eventually(lambda: self._request("GET", "/v2/") == "", 30, retry_on=(OSError,))
-        layer = cache.image_layer(IMAGE_PACKAGES).read_bytes()
+        layer = cache.image_layer(packages).read_bytes()
         self._layer = self._upload("base", "layer.v1.tar", layer)
 
-    def push(self, name: str, script: str, *, user: str) -> str:
-        """Move the tag `latest` to an image that runs a bash script, and return its full name."""
+    def push(self, name: str, script: str, *, user: str, tag: str = "latest") -> str:
+        """Move a tag to an image that runs a bash script, and return its full name."""
+        manifest = self._build_manifest(name, script, user=user, architecture="amd64")
+        self._put_manifest(name, "manifest.v1+json", manifest, tag)
+        return f"{self.address}/{name}:{tag}"
+
+    def push_index(self, name: str, scripts: dict[str, str], *, user: str) -> str:
+        """Move `latest` to an index with a script for each architecture, and return its digest."""
+        entries = []
+        for architecture, script in scripts.items():
+            manifest = self._build_manifest(name, script, user=user, architecture=architecture)
+            entry = self._put_manifest(name, "manifest.v1+json", manifest, architecture)
+            entry["platform"] = {"architecture": architecture, "os": "linux"}
+            entries.append(entry)
+        index = self._put_manifest(name, "index.v1+json", {"manifests": entries}, "latest")
+        return str(index["digest"])
+
+    def _build_manifest(
+        self, name: str, script: str, *, user: str, architecture: str
+    ) -> dict[str, object]:
         digest = self._layer["digest"]
         self._request("POST", f"/v2/{name}/blobs/uploads/?mount={digest}&from=base")
         path = "PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/bin"
         config = {
-            "architecture": "amd64",
+            "architecture": architecture,
             "os": "linux",
             "created": "2026-01-01T00:00:00Z",
             "config": {"User": user, "Env": [path], "Cmd": ["bash", "-ec", script]},
             "rootfs": {"type": "layers", "diff_ids": [digest]},
         }
-        kind = f"{_OCI}.manifest.v1+json"
-        manifest = {
-            "schemaVersion": 2,
-            "mediaType": kind,
+        return {
             "config": self._upload(name, "config.v1+json", json.dumps(config).encode()),
             "layers": [self._layer],
         }
-        self._request("PUT", f"/v2/{name}/manifests/latest", json.dumps(manifest).encode(), kind)
-        return f"{self.address}/{name}:latest"
+
+    def _put_manifest(
+        self, name: str, kind: str, fields: dict[str, object], tag: str
+    ) -> dict[str, object]:
+        media_type = f"{_OCI}.{kind}"
+        body = json.dumps({"schemaVersion": 2, "mediaType": media_type, **fields}).encode()
+        self._request("PUT", f"/v2/{name}/manifests/{tag}", body, media_type)
+        return _describe(kind, body)
 
     def _upload(self, name: str, kind: str, blob: bytes) -> dict[str, object]:
-        digest = f"sha256:{hashlib.sha256(blob).hexdigest()}"
+        descriptor = _describe(kind, blob)
         location = self._request("POST", f"/v2/{name}/blobs/uploads/")
-        self._request("PUT", f"{location}&digest={digest}", blob)
-        return {"mediaType": f"{_OCI}.{kind}", "digest": digest, "size": len(blob)}
+        self._request("PUT", f"{location}&digest={descriptor['digest']}", blob)
+        return descriptor
 
     def _request(
         self, method: str, url: str, body: bytes = b"", kind: str = "application/octet-stream"
@@ -92,8 +115,15 @@ class ImageRegistry:
             return response.getheader("Location", "")
 
 
+def _describe(kind: str, blob: bytes) -> dict[str, object]:
+    digest = f"sha256:{hashlib.sha256(blob).hexdigest()}"
+    return {"mediaType": f"{_OCI}.{kind}", "digest": digest, "size": len(blob)}
+
+
 @contextmanager
-def image_registry(bed: Bed, directory: Path) -> Iterator[ImageRegistry]:
+def image_registry(
+    bed: Bed, directory: Path, packages: str = IMAGE_PACKAGES
+) -> Iterator[ImageRegistry]:
     address = f"{bed.networks[0].address(1)}:5000"
     settings = {
         "version": "0.1",
@@ -106,7 +136,7 @@ def image_registry(bed: Bed, directory: Path) -> Iterator[ImageRegistry]:
     program = cache.debian(*PODMAN_PACKAGES) / "usr/bin/docker-registry"
     with subprocess.Popen([program, "serve", settings_file]) as process:
         try:
-            yield ImageRegistry(address)
+            yield ImageRegistry(address, packages)
         finally:
             process.kill()
 
@@ -144,13 +174,15 @@ def add_podman_agent(
     machine.runs_containers = True
     machine.variables.update(
         TRIMAST_IMAGE_UIDS="1000000000-1999999999",
-        TRIMAST_RESOURCES="cpus:8;mem:2048;disk:4000;ports:[5432-5432,31000-32000]",
+        TRIMAST_RESOURCES="cpus:8;mem:2048;disk:4000;ports:[80-80,3306-3306,5432-5432,31000-32000]",
         TRIMAST_ATTRIBUTES=f"tier:{tier}",
         TRIMAST_ISOLATION="process",  # The host may give the machine no cgroup controllers.
     )
     machine.boot()
     insecure = f'[[registry]]\nlocation = "{registry.address}"\ninsecure = true'
     _append(machine, "/etc/containers/registries.conf.d/test.conf", insecure)
+    docker_hub = f'{insecure}\nprefix = "docker.io"'
+    _append(machine, "/etc/containers/registries.conf.d/test.conf", docker_hub)
     _append(machine, "/etc/systemd/system/test-nesting.service", _NESTING_UNIT)
     servers = " ".join(f"--dns={master.address}" for master in cluster.masters)
     options = f"{servers} --dns-search=trimast --dns-option=timeout:1 --cgroups=disabled"
