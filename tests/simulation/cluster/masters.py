@@ -110,6 +110,10 @@ class Masters:
     def feed(self, leader: ActiveLeader, event: LeaderEvent) -> None:
         if leader.is_over:
             return
+        if leader.epoch != self.registry_log.state.epoch:
+            # A real leader steps down before it applies a successor's entries. This one shares the
+            # registry, so it would subtract tasks from its ledger that it has never added.
+            leader.leader.state.agents.to_exclude.clear()
         try:
             with self.bugs.perhaps():
                 effects = leader.leader.handle(event, self.world.now_ms)
