@@ -429,6 +429,8 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
     possible = [job for job in due if can_start(state, job.info, [], offers=False)]
     reserving = set(state.jobs.reservations.by_job)
     for name in sorted(reserving):
+        if state.jobs.reservations.by_job[name].awaits_agents:
+            continue  # A new leader keeps it on purpose, until the agents have had time to return.
         job = registry.jobs.records[name]
         if not (job.info.policy.is_service or job in possible or name in state.jobs.queue):
             yield Stall("work conservation", name, "cannot use its reservation")
