@@ -126,6 +126,9 @@ def test_a_version_keeps_its_image_and_an_instance_its_data(
         site = Site(cluster, registry, tmp_path)
         check_power_cuts_around_pull(cluster, site, agent)
         check_image_of_registry(site)
+        # The bridge has kept the address of a container that has been replaced since.
+        address = agent.run("ip -brief link show podman0").split()[2]
+        assert address not in agent.run("ip -brief link show master podman0")
         check_local_image(site, agent)
 
 

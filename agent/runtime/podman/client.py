@@ -60,6 +60,7 @@ class ContainerState:
         is_oom: The kernel has killed one of its processes for exceeding the memory limit.
         address: The container's own IP address; "" if it has none.
         writable: The directories with its changes to the image, and its anonymous volumes.
+        gateway: The IP address of its gateway; "" if it has none.
     """
 
     has_run: bool
@@ -67,6 +68,7 @@ class ContainerState:
     is_oom: bool
     address: str = ""
     writable: tuple[Path, ...] = ()
+    gateway: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -354,7 +356,14 @@ def _parse_state(container: Any) -> ContainerState:
     has_run = not str(state["StartedAt"]).startswith("0001-")
     is_oom = bool(state.get("OOMKilled", False))
     exit_code = int(state["ExitCode"]) if has_exited else None
-    return ContainerState(has_run, exit_code, is_oom, address, tuple(_parse_writable(container)))
+    return ContainerState(
+        has_run=has_run,
+        exit_code=exit_code,
+        is_oom=is_oom,
+        address=address,
+        writable=tuple(_parse_writable(container)),
+        gateway=container["NetworkSettings"].get("Gateway") or "",
+    )
 
 
 def _command_name(args: tuple[str, ...]) -> str:

@@ -24,6 +24,7 @@ from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
 from trimast.agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
+from trimast.agent.runtime.podman.gateways import Gateways
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
 from trimast.agent.runtime.podman.records import (
@@ -90,6 +91,7 @@ class Containers:
         retry_first_s: float = 0.25,
     ) -> None:
         self._podman = podman
+        self._gateways = Gateways()
         self._images = images
         self._records = ContainerRecords(directory / RECORDS)
         self._owner = owner_of(directory)
@@ -308,7 +310,7 @@ class Containers:
                     unpin_volumes(container.record.name)
                     container.is_reported = True
                     container.unreported = None
-                    address = await self._address_of(container.record)
+                    address = await self._complete_network(container.record)
                     self._on_event(replace(event, address=address))
             elif isinstance(event, ProcessPaused):
                 container.is_paused = event.paused
@@ -343,12 +345,18 @@ class Containers:
         ):
             self._on_event(task_event)
 
-    async def _address_of(self, record: ContainerRecord) -> str:
+    async def _complete_network(self, record: ContainerRecord) -> str:
+        """Pin the gateway of a started container, and return its own IP address, or ""."""
         if not record.has_address:
             return ""
         state = await self._inspect(record.name)
         if state is None:
             return ""
+        if state.gateway:
+            try:
+                await asyncio.to_thread(self._gateways.pin, state.gateway)
+            except OSError as error:
+                log.warning("gateway_not_pinned", gateway=state.gateway, reason=str(error))
         return state.address
 
     async def _inspect(self, name: str) -> ContainerState | None:
