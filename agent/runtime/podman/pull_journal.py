@@ -75,7 +75,7 @@ class PullJournal:
             self._unsynced.add(pull)
 
     async def sync(self, image_id: str = "") -> None:
-        """Wait until all finished pulls are on disk, and this image, whoever has pulled it."""
+        """Sync the store if a finished pull is unsynced, or a running one may own this image."""
         finished = list(self._unsynced)
         if finished or any(image_id not in pull.earlier_ids for pull in self._running):
             await self._podman.sync_store()
