@@ -61,6 +61,7 @@ class ContainerState:
         address: The container's own IP address; "" if it has none.
         writable: The directories with its changes to the image, and its anonymous volumes.
         gateway: The IP address of its gateway; "" if it has none.
+        image_name, image_id: Its image. The name is a full name.
     """
 
     has_run: bool
@@ -69,6 +70,8 @@ class ContainerState:
     address: str = ""
     writable: tuple[Path, ...] = ()
     gateway: str = ""
+    image_name: str = ""
+    image_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +150,13 @@ class Podman:
         code, _, errors = await _run(["sync", "-f", store.strip()], "sync", timeout_s)
         if code != 0:
             raise PodmanFailed(f"the image cannot be written to disk: {_last_line(errors)}")
+
+    async def is_intact(self, image_id: str) -> bool:
+        """Return whether the files of an image match their checksums. Raises PodmanFailed."""
+        timeout_s = self._rules.pull_timeout_ms / 1000
+        output = f"--output={os.devnull}"
+        code, _, _ = await self._run("save", "--quiet", output, image_id, timeout_s=timeout_s)
+        return code == 0
 
     async def find_image(self, name: str) -> str | None:
         """Return the id of the local image with exactly this full name. Raises PodmanFailed."""
@@ -363,6 +373,8 @@ def _parse_state(container: Any) -> ContainerState:
         address=address,
         writable=tuple(_parse_writable(container)),
         gateway=container["NetworkSettings"].get("Gateway") or "",
+        image_name=container.get("ImageName", ""),
+        image_id=container.get("Image", ""),
     )
 
 

@@ -68,8 +68,11 @@ class Images:
         Raises PodmanFailed, OSError, ValueError.
         """
         async with self.collector.paused(parse_image_reference(image).full_name()):
+            failed_syncs = self._journal.failed_syncs
             image_id = await self._find_or_pull(image, user, always=always)
             await self._journal.sync(image_id)
+            if self._journal.failed_syncs != failed_syncs:  # Another task has got the error.
+                raise PodmanFailed(f"the image {image} cannot be written to disk")
             await asyncio.to_thread(self.collector.record_use, image_id)
         return image_id
 
@@ -97,14 +100,33 @@ class Images:
         except PodmanFailed:
             # The operator may have loaded it. What we have pulled earlier may be out of date.
             loaded_id = await self._podman.find_image(name)
-            if not may_reuse or loaded_id is None or not self._is_loaded_for(user, name, loaded_id):
+            if not may_reuse or loaded_id is None:
+                raise
+            if not await self._is_loaded_for(user, name, loaded_id):
                 raise
             return ProvidedImage.local(loaded_id)
         return ProvidedImage(image_id, await self._find_digest(name, user, image_id))
 
-    def _is_loaded_for(self, user: str, name: str, image_id: str) -> bool:
-        was_pulled = self._receipt(user, name, image_id).exists()
-        return not was_pulled and self._may_use(user, name, image_id)
+    async def identify(self, name: str, user: str, image_id: str) -> str:
+        """Return how other attempts can run the image of a container whose version has no pin.
+
+        The result is `REPOSITORY@DIGEST` if the registry still has the image, and otherwise
+        `REPOSITORY@ID`. Raises OSError, ValueError.
+        """
+        name = parse_image_reference(name).full_name()
+        # Release 1.0 has written no receipts, and this user already runs the image.
+        await asyncio.to_thread(self._write_receipt, user, name, image_id)
+        if self._rules.pull is not ImagePull.NEVER and not is_local(name):
+            with suppress(PodmanFailed):
+                return with_digest(name, await self._find_digest(name, user, image_id))
+        return with_digest(name, image_id)
+
+    async def _is_loaded_for(self, user: str, name: str, image_id: str) -> bool:
+        if self._receipt(user, name, image_id).exists():
+            return False
+        if self._journal.may_be_damaged(name, image_id):
+            await self._journal.verify(image_id)
+        return self._may_use(user, name, image_id)
 
     async def _find_digest(self, name: str, user: str, image_id: str) -> str:
         """Return a digest by which other agents can pull an image.
@@ -174,11 +196,17 @@ class Images:
     async def _remove_damaged(self, interrupted: list[Pull]) -> None:
         damaged: set[str] = set()
         for pull in interrupted:
-            found = {await self._podman.find_image(pull.name)}
+            found_id = await self._podman.find_image(pull.name)
+            suspects: set[str] = set()
             # podman deletes layers only with their image, so the pull must be completed first.
             with suppress(PodmanFailed):
-                found.add(await self._pull(pull.user, pull.name))
-            damaged.update(filter(None, found - pull.earlier_ids))
+                suspects.add(await self._pull(pull.user, pull.name))
+            if found_id is not None and found_id not in suspects | pull.earlier_ids:
+                # Unless we have pulled it, the operator may have loaded it since, as the only copy.
+                was_pulled = self._receipt(pull.user, pull.name, found_id).exists()
+                if was_pulled or not await self._journal.verify(found_id):
+                    suspects.add(found_id)
+            damaged |= suspects - pull.earlier_ids
         for image_id, image in (await self._podman.list_images()).items():
             # A container is created only after a sync, so its image is sound.
             if image_id in damaged and not image.is_used:

@@ -62,7 +62,9 @@ def main(words: list[str]) -> int:
             say(f"{id_of(names[0])} docker.io/library/{id_of(names[0])}:latest")
         case "images":
             say(json.dumps(list_images()))
-        case "untag":
+        case "save" if (HOME / "damaged").exists():
+            return fail("file integrity checksum failed")
+        case "untag" | "save":
             pass
         case "rmi":
             (HOME / "pulled").unlink()

@@ -125,3 +125,53 @@ def test_a_private_index_is_inspected_with_the_credentials_of_the_pull(
     (tmp_path / "auth.json").write_text("{}")
     monkeypatch.setenv("REGISTRY_AUTH_FILE", str(tmp_path / "auth.json"))
     assert asyncio.run(images.resolve("far")).digest == INDEX
+
+
+class FailingDisk(Podman):
+    async def sync_store(self) -> None:
+        raise PodmanFailed("the image cannot be written to disk")
+
+
+def test_an_image_whose_sync_has_failed_is_downloaded_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    failing = Images(FailingDisk(rules), rules, tmp_path / "pulls")
+    with pytest.raises(PodmanFailed, match="cannot be written"):
+        asyncio.run(failing.provide("far", always=False))
+    restarted = Images(Podman(rules), rules, tmp_path / "pulls")
+    assert asyncio.run(restarted.provide("far", always=False)) == "far"
+    assert (tmp_path / "home/podman/calls").read_text().count('"rmi"') == 1
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_an_image_that_is_loaded_after_an_interrupted_pull_stays_if_it_is_intact(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_damaged: bool
+) -> None:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    store = tmp_path / "home/podman"
+    store.mkdir(exist_ok=True)
+    (store / "offline").touch()
+    failing = Images(FailingDisk(rules), rules, tmp_path / "pulls")
+    with pytest.raises(PodmanFailed, match="cannot be written"):
+        asyncio.run(failing.provide("far", always=False))
+    (store / "pulled").touch()
+    restarted = Images(Podman(rules), rules, tmp_path / "pulls")
+    if is_damaged:
+        (store / "damaged").touch()
+        with pytest.raises(PodmanFailed, match="unreachable"):
+            asyncio.run(restarted.resolve("far"))
+    else:
+        assert asyncio.run(restarted.resolve("far")) == ProvidedImage.local("far")
+    assert (store / "pulled").exists() is not is_damaged
+
+
+def test_an_interrupted_pull_of_a_local_name_damages_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    failing = Images(FailingDisk(rules), rules, tmp_path / "pulls")
+    with pytest.raises(PodmanFailed, match="cannot be written"):
+        asyncio.run(failing.provide("localhost/absent", always=False))
+    journal = pull_journal.PullJournal(Podman(rules), tmp_path / "unsynced-pulls")
+    assert not journal.may_be_damaged("localhost/built-later:latest", "new")
