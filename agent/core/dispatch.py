@@ -83,7 +83,13 @@ from trimast.agent.core.tasks.kill import (
     on_pause_tasks,
     on_process_paused,
 )
-from trimast.agent.core.tasks.launch import on_process_started, on_run_tasks, on_start_failed, start
+from trimast.agent.core.tasks.launch import (
+    on_image_identified,
+    on_process_started,
+    on_run_tasks,
+    on_start_failed,
+    start,
+)
 from trimast.agent.core.tasks.reports import (
     on_reports_acknowledged,
     on_resend_due,
@@ -167,6 +173,8 @@ class Agent:
                 if executor is not None:
                     return on_executor_started(state, executor, event, now_ms)
                 return on_process_started(state, event, stamps, now_ms)
+            case ev.ImageIdentified():
+                return on_image_identified(state, event, stamps)
             case ev.ProcessPaused():
                 return on_process_paused(state, event, stamps)
             case ExecutorSubscribed():

@@ -104,6 +104,18 @@ class ProcessStarted(Value):
     image_digest: str = ""
 
 
+class ImageIdentified(Value):
+    """The image of a running task is known, although its version has no pin.
+
+    Attributes:
+        image: `REPOSITORY@DIGEST`, or `REPOSITORY@ID` if no registry has it.
+    """
+
+    key: TaskKey
+    fence: int
+    image: str
+
+
 class ProcessPaused(Value):
     """All processes of a task were paused, or resumed if `paused` is False."""
 
@@ -324,6 +336,7 @@ AgentEvent = (
     | OrderReceived
     | RecordsWritten
     | ProcessStarted
+    | ImageIdentified
     | ProcessPaused
     | StartFailed
     | ProcessExited

@@ -32,6 +32,7 @@ def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
             return _tasks_of_order(event.order, state)
         case (
             ev.ProcessStarted()
+            | ev.ImageIdentified()
             | ev.ProcessPaused()
             | ev.ProcessExited()
             | ev.UploadEnded()

@@ -9,6 +9,7 @@ from trimast.model.ids import TaskKey
 
 ContainerEvent = (
     ev.ProcessStarted
+    | ev.ImageIdentified
     | ev.ProcessPaused
     | ev.StartFailed
     | ev.ProcessExited

@@ -43,7 +43,7 @@ from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.usage import TaskUsage, UsageQuery
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
-from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.ids import LaunchId, TaskKey
 
@@ -213,7 +213,8 @@ class LauncherContainerizer:
         directory = self._sandboxes.path(order.agent_id, order.key, order.fence)
         watch = watch_order(run, order.pid, order.start_ticks, order.boot_id, str(directory))
         self._held[run] = HeldTask(watch)
-        self._containers.keep(run)
+        if self._containers.has(run):
+            self._containers.keep(run, owner_of(directory))
         self._bridges.keep(run)
         self._secrets.keep(run)
         self.link.send(watch)

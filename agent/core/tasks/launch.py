@@ -9,7 +9,13 @@ from signal import Signals
 from msgspec.structs import replace
 
 from trimast.agent.core import effects as fx
-from trimast.agent.core.events import ProcessStarted, RunTasks, StartFailed, StopReason
+from trimast.agent.core.events import (
+    ImageIdentified,
+    ProcessStarted,
+    RunTasks,
+    StartFailed,
+    StopReason,
+)
 from trimast.agent.core.executors.launch import assign_executor, dispatch_to_executor
 from trimast.agent.core.gpus import TooFewGpus, choose_gpus, gpu_variables, hiding_variables
 from trimast.agent.core.log_effects import LogTaskRecovered, OrderRefusal, RefuseOrder
@@ -346,3 +352,16 @@ def task_environment(
         *gpu_variables(gpus),
         *hiding_variables(state, info),
     )
+
+
+def on_image_identified(
+    state: AgentState, event: ImageIdentified, stamps: Stamps
+) -> list[fx.AgentEffect]:
+    """Report the image of a task, so that the masters can pin a version from release 1.0."""
+    task = state.tasks.get(event.key)
+    if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
+        return []
+    task.image_digest = event.image
+    if task.healthy is False or task.is_paused or task.kill is not None:
+        return []  # This report would hide the reason for that. The next one has the image too.
+    return write_report(state, task, make_report(state, stamps, task, TaskState.RUNNING))

@@ -62,6 +62,7 @@ class _Container:
     """
 
     record: ContainerRecord
+    user: str = ""
     is_known: bool = False
     is_reported: bool = False
     is_paused: bool = False
@@ -130,10 +131,11 @@ class Containers:
             container.writable = state.writable
         return container.writable
 
-    def keep(self, run: LaunchId) -> None:
+    def keep(self, run: LaunchId, user: str) -> None:
         """Mark a task as still known to the agent after a restart."""
         if run in self._containers:
             self._containers[run].is_known = True
+            self._containers[run].user = user
 
     def prepare(
         self,
@@ -269,7 +271,7 @@ class Containers:
         except Exception as error:
             on_failed(report_internal_error(*run, error))
         else:
-            self._containers[run] = _Container(wanted.record, is_known=True)
+            self._containers[run] = _Container(wanted.record, wanted.user, is_known=True)
             on_ready(image.image_id)
 
     async def _set_up(self, wanted: ContainerSpec) -> None:
@@ -297,6 +299,17 @@ class Containers:
                 return
             await asyncio.sleep(START_POLL_S)
 
+    async def _report_image(self, run: LaunchId, container: _Container) -> None:
+        state = await self._inspect(container.record.name)
+        if state is None:
+            return
+        try:
+            image = await self._images.identify(state.image_name, container.user, state.image_id)
+        except (OSError, ValueError) as error:
+            log.warning("image_not_identified", name=container.record.name, reason=str(error))
+            return
+        self._on_event(ev.ImageIdentified(*run, image))
+
     # Termination.
 
     async def _handle_events(self, run: LaunchId, container: _Container) -> None:
@@ -312,6 +325,8 @@ class Containers:
                     container.unreported = None
                     address = await self._complete_network(container.record)
                     self._on_event(replace(event, address=address))
+                    if container.record.is_unpinned and run.key.framework_id == JOBS:
+                        self._spawn(self._report_image(run, container))
             elif isinstance(event, ProcessPaused):
                 container.is_paused = event.paused
                 self._on_event(event)

@@ -26,6 +26,7 @@ from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.agent.runtime.preparation import ContainerSpec, Prepared
 from trimast.agent.sandbox import sandboxes
 from trimast.model.container import Network
+from trimast.model.jobs.image_reference import is_tag
 
 
 class PodmanOrders:
@@ -116,6 +117,7 @@ class PodmanOrders:
             survives_oom=bounds.survives_oom,
             lacks_image_uids=is_cluster_user and not self._rules.image_uids,
             runs_entrypoint=not order.task.command.value,
+            is_unpinned=order.options.is_service and is_tag(image.name) and not image.always_pull,
         )
         spec = ContainerSpec(
             image=image.name,

@@ -11,11 +11,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from msgspec import DecodeError, json
+from msgspec.structs import replace
 
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed
 from trimast.model.jobs.image_reference import is_local
-from msgspec.structs import replace
 from trimast.model.value import Value
 from trimast.process.durable_files import replace_file, sync_directory
 

@@ -36,6 +36,7 @@ class ContainerRecord(Value):
         has_address: True if the container has its own IP address.
         survives_oom: See `Bounds`.
         image_digest: See `ProcessStarted`.
+        is_unpinned: Its version may lack a pin, so the masters are told which image it runs.
         lacks_image_uids: It would run as the user of its image if the agent had `image_uids`.
         runs_entrypoint: The image has chosen the program.
     """
@@ -51,6 +52,7 @@ class ContainerRecord(Value):
     image_digest: str = ""
     lacks_image_uids: bool = False
     runs_entrypoint: bool = False
+    is_unpinned: bool = True
 
 
 _DECODER: Final = Decoder[ContainerRecord](ContainerRecord)

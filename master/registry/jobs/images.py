@@ -76,10 +76,11 @@ def record_digest(state: RegistryState, task: TaskRecord, update: StatusUpdate, 
     job = state.jobs.records.get(task.instance_id.job)
     if job is None or task.fence < job.index:
         return True
+    reported = dict(update.labels).get(IMAGE_DIGEST_LABEL, "")
     pin = _pin_of_task(state, job, task)
     if pin is None:
+        _adopt_image(state, job, task, reported, at_ms)
         return True
-    reported = dict(update.labels).get(IMAGE_DIGEST_LABEL, "")
     if pin.digest:
         return reported == pin.digest or not is_digest(reported)
     has_run = update.state in (TaskState.RUNNING, TaskState.FINISHED) or update.summary is not None
@@ -93,6 +94,27 @@ def record_digest(state: RegistryState, task: TaskRecord, update: StatusUpdate, 
     return True
 
 
+def _adopt_image(
+    state: RegistryState, job: JobRecord, task: TaskRecord, reported: str, at_ms: int
+) -> None:
+    """Pin a version of a service from release 1.0 to the image that one of its tasks runs.
+
+    Args:
+        reported: `REPOSITORY@DIGEST` or `REPOSITORY@ID`. Anything else is ignored.
+    """
+    name = image_name_of(task.info)
+    if not state.has_rules_of_1_1 or not job.info.policy.is_service or not is_tag(name):
+        return
+    version = _version_of_task(state, job, task)
+    if version is None:
+        return
+    image = reported.partition("@")[2]
+    if is_image_id(image):
+        state.jobs.put(_with_pin(job, ImagePin(version, has_run=True, local_id=image)), at_ms)
+    elif is_digest(image) and reported == with_digest(name, image):
+        state.jobs.put(_with_pin(job, ImagePin(version, image, has_run=True)), at_ms)
+
+
 def _with_pin(job: JobRecord, pin: ImagePin) -> JobRecord:
     """Return the job with this pin in place of the one that its version has."""
     others = (other for other in job.image_pins if other.version != pin.version)
@@ -100,15 +122,22 @@ def _with_pin(job: JobRecord, pin: ImagePin) -> JobRecord:
 
 
 def _pin_of_task(state: RegistryState, job: JobRecord, task: TaskRecord) -> ImagePin | None:
+    version = _version_of_task(state, job, task)
+    if version is None:
+        return None
+    return find_pin(job, version)
+
+
+def _version_of_task(state: RegistryState, job: JobRecord, task: TaskRecord) -> int | None:
     if not job.info.policy.is_service:
-        return find_pin(job, job.version)
+        return job.version
     instance = state.jobs.instance(job.info.name, task.instance_id.number)
     if instance is None:
         return None
     if instance.outgoing is not None and instance.outgoing.attempt == task.instance_id.attempt:
-        return find_pin(job, instance.outgoing.version)
+        return instance.outgoing.version
     if instance.is_running and instance.attempt == task.instance_id.attempt:
-        return find_pin(job, instance.version)
+        return instance.version
     return None
 
 

@@ -197,3 +197,30 @@ def test_a_retried_rollback_keeps_the_earlier_image() -> None:
     cluster.order(first.name, JobAction.RETRY)
     cluster.settle(3 * HEALTHY_MS)
     assert cluster.running_digests() == [OLD] * 2
+
+
+@pytest.mark.parametrize(
+    ("reported", "pinned"),
+    [
+        (f"registry.example.org/app@{OLD}", OLD),
+        (f"localhost/app@{'1' * 64}", "1" * 64),
+        (f"elsewhere.example.org/app@{OLD}", ""),
+    ],
+)
+def test_a_version_from_release_1_0_adopts_the_image_that_it_runs(
+    reported: str, pinned: str
+) -> None:
+    cluster = deploy_and_push()
+    cluster.registry.jobs.put(replace(cluster.job("web"), image_pins=()), 0)
+    running = cluster.all_running
+    for task_id, image in zip(running, (reported, reported.replace("1", "3")), strict=True):
+        task = cluster.registry.tasks[TaskKey(JOBS, TaskId(task_id))]
+        report = replace(cluster.running_report(task), labels=((IMAGE_DIGEST_LABEL, image),))
+        cluster.report_from(task.agent_id, report)
+    cluster.settle(1000)
+    assert cluster.all_running == running
+    cluster.deploy("v2", image=IMAGE, count=2)
+    cluster.settle(3000)
+    cluster.decide(FinishUpdate(cluster.job("web").info.name, 2, "it is unhealthy"))
+    cluster.settle(3 * HEALTHY_MS)
+    assert cluster.running_digests()[0] == pinned
