@@ -59,7 +59,7 @@ class AgentLink:
         unknown_services: The tasks of services among `unknown_tasks`.
         unknown_tasks, missing_tasks: The fences of the tasks that only the agent has, and of those
             that only the registry has, while the hold after a restore leaves them alone.
-        incarnation: That of its hello, without the ancestors.
+        incarnation: That of its hello, with only the oldest ancestor, for `judge_claim`.
         is_stopping: Whether it has announced its exit.
         is_shrunk: Whether it has fewer resources than the tasks from before its restart have used.
         displaced_ms: When this link has replaced another open one, or None.
@@ -114,7 +114,7 @@ class AgentLink:
             keeps_job_volumes=hello.keeps_job_volumes,
             job_volumes=hello.job_volumes,
             broken_gpus=hello.broken_gpus,
-            incarnation=replace(hello.incarnation, ancestors=()),
+            incarnation=replace(hello.incarnation, ancestors=hello.incarnation.ancestors[-1:]),
             is_stopping=hello.is_stopping,
             is_presumed=stage is LinkStage.STANDBY,
         )

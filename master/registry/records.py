@@ -109,7 +109,7 @@ class AgentRecord(Value):
         last_port: The port most recently assigned to a job instance, or 0. Its task may have
             finished, but the next leader must not reuse the port immediately.
         broken_gpus: The broken GPUs that the agent last reported, for display only.
-        incarnation: The only incarnation that may act as this agent, without its ancestors.
+        incarnation: The only incarnation that may act as this agent, with its oldest ancestor.
         incarnation_index: The log index at which that has replaced another, or 0.
         has_announced_stop: Whether it has said that it terminates its tasks and exits.
         is_audit_due: Whether the results of earlier incarnations have yet to be verified.

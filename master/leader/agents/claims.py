@@ -56,6 +56,9 @@ def judge_claim(record: AgentRecord, hello: Hello, *, is_vacant: bool, has_volum
     # The recorded incarnation began after this disk was copied, so the two have diverged.
     if claimed.ancestors and recorded.id not in claimed.ancestors:
         return Claim.COPY
+    # An original that has never rebooted has no ancestors, but its successor descends from it.
+    if claimed.id in recorded.ancestors:
+        return Claim.COPY
     if has_volumes and hello.moved_from not in (recorded.id, ANYWHERE):
         return Claim.UNCONFIRMED
     if is_vacant:

@@ -52,10 +52,13 @@ def running_master(
 
 
 @contextmanager
-def running_agent(directory: Path, *settings: str, grpc: str) -> Iterator[LoneProcess]:
+def running_agent(
+    directory: Path, *settings: str, grpc: str, log: Path | None = None
+) -> Iterator[LoneProcess]:
     connected = ("--masters", grpc, "--http-port", "0")
     own = (*connected, "--work-dir", str(directory / "a1"), "--resources", "cpus:1;mem:64")
-    with _running(("-m", "trimast.agent"), directory / "agent.json", *own, *settings) as agent:
+    ready_file = directory / "agent.json"
+    with _running(("-m", "trimast.agent"), ready_file, *own, *settings, log=log) as agent:
         yield agent
 
 

@@ -44,6 +44,7 @@ DECIDED_MS = PROBE_TIMEOUT_MS + SETTINGS.tick_ms
         (FIRST, CLONE, "host-1", False, Claim.POSTPONED),
         (FIRST, CLONE, "other", True, Claim.GRANTED),
         (REBOOTED, CLONE, "other", True, Claim.COPY),
+        (CLONE, FIRST, "other", True, Claim.COPY),
         (REBOOTED, replace(CLONE, ancestors=()), "other", True, Claim.GRANTED),
     ],
 )
@@ -109,7 +110,7 @@ def test_a_reboot_replaces_a_link_that_does_not_repeat_the_probe() -> None:
     cluster.hello(REBOOTED)
     assert not orders_in(cluster.wait(PROBE_TIMEOUT_MS - 1), Welcome)
     assert orders_in(cluster.wait(SETTINGS.tick_ms), Welcome)
-    assert cluster.record().incarnation == replace(REBOOTED, ancestors=())
+    assert cluster.record().incarnation == REBOOTED
 
 
 def test_the_wait_ends_when_the_former_link_closes() -> None:
@@ -151,13 +152,14 @@ def test_live_snapshots_do_not_keep_displacing_each_other(after_ms: int, is_prob
     assert bool(orders_in(cluster.hello(), Ping)) is is_probed
 
 
-def test_a_moved_disk_is_admitted_after_the_agent_timeout() -> None:
+@pytest.mark.parametrize("original", [FIRST, REBOOTED])
+def test_a_moved_disk_is_admitted_after_the_agent_timeout(original: Incarnation) -> None:
     cluster = with_job()
     [rejection] = orders_in(cluster.reconnect(CLONE), AgentRejected)
     assert not rejection.is_copy
     cluster.now_ms += SETTINGS.agent_timeout_ms + SETTINGS.tick_ms
     assert orders_in(cluster.hello(CLONE), Welcome)
-    [rejection] = orders_in(cluster.reconnect(REBOOTED), AgentRejected)
+    [rejection] = orders_in(cluster.reconnect(original), AgentRejected)
     assert rejection.is_copy
 
 
