@@ -188,6 +188,7 @@ class AgentPresence:
         unrecorded: Agents whose absence may differ from the registry's, oldest change first, each
             with the listening time at which to record it.
         challenges: The waiting hello for each id.
+        unconfirmed_moves: For absent agents, the address at which their disk has appeared.
         audits: The agents whose results are being verified.
         uninvited: The links in standby that have not been asked for their hello, oldest first.
         held_orders: The orders for each of the other links in standby.
@@ -215,6 +216,7 @@ class AgentPresence:
     grace_until_ms: int = -(1 << 62)
     unrecorded: dict[AgentId, int] = field(default_factory=dict)
     challenges: dict[AgentId, Challenge] = field(default_factory=dict)
+    unconfirmed_moves: dict[AgentId, str] = field(default_factory=dict)
     audits: dict[AgentId, ResultAudit] = field(default_factory=dict)
     uninvited: OrderedDict[LinkId, None] = field(default_factory=OrderedDict)
     held_orders: dict[LinkId, list[Order]] = field(default_factory=dict)
@@ -230,12 +232,14 @@ class AgentPresence:
         self.links[link.link_id] = link
         self.link_of[link.agent_id] = link
         self.awaited.discard(link.agent_id)
+        self.unconfirmed_moves.pop(link.agent_id, None)
         return former
 
     def forget_absence(self, agent_id: AgentId) -> None:
         self.lost_at_ms.pop(agent_id, None)
         self.stalled.pop(agent_id, None)
         self.announced_stalls.pop(agent_id, None)
+        self.unconfirmed_moves.pop(agent_id, None)
         for agents in (self.awaited, self.past_brake, self.confirmed_lost):
             agents.discard(agent_id)
 

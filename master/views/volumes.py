@@ -1,6 +1,6 @@
 """Describes the volumes of jobs, and explains how they hold up an instance."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Final
@@ -11,6 +11,7 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.volumes import find_needs, find_writer
 from trimast.master.registry.records import JobVolume
 from trimast.master.registry.state import RegistryState
+from trimast.model.ids import AgentId
 
 EXPLAINED_MAX: Final = 3
 
@@ -86,6 +87,7 @@ def _explain_instance(
         names = " ".join(volume.key.name for volume in needs.existing)
         return [
             f"{name} waits for {homes}, which has its data",
+            *_explain_moves(state, needs.homes),
             "to give that data up and start empty: "
             f"trimast volume delete {names} --instance {number}",
         ]
@@ -98,3 +100,12 @@ def _explain_instance(
     if homes and (is_draining or instance is None or not instance.is_running):
         return [f"{name} can run only on {homes}, which has its data"]
     return []
+
+
+def _explain_moves(state: LeaderState, homes: Iterable[AgentId]) -> Iterator[str]:
+    for home in sorted(homes):
+        if address := state.agents.unconfirmed_moves.get(home):
+            yield (
+                f"the disk of {home}, or a copy of it, has appeared at {address}; "
+                "the log of that agent says how to confirm a move"
+            )

@@ -146,6 +146,7 @@ def _decide(state: LeaderState, agent_id: AgentId, hello: Hello, now_ms: int) ->
         case Claim.COPY:
             return _refuse_copy(state, agent_id, record.info, hello, now_ms, is_final=True)
         case Claim.UNCONFIRMED:
+            state.agents.unconfirmed_moves[agent_id] = hello.info.http_address
             reason = (
                 f"{agent_id} has volumes, and last ran at {record.info.http_address}. If this is"
                 " the same disk and not an older copy, restart the agent with the setting"

@@ -16,6 +16,7 @@ from trimast.master.leader.effects import CloseAgentLink, SendOrder
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.registry.agents import RecordAgentCopy
 from trimast.master.registry.records import AgentRecord, AgentState
+from trimast.master.views.volumes import explain_volumes
 from trimast.model.agent import NO_INCARNATION, Incarnation
 from trimast.model.agent_link import (
     AgentRejected,
@@ -175,10 +176,14 @@ def test_another_machine_gets_the_volumes_of_an_absent_agent_only_after_a_confir
 ) -> None:
     cluster = MachineCluster()
     cluster.hello(keeps_job_volumes=True)
-    cluster.submit(volumes=["db:data"])
+    name = cluster.submit(volumes=["db:data"])
     cluster.feed(StopAnnounced(cluster.current_link))
     cluster.disconnect(AGENT)
     [rejection] = orders_in(cluster.hello(CLONE, moved_from="earlier"), AgentRejected)
     assert 'moved_from = "first"' in rejection.reason
     assert not rejection.is_copy
+    state = cluster.leader.state
+    assert "has appeared at host-1:5051" in " ".join(explain_volumes(state, cluster.job(name)))
     assert orders_in(cluster.hello(CLONE, moved_from=moved_from), Welcome)
+    cluster.disconnect(AGENT)
+    assert "has appeared" not in " ".join(explain_volumes(state, cluster.job(name)))
