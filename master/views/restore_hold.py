@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
+from trimast.master.leader.jobs.volume_pins import find_agents_with_unknown_volumes
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.backups import HELD_BY_RESTORE
 from trimast.master.registry.jobs.records import JobRecord
@@ -99,11 +100,7 @@ def validate_job_release(state: LeaderState, job: JobRecord) -> str | None:
 
 
 def _validate_agents_returned(state: LeaderState) -> str | None:
-    absent = [
-        agent.agent_id
-        for agent in state.registry.agents.values()
-        if not agent.is_removed and state.agents.active_link(agent.agent_id) is None
-    ]
+    absent = list(find_agents_with_unknown_volumes(state))
     if not absent:
         return None
     return (

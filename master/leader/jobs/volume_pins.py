@@ -5,6 +5,7 @@ All of it follows from the registry, so a new leader has nothing to rebuild.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
 from itertools import chain, islice
 from typing import Final
 
@@ -86,6 +87,10 @@ class Pins:
         pinned_left = max(0, self._pinned_on[agent_id] - placed.get(agent_id, 0))
         return pinned_left + max(0, len(self.new) - new_placed)
 
+    @cached_property
+    def _may_lack_volumes(self) -> bool:
+        return any(find_agents_with_unknown_volumes(self._cluster))
+
     def _can_mount(self, agent_id: AgentId) -> bool:
         link = self._cluster.agents.link_of.get(agent_id)
         if link is None or link.keeps_job_volumes:
@@ -97,8 +102,7 @@ class Pins:
         job = self._job
         if len(needs.homes) > 1:
             return "its volumes are on different agents"
-        has_absent_agents = len(self._cluster.agents.link_of) < len(registry.agents)
-        if needs.missing and registry.restore.is_held and has_absent_agents:
+        if needs.missing and self._may_lack_volumes:
             return "an absent agent may have data that the backup lacks; see: trimast hold list"
         instance = registry.jobs.instance(job.name, number)
         is_running = instance is not None and instance.is_running
@@ -120,6 +124,18 @@ class Pins:
             if not count_storable(registry, job, together, home):
                 return "that agent has no room for more or larger volumes"
         return None
+
+
+def find_agents_with_unknown_volumes(cluster: Cluster) -> Iterator[AgentId]:
+    """Yield the agents that may have volumes which the backup lacks, while a restore is held.
+
+    A link alone is not enough, because the volumes of an agent are adopted after its admission.
+    """
+    if not cluster.registry.restore.is_held:
+        return
+    for agent in cluster.registry.agents.values():
+        if not agent.is_removed and cluster.agents.active_link(agent.agent_id) is None:
+            yield agent.agent_id
 
 
 def _measure_quota_mib(cluster: Cluster, job: JobInfo) -> int:

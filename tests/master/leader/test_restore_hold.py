@@ -333,6 +333,9 @@ def test_a_new_job_gets_no_empty_volume_while_an_absent_agent_may_have_its_data(
     cluster.wait(2_000)
     assert not cluster.registry.job_volumes
     assert "an absent agent" in str(explanation(cluster.leader.state, cluster.job(JobName("db"))))
+    # This agent has a link, but its registration is incomplete without its inventory.
+    cluster.agent_connects(AgentId("a2"), holding=[HeldTask(JOBS, TaskId("db.0.0"), 99)])
+    assert "an absent agent" in str(explanation(cluster.leader.state, cluster.job(JobName("db"))))
     cluster.connect("a2")
     cluster.wait(2_000)
     assert cluster.registry.job_volumes
