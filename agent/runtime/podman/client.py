@@ -28,6 +28,7 @@ _NOT_AN_INDEX: Final = "single images as manifest lists"
 """Part of the error with which podman declines to show the manifest of one architecture."""
 _ANONYMOUS_NAME_CHARS: Final = 64
 _DIGESTS: Final = "{{.Digest}}{{range .RepoDigests}} {{.}}{{end}}"
+_WRITE_ERRORS: Final = ("no space left on device", "disk quota exceeded", "read-only file system")
 _ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
 _ALL_NAMES: Final = "{{range .RepoTags}} {{.}}{{end}}{{range .NamesHistory}} {{.}}{{end}}"
 _INHERITED_VARIABLES: Final = (
@@ -155,7 +156,11 @@ class Podman:
         """Return whether the files of an image match their checksums. Raises PodmanFailed."""
         timeout_s = self._rules.pull_timeout_ms / 1000
         output = f"--output={os.devnull}"
-        code, _, _ = await self._run("save", "--quiet", output, image_id, timeout_s=timeout_s)
+        code, _, errors = await self._run("save", "--quiet", output, image_id, timeout_s=timeout_s)
+        reason = _last_line(errors)
+        # podman copies each layer to a temporary file. A failure there says nothing of the image.
+        if code != 0 and reason.endswith(_WRITE_ERRORS):
+            raise PodmanFailed(f"the image {image_id} cannot be verified: {reason}")
         return code == 0
 
     async def find_image(self, name: str) -> str | None:

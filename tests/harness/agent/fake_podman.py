@@ -64,6 +64,8 @@ def main(words: list[str]) -> int:
             say(json.dumps(list_images()))
         case "save" if (HOME / "damaged").exists():
             return fail("file integrity checksum failed")
+        case "save" if (HOME / "full").exists():
+            return fail("write /var/tmp/1: no space left on device")
         case "untag" | "save":
             pass
         case "rmi":

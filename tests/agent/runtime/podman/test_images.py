@@ -162,6 +162,10 @@ def test_an_image_that_is_loaded_after_an_interrupted_pull_stays_if_it_is_intact
         with pytest.raises(PodmanFailed, match="unreachable"):
             asyncio.run(restarted.resolve("far"))
     else:
+        (store / "full").touch()
+        with pytest.raises(PodmanFailed, match="cannot be verified"):
+            asyncio.run(restarted.resolve("far"))
+        (store / "full").unlink()
         assert asyncio.run(restarted.resolve("far")) == ProvidedImage.local("far")
     assert (store / "pulled").exists() is not is_damaged
 
