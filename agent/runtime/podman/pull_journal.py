@@ -119,6 +119,7 @@ class PullJournal:
         self.failed_syncs += 1
         self._interrupted |= affected
         self._unsynced.clear()
+        self._verified_ids.clear()  # An image may have been removed and pulled again since.
         for pull in affected:
             await asyncio.to_thread(self._write, replace(pull, boot_id=""))
 

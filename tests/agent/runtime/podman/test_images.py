@@ -179,3 +179,20 @@ def test_an_interrupted_pull_of_a_local_name_damages_nothing(
         asyncio.run(failing.provide("localhost/absent", always=False))
     journal = pull_journal.PullJournal(Podman(rules), tmp_path / "unsynced-pulls")
     assert not journal.may_be_damaged("localhost/built-later:latest", "new")
+
+
+def test_a_verification_does_not_outlast_a_failed_sync(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    journal = pull_journal.PullJournal(FailingDisk(rules), tmp_path / "unsynced-pulls")
+    name = "docker.io/library/far:latest"
+
+    async def verify_and_pull() -> None:
+        assert await journal.verify("far")
+        async with journal.record("", name, frozenset()):
+            await journal.sync("far")
+
+    with pytest.raises(PodmanFailed, match="cannot be written"):
+        asyncio.run(verify_and_pull())
+    assert journal.may_be_damaged(name, "far")
