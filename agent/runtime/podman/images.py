@@ -114,8 +114,10 @@ class Images:
         `REPOSITORY@ID`. Raises OSError, ValueError.
         """
         name = parse_image_reference(name).full_name()
-        # Release 1.0 has written no receipts, and this user already runs the image.
-        await asyncio.to_thread(self._write_receipt, user, name, image_id)
+        # Release 1.0 has written no receipts, and this user already runs the image. Without
+        # users, no receipt is needed, and one would make a loaded image count as pulled.
+        if user:
+            await asyncio.to_thread(self._write_receipt, user, name, image_id)
         if self._rules.pull is not ImagePull.NEVER and not is_local(name):
             with suppress(PodmanFailed):
                 return with_digest(name, await self._find_digest(name, user, image_id))

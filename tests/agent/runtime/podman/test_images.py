@@ -196,3 +196,16 @@ def test_a_verification_does_not_outlast_a_failed_sync(
     with pytest.raises(PodmanFailed, match="cannot be written"):
         asyncio.run(verify_and_pull())
     assert journal.may_be_damaged(name, "far")
+
+
+def test_a_loaded_image_serves_new_versions_after_it_was_identified(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    store = tmp_path / "home/podman"
+    store.mkdir(exist_ok=True)
+    (store / "offline").touch()
+    (store / "pulled").touch()
+    images = Images(Podman(rules), rules, tmp_path / "pulls")
+    asyncio.run(images.identify("far", "", "far"))
+    assert asyncio.run(images.resolve("far")) == ProvidedImage.local("far")
