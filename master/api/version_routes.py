@@ -1,5 +1,6 @@
 """The routes that list the versions of a service, roll it back, and roll out a newer image."""
 
+import dataclasses
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -16,7 +17,7 @@ from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import AttemptRow, attempt_row
-from trimast.master.views.job_definition import define_job
+from trimast.master.views.job_definition import define_job, warn_about_unpinned_rollback
 from trimast.model.access import Verb
 from trimast.model.jobs.info import JobInfo
 from trimast.model.task import image_name_of
@@ -131,7 +132,9 @@ class VersionRoutes:
             keeps_count=call.registry.has_rules_of_1_1,
             pinned_image=pinned_image_of(job, version.number),
         )
-        return await commit_job(call, command)
+        submission = await commit_job(call, command)
+        warnings = [*submission.warnings, *warn_about_unpinned_rollback(job, version)]
+        return dataclasses.replace(submission, warnings=warnings)
 
     @route("POST", "/v1/jobs/{name}/pull", Verb.CONTROL)
     async def pull_image(self, call: Call, name: str, body: PullRequest) -> Submission:

@@ -2,9 +2,10 @@
 
 from typing import Any, Final
 
-from trimast.master.registry.jobs.images import current_image, find_pin
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.images import current_image, find_pin, pinned_image_of
+from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
+from trimast.model.jobs.image_reference import is_tag
 from trimast.model.jobs.info import JobInfo, JobPolicy
 from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
@@ -138,10 +139,25 @@ def warn_about_unpinned_image(before: JobRecord, job: JobRecord) -> list[str]:
     name = image_name_of(before.info.run.template)
     if not before.info.policy.is_service or name != image_name_of(job.info.run.template):
         return []
-    if find_pin(before, before.version) is not None or find_pin(job, job.version) is None:
+    if job.version == before.version or find_pin(job, job.version) is None:
+        return []
+    pin = find_pin(before, before.version)
+    if pinned_image_of(before, before.version) or (pin is not None and not pin.has_run):
         return []
     warning = (
         f"version {before.version} is not pinned to an image, so a rollback may run the new {name};"
+        " to return to the old image, submit it with --image NAME@DIGEST"
+    )
+    return [warning]
+
+
+def warn_about_unpinned_rollback(job: JobRecord, version: VersionRecord) -> list[str]:
+    """Return the warnings for a rollback to a version whose image was never recorded."""
+    name = image_name_of(version.info.run.template)
+    if version.number == job.version or not is_tag(name) or pinned_image_of(job, version.number):
+        return []
+    warning = (
+        f"version {version.number} is not pinned to an image, so this may run a newer {name};"
         " to return to the old image, submit it with --image NAME@DIGEST"
     )
     return [warning]

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from tests.harness.agent.job_tasks import a_job
 from tests.harness.master.job_api import JobEdge
 from tests.harness.master.job_requests import Send, served
+from trimast.master.registry.jobs.records import ImagePin
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.command import STORED_FILE_URI, Uri
 
@@ -56,3 +57,15 @@ async def test_a_rollback_to_evicted_files_is_refused(edge: JobEdge, send: Send)
     await send("POST /v1/jobs", service)
     assert (await send("POST /v1/jobs/web/rollback", {"version": 1}))["status"] == 409
     assert edge.cluster.job("web").version == 2
+
+
+@served
+async def test_a_rollback_to_an_unpinned_version_gets_a_warning(edge: JobEdge, send: Send) -> None:
+    service = {"name": "web", "service": True, "image": "app"}
+    for command in ("v1", "v2"):
+        await send("POST /v1/jobs", {**service, "command": command})
+    pins = (ImagePin(2, local_id="2" * 64),)
+    edge.cluster.registry.jobs.put(replace(edge.cluster.job("web"), image_pins=pins), 0)
+    for version, is_warned in ((1, True), (2, False)):
+        result = await send("POST /v1/jobs/web/rollback", {"version": version})
+        assert ("not pinned" in str(result["warnings"])) is is_warned

@@ -94,5 +94,7 @@ def pull(name: str, waits: bool, target: Target) -> None:
         result = client.pull_image(name)
         name = result["name"]
         click.echo(f"{name} pulls its image again, as version {result['version']}", err=True)
+        for note in result.get("notes", ()):
+            click.echo(f"note: {printable(note)}", err=True)
         if waits:
             sys.exit(JobWatch(masters, client, name).wait_for_rollout(result["version"]))
