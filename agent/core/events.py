@@ -108,7 +108,7 @@ class ImageIdentified(Value):
     """The image of a running task is known, although its version has no pin.
 
     Attributes:
-        image: `REPOSITORY@DIGEST`, or `REPOSITORY@ID` if no registry has it.
+        image: `ID NAME`. The name has a digest if a registry has the image.
     """
 
     key: TaskKey

@@ -110,18 +110,22 @@ class Images:
     async def identify(self, name: str, user: str, image_id: str) -> str:
         """Return how other attempts can run the image of a container whose version has no pin.
 
-        The result is `REPOSITORY@DIGEST` if the registry still has the image, and otherwise
-        `REPOSITORY@ID`. Raises OSError, ValueError.
+        The result is `ID NAME`. The name has a digest if the registry still has the image.
+        Raises OSError, ValueError.
         """
         name = parse_image_reference(name).full_name()
-        # Release 1.0 has written no receipts, and this user already runs the image. Without
-        # users, no receipt is needed, and one would make a loaded image count as pulled.
+        # Release 1.0 has written no receipts, and this user already runs the image. Without users,
+        # a receipt would only make an image that the operator has loaded count as pulled.
         if user:
             await asyncio.to_thread(self._write_receipt, user, name, image_id)
-        if self._rules.pull is not ImagePull.NEVER and not is_local(name):
-            with suppress(PodmanFailed):
-                return with_digest(name, await self._find_digest(name, user, image_id))
-        return with_digest(name, image_id)
+        if self._rules.pull is ImagePull.NEVER or is_local(name):
+            return f"{image_id} {name}"
+        try:
+            digest = await self._find_digest(name, user, image_id)
+        except PodmanFailed:
+            return f"{image_id} {name}"
+        await asyncio.to_thread(self._write_receipt, user, name, image_id)
+        return f"{image_id} {with_digest(name, digest)}"
 
     async def _is_loaded_for(self, user: str, name: str, image_id: str) -> bool:
         if self._receipt(user, name, image_id).exists():

@@ -77,9 +77,11 @@ def record_digest(state: RegistryState, task: TaskRecord, update: StatusUpdate, 
     if job is None or task.fence < job.index:
         return True
     reported = dict(update.labels).get(IMAGE_DIGEST_LABEL, "")
+    if " " in reported and job.info.policy.is_service:
+        _adopt_image(state, job, task, reported, at_ms)
+        return True
     pin = _pin_of_task(state, job, task)
     if pin is None:
-        _adopt_image(state, job, task, reported, at_ms)
         return True
     if pin.digest:
         return reported == pin.digest or not is_digest(reported)
@@ -97,22 +99,24 @@ def record_digest(state: RegistryState, task: TaskRecord, update: StatusUpdate, 
 def _adopt_image(
     state: RegistryState, job: JobRecord, task: TaskRecord, reported: str, at_ms: int
 ) -> None:
-    """Pin a version of a service from release 1.0 to the image that one of its tasks runs.
+    """Pin a version that a master or an agent of release 1.0 has started to a task's image.
 
     Args:
-        reported: `REPOSITORY@DIGEST` or `REPOSITORY@ID`. Anything else is ignored.
+        reported: `ID NAME`. The name has a digest if a registry has the image.
     """
     name = image_name_of(task.info)
-    if not state.has_rules_of_1_1 or not job.info.policy.is_service or not is_tag(name):
+    if not state.has_rules_of_1_1 or not is_tag(name):
         return
     version = _version_of_task(state, job, task)
-    if version is None:
+    if version is None or pinned_image_of(job, version):
         return
-    image = reported.partition("@")[2]
-    if is_image_id(image):
-        state.jobs.put(_with_pin(job, ImagePin(version, has_run=True, local_id=image)), at_ms)
-    elif is_digest(image) and reported == with_digest(name, image):
-        state.jobs.put(_with_pin(job, ImagePin(version, image, has_run=True)), at_ms)
+    image_id, _, full_name = reported.partition(" ")
+    digest = full_name.partition("@")[2]
+    # Release 1.0 may have found a short name in another registry, whose digest is of no use.
+    if is_digest(digest) and full_name == with_digest(name, digest):
+        state.jobs.put(_with_pin(job, ImagePin(version, digest, has_run=True)), at_ms)
+    elif is_image_id(image_id):
+        state.jobs.put(_with_pin(job, ImagePin(version, has_run=True, local_id=image_id)), at_ms)
 
 
 def _with_pin(job: JobRecord, pin: ImagePin) -> JobRecord:

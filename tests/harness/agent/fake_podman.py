@@ -146,6 +146,7 @@ def run(words: list[str]) -> int:
     place = HOME / given["--name"]
     place.mkdir()
     (place / "labels").write_text(json.dumps(labels))
+    (place / "image").write_text(image)
     (place / "address").write_text("10.88.0.2" if given["--network"] == "bridge" else "")
     if image == "bad":
         return fail("this image cannot be run", 125)
@@ -240,7 +241,9 @@ def inspect(name: str) -> int:
         "OOMKilled": (HOME / "oom").exists(),
     }
     network = {"IPAddress": (place / "address").read_text()}
-    say(json.dumps([{"State": state, "NetworkSettings": network}]))
+    image_id = (place / "image").read_text()
+    image = {"Image": image_id, "ImageName": f"docker.io/library/{image_id}:latest"}
+    say(json.dumps([{"State": state, "NetworkSettings": network, **image}]))
     return 0
 
 

@@ -17,6 +17,7 @@ from tests.harness.agent.one_agent import (
     STARTING,
     accepted,
     agent_with_running_task,
+    last_report,
     new_agent,
     of_type,
     on_disk,
@@ -47,7 +48,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network
 from trimast.model.ids import AgentId, ExecutorId, TaskKey
 from trimast.model.resources import NOTHING
-from trimast.model.status_update import StatusReason, StatusSource
+from trimast.model.status_update import IMAGE_DIGEST_LABEL, StatusReason, StatusSource
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
@@ -316,3 +317,20 @@ def test_an_unknown_role_is_left_out() -> None:
     task = agent_with_running_task().state.tasks[KEY]
     assert task.info is not None
     assert (task.role, task.info.command.environment) == ("", ())
+
+
+def test_an_identified_image_is_reported_only_for_its_launch() -> None:
+    agent = agent_with_running_task()
+    assert agent.handle(ev.ImageIdentified(OTHER, 7, "image"), 0) == []
+    assert agent.handle(ev.ImageIdentified(KEY, 6, "image"), 0) == []
+    agent.handle(ev.ImageIdentified(KEY, 7, "image"), 0)
+    labels = ((IMAGE_DIGEST_LABEL, "image"),)
+    assert last_report(agent) == replace(report(3, TaskState.RUNNING), labels=labels)
+
+
+def test_the_image_of_an_unhealthy_task_waits_for_its_next_report() -> None:
+    agent = agent_with_running_task()
+    agent.state.tasks[KEY].healthy = False
+    assert agent.handle(ev.ImageIdentified(KEY, 7, "image"), 0) == []
+    agent.handle(ev.ProcessPaused(KEY, 7, paused=True), 0)
+    assert last_report(agent).labels == ((IMAGE_DIGEST_LABEL, "image"),)

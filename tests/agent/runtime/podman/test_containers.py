@@ -12,6 +12,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.agent.container_node import (
     FAKE_IMAGE,
@@ -29,17 +30,20 @@ from tests.harness.other_user import own_name
 from trimast.agent.core import events as ev
 from trimast.agent.core.limits import Isolation
 from trimast.agent.runtime.containerizer import ContainerEvent
-from trimast.agent.runtime.podman.client import ContainerState, Podman
+from trimast.agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
 from trimast.agent.runtime.podman.containers import (
+    RECORDS,
     clean_up_leftovers,
     events_after_exit,
     with_user_hint,
 )
-from trimast.agent.runtime.podman.records import ContainerRecord
+from trimast.agent.runtime.podman.images import Images
+from trimast.agent.runtime.podman.records import ContainerRecord, ContainerRecords
 from trimast.agent.runtime.podman.settings import PodmanRules
+from trimast.agent.sandbox.contents import Note
 from trimast.local.lifecycle import free_ports
 from trimast.model.container import PortMapping
-from trimast.model.ids import LaunchId
+from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.status_update import RunSummary
 
 Tell = Callable[[Story], None]
@@ -475,3 +479,28 @@ def test_a_failure_for_lack_of_rights_names_the_setting(line: str, has_hint: boo
     shown = with_user_hint(exited, record).summary.last_error_line
     assert shown.startswith(line)
     assert ("--image-uids" in shown) is has_hint
+
+
+def test_the_image_of_a_container_from_release_1_0_is_identified_for_its_owner(
+    tell_fake: Tell,
+) -> None:
+    async def story(node: ContainerNode) -> None:
+        key = TaskKey(JOBS, TaskId("web.0.0"))
+        node.start("sleep 60", key=key)
+        await node.next(ev.ProcessStarted, key)
+        records = ContainerRecords(node.root / "launcher" / RECORDS)
+        [record] = records.all()
+        records.add(replace(record, is_unpinned=True), "")
+        owner_note = Path(f"{node.boxes.find(key)}{Note.OWNER}")
+        await asyncio.to_thread(owner_note.write_text, "ann")
+        (node.root / "home/podman/offline").touch()
+        await node.restart()
+        node.find(key)
+        identified = await node.next(ev.ImageIdentified, key)
+        assert identified.image == "good docker.io/library/good:latest"
+        images = Images(Podman(node.podman), node.podman, node.root / "launcher/pulls")
+        assert (await images.resolve("good", "ann", "good")).image_id == "good"
+        with pytest.raises(PodmanFailed, match="unreachable"):
+            await images.resolve("good", "bob", "good")
+
+    tell_fake(story)

@@ -209,3 +209,8 @@ def test_a_loaded_image_serves_new_versions_after_it_was_identified(
     images = Images(Podman(rules), rules, tmp_path / "pulls")
     asyncio.run(images.identify("far", "", "far"))
     assert asyncio.run(images.resolve("far")) == ProvidedImage.local("far")
+
+
+def test_an_image_from_release_1_0_is_identified_by_its_digest(images: Images) -> None:
+    identified = asyncio.run(images.identify("good", "", "good"))
+    assert identified == f"good docker.io/library/good@{DIGEST}"

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
 from trimast.master.registry.jobs.images import pinned_image_of
-from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.records import ImagePin, StopReason
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, SubmitJob
 from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
 from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
@@ -15,6 +15,7 @@ from trimast.model.task_lifecycle import TaskState
 
 IMAGE = "registry.example.org/app:latest"
 OLD = "sha256:" + "1" * 64
+LOCAL_ID = "1" * 64
 NEW = "sha256:" + "2" * 64
 
 
@@ -184,7 +185,8 @@ def test_the_update_of_an_unpinned_version_gets_a_warning() -> None:
     before = cluster.job("web")
     cluster.deploy("v2", image=IMAGE, count=2)
     assert not warn_about_unpinned_image(before, cluster.job("web"))
-    assert warn_about_unpinned_image(replace(before, image_pins=()), cluster.job("web"))
+    for pins in ((), (ImagePin(1, has_run=True),)):
+        assert warn_about_unpinned_image(replace(before, image_pins=pins), cluster.job("web"))
 
 
 def test_a_retried_rollback_keeps_the_earlier_image() -> None:
@@ -202,16 +204,17 @@ def test_a_retried_rollback_keeps_the_earlier_image() -> None:
 @pytest.mark.parametrize(
     ("reported", "pinned"),
     [
-        (f"registry.example.org/app@{OLD}", OLD),
-        (f"localhost/app@{'1' * 64}", "1" * 64),
-        (f"elsewhere.example.org/app@{OLD}", ""),
+        (f"{LOCAL_ID} registry.example.org/app@{OLD}", OLD),
+        (f"{LOCAL_ID} localhost/app:latest", LOCAL_ID),
+        (f"{LOCAL_ID} elsewhere.example.org/app@{OLD}", LOCAL_ID),
     ],
 )
+@pytest.mark.parametrize("pins", [(), (ImagePin(1, has_run=True),)], ids=["master", "agent"])
 def test_a_version_from_release_1_0_adopts_the_image_that_it_runs(
-    reported: str, pinned: str
+    reported: str, pinned: str, pins: tuple[ImagePin, ...]
 ) -> None:
     cluster = deploy_and_push()
-    cluster.registry.jobs.put(replace(cluster.job("web"), image_pins=()), 0)
+    cluster.registry.jobs.put(replace(cluster.job("web"), image_pins=pins), 0)
     running = cluster.all_running
     for task_id, image in zip(running, (reported, reported.replace("1", "3")), strict=True):
         task = cluster.registry.tasks[TaskKey(JOBS, TaskId(task_id))]
