@@ -85,6 +85,12 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 	.venv/moto/bin/python -m pip install -q --disable-pip-version-check 'moto[s3]>=5.1,<6' flask flask-cors
 	@touch $@
 
+.venv/stores/ready: | .venv/ready
+	rm -rf $(@D)
+	micromamba create -qy -p $(CURDIR)/$(@D) -c conda-forge seaweedfs=4.18 nodejs=22
+	PATH="$(CURDIR)/$(@D)/bin:$$PATH" npm install --global --prefix $(@D) --ignore-scripts --loglevel error azurite@3.37.0
+	@touch $@
+
 .venv/helm: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge kubernetes-helm
 
@@ -146,7 +152,7 @@ test-unprivileged: compiled-tests
 	$(BIN)/python -m tests.unprivileged -q -n 3 -rfE -m "not long and not containers"
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
-test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready
+test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready .venv/stores/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent,iproute2 prometheus-alertmanager victoria-metrics)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install,-e '.[engines$(comma)mpi]')

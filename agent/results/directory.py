@@ -16,7 +16,7 @@ from trimast.agent.results.syncfs import can_sync_whole, sync_whole
 from trimast.model.accounts import is_login_account
 from trimast.process.durable_files import write_all
 from trimast.process.user_paths import make_directory, open_below_root, open_beneath
-from trimast.stores.result_store import StoreError
+from trimast.stores.errors import PERMANENT_ERRNOS, StoreError
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -30,7 +30,6 @@ _REMEDIES: Final = {
     errno.ENOENT: "create the directory, or mount it on this agent",
     errno.ELOOP: "remove the symbolic link from it",
 }
-_PERMANENT: Final = {errno.EROFS, errno.EACCES, errno.EPERM, errno.ENOENT, errno.ELOOP}
 
 
 class Destination(NamedTuple):
@@ -62,6 +61,7 @@ class DirectoryWriter:
         self._directories: dict[str, int] = {}
         """The open directories by path: the parents of the latest object."""
         self._chown: tuple[int, int] | None = None
+        self._keys_by_inode: dict[int, str] = {}
         with _translate_errors():
             store = open_below_root(destination.root, destination.below, _DIRECTORY)
             try:
@@ -81,10 +81,12 @@ class DirectoryWriter:
             parent = self._open(path)
             try:
                 file = open_beneath(parent, name, _NEW, self._mode & 0o644)
-            except FileExistsError:  # An earlier try has written it.
-                os.unlink(name, dir_fd=parent)
+            except FileExistsError:
+                self._check_distinct(key, os.lstat(name, dir_fd=parent))
+                os.unlink(name, dir_fd=parent)  # An earlier try has written it.
                 file = open_beneath(parent, name, _NEW, self._mode & 0o644)
             try:
+                self._keys_by_inode[os.fstat(file).st_ino] = key
                 self._give_away(file)
                 for chunk in chunks:
                     write_all(file, chunk)
@@ -97,6 +99,11 @@ class DirectoryWriter:
             finally:
                 os.close(file)
 
+    def delete(self, key: str) -> None:
+        path, _, name = key.rpartition("/")
+        with _translate_errors():
+            os.unlink(name, dir_fd=self._open(path))
+
     def sync(self) -> None:
         with _translate_errors():
             if self.syncs_whole:
@@ -106,6 +113,15 @@ class DirectoryWriter:
     def close(self) -> None:
         while self._directories:
             os.close(self._directories.popitem()[1])
+
+    def _check_distinct(self, key: str, existing: os.stat_result) -> None:
+        """Raise StoreError if a key leads to the file of another key, as where case is ignored."""
+        other_key = self._keys_by_inode.get(existing.st_ino, key)
+        if other_key != key:
+            raise StoreError(
+                f"its file system takes {other_key} and {key} for the same file; rename one",
+                is_permanent=True,
+            )
 
     def _sync(self, paths: list[str]) -> None:
         for path in reversed(paths):
@@ -194,4 +210,4 @@ def _translate_errors() -> Iterator[None]:
     except OSError as error:
         remedy = _REMEDIES.get(error.errno or 0, "check its file system")
         message = f"{str(error.strerror).lower()}; {remedy}"
-        raise StoreError(message, is_permanent=error.errno in _PERMANENT) from None
+        raise StoreError(message, is_permanent=error.errno in PERMANENT_ERRNOS) from None

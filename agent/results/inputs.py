@@ -10,7 +10,8 @@ from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag
 from trimast.model.jobs.results import INPUTS_DIRECTORY, JobInput
 from trimast.stores.confined_store import open_confined
-from trimast.stores.result_store import ObjectLost, StoreError, read_manifest, read_verified
+from trimast.stores.errors import ObjectLost, StoreError
+from trimast.stores.result_store import read_manifest, read_verified
 
 _THREADS: Final = 8
 

@@ -11,19 +11,19 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.agent.results.access import check_listed, find_listed
+from trimast.agent.results.access import check_listed, find_destination
 from trimast.agent.results.directory import Destination, DirectoryWriter
 from trimast.agent.sandbox.log_rotation import NAMES
-from trimast.agent.sandbox.output_files import read_results
+from trimast.agent.sandbox.output_files import find_empty_directories, read_results
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
+from trimast.stores.errors import StoreError
 from trimast.stores.result_store import (
     FILE_SCHEME,
     MANIFEST_SUFFIX,
     Bucket,
     Manifest,
     StoredFile,
-    StoreError,
     encode_manifest,
     open_bucket,
 )
@@ -123,36 +123,22 @@ class Transfer:
 
     def _check_outputs(self, files: Iterable[_File]) -> None:
         links = {fields["path"]: fields.get("link", "") for fields, _ in files}
-        self.missing = find_missing(self._plan.outputs, links)
+        outputs = self._plan.outputs
+        missing = find_missing(outputs, links)
+        if missing:
+            try:
+                directories = find_empty_directories(self._sandbox, outputs)
+            except OSError as error:
+                raise _unreadable(error) from None
+            missing = find_missing(missing, links | dict.fromkeys(directories, ""))
+        self.missing = missing
 
     def _find_destination(self) -> Destination:
-        root = self._find_trusted_root()
-        owner = self._plan.owner_directory
-        return Destination(
-            root=root.removeprefix(FILE_SCHEME),
-            below=self._plan.store.removeprefix(root),
-            owner=owner,
-            account=self._account or owner,
-        )
-
-    def _find_trusted_root(self) -> str:
-        """Return the URL below which the agent may write for this job. Raises StoreError."""
-        plan = self._plan
-        if plan.is_default_store:
-            return plan.store
-        if listed := find_listed(plan.store, self._stores):
-            return listed
         try:
             task_uid = os.lstat(self._sandbox).st_uid
         except OSError as error:
             raise _unreadable(error) from None
-        if task_uid == os.geteuid() and not plan.has_image:
-            return plan.store  # The task could write there by itself.
-        raise StoreError(
-            "the agent writes only to directories that an operator has named; ask for this one to "
-            "be added to the agents' --result-stores",
-            is_permanent=True,
-        )
+        return find_destination(self._plan, self._stores, account=self._account, task_uid=task_uid)
 
     def _check_size(self, total_bytes: int) -> None:
         """Raise StoreError above the limit. Holes and hard links are free only in the sandbox."""
@@ -271,7 +257,7 @@ def find_missing(outputs: Iterable[str], links: dict[str, str]) -> tuple[str, ..
     """Return the patterns that match no file. A link counts only if it leads to a result.
 
     Args:
-        links: The path of each result, with the target of a link, or "" for a regular file.
+        links: The path of each result, with the target of a link, or "" if it is no link.
     """
     regular = {path for path, link in links.items() if not link}
 

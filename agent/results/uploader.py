@@ -30,7 +30,8 @@ from trimast.agent.runtime.errors import report_internal_error
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import LaunchId
 from trimast.process.fair_slots import FairSlots
-from trimast.stores.result_store import FILE_SCHEME, StoreError
+from trimast.stores.errors import StoreError
+from trimast.stores.result_store import FILE_SCHEME
 
 log = structlog.get_logger()
 
@@ -195,7 +196,7 @@ class Uploader:
         stored: set[Transfer] = set()
         try:
             stored = store_batch([upload.transfer for upload in uploads])
-        except Exception as problem:
+        except BaseException as problem:  # The slot must be released whatever a library raises.
             report_internal_error(uploads[0].order.key, uploads[0].order.fence, problem)
         with suppress(RuntimeError):  # The loop is closed.
             self._loop.call_soon_threadsafe(self._on_batch_tried, uploads, stored)
@@ -224,7 +225,7 @@ class Uploader:
             upload.transfer.run()
         except StoreError as problem:
             error = problem
-        except Exception as problem:
+        except BaseException as problem:  # The slot must be released whatever a library raises.
             reason = report_internal_error(upload.order.key, upload.order.fence, problem)
             error = StoreError(reason, is_permanent=True)
         with suppress(RuntimeError):  # The loop is closed.

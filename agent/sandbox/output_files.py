@@ -99,6 +99,23 @@ def read_results(
         os.close(root)
 
 
+def find_empty_directories(sandbox: Path, outputs: Collection[str]) -> list[str]:
+    """Return the empty directories that match the job's `outputs`. Raises OSError."""
+    rule = Contents(outputs, inputs={})
+    found: list[str] = []
+    root = open_directory(sandbox)
+    try:
+        for directory, directories, names, _ in walk_tree(".", dir_fd=root, onerror=_raise):
+            path = os.path.normpath(directory)
+            if not directories and not names and rule.is_result_name(path):
+                found.append(path)
+            if path == "." and TMP in directories:
+                directories.remove(TMP)
+    finally:
+        os.close(root)
+    return found
+
+
 def _read_stream(
     root: int, name: str, rotation: threading.Lock, part: FileRange, owner_uid: int | None
 ) -> _File:

@@ -18,7 +18,8 @@ import structlog
 
 from trimast.model.jobs.results import normalize_store
 from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
-from trimast.stores.result_store import CHUNK_BYTES, FILE_SCHEME, Bucket, StoreError, open_bucket
+from trimast.stores.errors import StoreError
+from trimast.stores.result_store import CHUNK_BYTES, FILE_SCHEME, Bucket, open_bucket
 
 log = structlog.get_logger()
 

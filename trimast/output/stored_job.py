@@ -11,13 +11,11 @@ from typing import Any, Final
 from trimast.model.jobs.patterns import is_within_outputs
 from trimast.output.errors import ReadError
 from trimast.output.protocol import STREAMS, WHOLE, Entry, File, FileQuery, FileRange
+from trimast.stores.errors import NotStored, ObjectLost, StoreError
 from trimast.stores.result_store import (
     FILE_SCHEME,
     Manifest,
-    NotStored,
-    ObjectLost,
     StoredFile,
-    StoreError,
     StoreReader,
     find_file,
     list_stored,

@@ -4,13 +4,8 @@ import os
 import stat
 
 from trimast.process.user_paths import open_beneath
-from trimast.stores.result_store import (
-    FILE_SCHEME,
-    DirectoryReader,
-    StoreError,
-    StoreReader,
-    open_bucket,
-)
+from trimast.stores.errors import StoreError
+from trimast.stores.result_store import FILE_SCHEME, DirectoryReader, StoreReader, open_bucket
 
 
 def open_confined(url: str) -> StoreReader:
@@ -34,5 +29,5 @@ class ConfinedReader(DirectoryReader):
         is_hard_link = info.st_nlink > 1 and stat.S_ISREG(info.st_mode)
         if is_hard_link and info.st_uid != user_directory.st_uid:
             os.close(file)
-            raise StoreError("it is a hard link to the file of another user")
+            raise StoreError("it is a hard link to the file of another user", is_permanent=True)
         return file

@@ -9,16 +9,31 @@ import json
 import os
 import re
 import stat
+import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import lru_cache
 from itertools import chain
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from trimast.stores.bucket_errors import (
+    is_library_error,
+    translate_request_error,
+    translate_settings_error,
+)
+from trimast.stores.bucket_settings import BucketSettings, load_settings
+from trimast.stores.errors import (
+    PERMANENT_ERRNOS,
+    InvalidSettings,
+    NotStored,
+    ObjectLost,
+    StoreError,
+)
 
 if TYPE_CHECKING:
-    from obstore.store import ClientConfig, RetryConfig
+    from obstore.store import ObjectStore, RetryConfig
 
 FILE_SCHEME: Final = "file://"
 MANIFEST_SUFFIX: Final = ".manifest.json"
@@ -26,11 +41,6 @@ MANIFEST_BYTES_MAX: Final = 64 * 1024 * 1024
 CHUNK_BYTES: Final = 1024 * 1024
 _PART_BYTES: Final = 5 * 1024 * 1024
 _PARTS_MAX: Final = 9_000
-_CLIENT: "Final[ClientConfig]" = {
-    "connect_timeout": timedelta(seconds=5),
-    "read_timeout": timedelta(seconds=30),
-    "timeout": timedelta(days=1),
-}
 _RETRIES: "Final[RetryConfig]" = {
     "max_retries": 10,
     "retry_timeout": timedelta(seconds=10),
@@ -40,27 +50,6 @@ _RETRIES: "Final[RetryConfig]" = {
         "base": 2,
     },
 }
-_CREDENTIALS: Final = {"s3": "AWS_", "gs": "GOOGLE_", "az": "AZURE_"}
-
-
-class StoreError(Exception):
-    """A store cannot be used. The message gives the reason and the remedy.
-
-    Attributes:
-        is_permanent: Whether waiting is unlikely to help.
-    """
-
-    def __init__(self, message: str, *, is_permanent: bool = False) -> None:
-        super().__init__(message)
-        self.is_permanent = is_permanent
-
-
-class ObjectLost(StoreError):
-    """The store works, but an object is missing or does not match its manifest."""
-
-
-class NotStored(StoreError):
-    """An attempt is complete in the store, but has no such file or directory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,7 +212,8 @@ class DirectoryReader:
             message = f"permission denied; ask an operator for access to {user_directory}"
             raise StoreError(message, is_permanent=True) from None
         except OSError as error:
-            raise StoreError(str(error.strerror).lower()) from None
+            is_permanent = error.errno in PERMANENT_ERRNOS
+            raise StoreError(str(error.strerror).lower(), is_permanent=is_permanent) from None
 
     def _open(self, key: str) -> int:
         return os.open(f"{self._root}/{key}", os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -231,51 +221,44 @@ class DirectoryReader:
 
 @lru_cache(64)
 def open_bucket(url: str) -> "Bucket":
-    """Return a bucket, which keeps its connections for later calls. Raises StoreError."""
+    """Return a bucket, which keeps its connections for later calls."""
     return Bucket(url)
 
 
 class Bucket:
-    """A store in S3, GCS or Azure. The endpoint and credentials come from the environment."""
+    """A store in S3, GCS or Azure, with the settings of this process. Threads may share it."""
 
     def __init__(self, url: str) -> None:
         self._scheme, _, rest = url.partition("://")
-        name, _, path = rest.partition("/")
+        self._bucket, _, path = rest.partition("/")
         self._path = f"{path}/" if path else ""
-        try:
-            from obstore.store import from_url
-        except ImportError:
-            raise StoreError(
-                f"{self._scheme}:// needs the package obstore; run: pip install 'trimast[results]'",
-                is_permanent=True,
-            ) from None
-        options = _CLIENT.copy()
-        endpoints = (value for key, value in os.environ.items() if self._is_endpoint(key))
-        if any(endpoint.startswith("http://") for endpoint in endpoints):
-            options["allow_http"] = True
-            if os.environ.get("http_proxy") or os.environ.get("HTTP_PROXY"):
-                # Some proxies serve one request per connection, so a second one would time out.
-                options["pool_max_idle_per_host"] = "0"
-        with self._translate_errors(""):
-            self._store = from_url(
-                f"{self._scheme}://{name}", client_options=options, retry_config=_RETRIES
-            )
+        self._lock = threading.Lock()
+        self._settings = BucketSettings("the settings of the store")
+        self._client: ObjectStore | None = None
 
     def read(self, key: str) -> Iterator[bytes]:
         with self._translate_errors(key):
-            yield from map(bytes, self._store.get(self._name(key)).stream(CHUNK_BYTES))
+            try:
+                response = self._store.get(self._name(key))
+            except FileNotFoundError:
+                former_name = self._name_in_1_0(key)
+                may_lead_outside = ".." in former_name.replace("\\", "/").split("/")
+                if former_name == self._name(key) or may_lead_outside:
+                    raise
+                response = self._store.get(former_name)
+            yield from map(bytes, response.stream(CHUNK_BYTES))
 
     def write(self, key: str, size: int, chunks: Iterable[bytes]) -> None:
         """Create or replace an object, with a few parts in memory at a time. Raises StoreError."""
         data = b"".join(chunks) if size <= _PART_BYTES else chain(chunks)
         part_bytes = max(_PART_BYTES, size // _PARTS_MAX)
-        with self._translate_errors(key):
+        with self._translate_errors(""):
             self._store.put(self._name(key), data, chunk_size=part_bytes, max_concurrency=2)
 
     def list_keys(self) -> list[str]:
         """Return the objects directly below the path of the store. Raises StoreError."""
         with self._translate_errors(""):
-            listing = self._store.list_with_delimiter(self._path.rstrip("/") or None)
+            listing = self._store.list_with_delimiter(self._name("").rstrip("/") or None)
         return [entry["path"].rpartition("/")[2] for entry in listing["objects"]]
 
     def delete(self, key: str) -> None:
@@ -284,45 +267,62 @@ class Bucket:
             self._store.delete(self._name(key))
 
     def _name(self, key: str) -> str:
-        """Return the name of an object, which cannot have all characters of a file name."""
+        """Return the name of an object, which no server confuses with that of another key."""
+        # Azure and SeaweedFS take a backslash for a slash, and Azure ignores a final dot.
+        name = self._name_in_1_0(key).replace("\\", "%5C")
+        if self._scheme == "az":
+            name = f"{name}/".replace("./", "%2E/").removesuffix("/")
+        return name
+
+    def _name_in_1_0(self, key: str) -> str:
+        """Return the name that release 1.0 uses, which escapes only what no object name has."""
         escaped = re.sub("[%\x00-\x1f\x7f\ud800-\udfff]", lambda c: f"%{ord(c[0]) % 256:02X}", key)
         return self._path + escaped
 
-    def _is_endpoint(self, variable: str) -> bool:
-        return variable.startswith(_CREDENTIALS[self._scheme]) and "ENDPOINT" in variable
+    @property
+    def _store(self) -> "ObjectStore":
+        """The client, with current settings and credentials. Raises StoreError."""
+        with self._lock:
+            if self._client is None or self._settings.is_outdated():
+                self._client = self._create_client()
+            client = self._client
+            credential_provider = self._settings.credential_provider
+        if credential_provider is not None:
+            credential_provider()  # Inside of obstore, its error would lose its classification.
+        return client
+
+    def _create_client(self) -> "ObjectStore":
+        try:
+            from obstore.store import from_url
+
+            settings = load_settings(self._scheme)
+        except ImportError as error:
+            remedy = "run: pip install 'trimast[results]'"
+            raise InvalidSettings(f"{self._scheme}:// needs {error.name}; {remedy}") from None
+        arguments: dict[str, Any] = {
+            "config": settings.config,
+            "client_options": settings.client_options,
+            "credential_provider": settings.credential_provider,
+            "retry_config": _RETRIES,
+        }
+        try:
+            client: ObjectStore = from_url(f"{self._scheme}://{self._bucket}", **arguments)
+        except BaseException as error:
+            if not is_library_error(error):
+                raise
+            raise translate_settings_error(error, settings.origin) from None
+        self._settings = settings
+        return client
 
     @contextmanager
     def _translate_errors(self, key: str) -> Iterator[None]:
-        from obstore import exceptions
-
+        """Raise StoreError for a failed request. `key` is an object that should exist, or ""."""
         try:
             yield
-        except (exceptions.BaseError, OSError, ValueError) as error:
-            text = str(error).partition("\n\nDebug source")[0]
-            reason = _summarize(text)
-            variables = f"the {_CREDENTIALS[self._scheme]}* variables"
-            if re.search("NoSuchBucket|ContainerNotFound", text):
-                message = "the bucket does not exist; create it"
-                raise StoreError(message, is_permanent=True) from None
-            if isinstance(error, FileNotFoundError | exceptions.NotFoundError):
-                raise ObjectLost(f"{_name_of(key)} is missing") from None
-            denials = exceptions.PermissionDeniedError | exceptions.UnauthenticatedError
-            if isinstance(error, denials):
-                message = f"access is denied ({reason}); check the credentials in {variables}, and"
-                raise StoreError(f"{message} their permissions", is_permanent=True) from None
-            if re.search("169.254.169.254|metadata.google.internal", text):
-                message = f"there are no credentials; set {variables}"
-                raise StoreError(message, is_permanent=True) from None
-            raise StoreError(f"{reason}; check the store, and {variables}") from None
-
-
-def _summarize(text: str) -> str:
-    """Return the cause in an error of obstore, without the parts that differ between requests."""
-    status = re.search(r"status code: (\d{3}[\w ]*)", text)
-    code = re.search("<Code>(\\w{1,60})</Code>", text)
-    if status or code:
-        return ", ".join(found[1].strip() for found in (status, code) if found)
-    return " ".join(text.rpartition(" - ")[2].split())[:200]
+        except BaseException as error:
+            if not is_library_error(error):
+                raise
+            raise translate_request_error(error, self._settings.origin, _name_of(key)) from None
 
 
 def _name_of(key: str) -> str:

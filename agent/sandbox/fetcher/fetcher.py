@@ -33,7 +33,7 @@ from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
 from trimast.process.fair_slots import FairSlots
 from trimast.process.user_paths import open_below_root
-from trimast.stores.result_store import StoreError
+from trimast.stores.errors import StoreError
 
 log = structlog.get_logger()
 

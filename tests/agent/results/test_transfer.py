@@ -8,6 +8,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +31,8 @@ from trimast.agent.results.transfer import (
 from trimast.agent.results.uploader import THREADS_PER_QUEUE, Uploader
 from trimast.model.jobs.results import ResultPlan, normalize_store, owner_directory
 from trimast.stores.confined_store import ConfinedReader
-from trimast.stores.result_store import Bucket, StoreError, open_store, read_manifest, read_verified
+from trimast.stores.errors import StoreError
+from trimast.stores.result_store import Bucket, open_store, read_manifest, read_verified
 
 JOB = "j.5.1700000000000"
 PREFIX = f"ann/{JOB}/0/0"
@@ -174,7 +176,7 @@ def test_users_have_different_directories_in_the_store() -> None:
 def test_a_bucket_names_the_missing_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "obstore.store", None)
     with pytest.raises(StoreError, match=r"pip install 'trimast\[results\]'"):
-        Bucket("s3://bucket")
+        Bucket("s3://bucket").list_keys()
 
 
 @pytest.fixture
@@ -259,7 +261,7 @@ def test_small_uploads_share_one_sync_and_do_not_wait_for_large_ones(
     (large / "out/a").write_bytes(bytes(SMALL_BYTES_MAX))
     for number in range(SMALL_ENTRIES_MAX):
         (crowded / f"scratch{number}").touch()
-    (empty / "out/a").unlink()
+    shutil.rmtree(empty / "out")
 
     def sync(_file: int) -> None:
         events.append({int(each.parent.name) for each in store.glob("*/*/*/*.manifest.json")})
@@ -299,3 +301,46 @@ def test_each_attempt_in_a_batch_has_only_its_own_rights(
     in_container = Transfer(replace(plan, has_image=True), sandbox, (), lock)
     unlisted = Transfer(plan, sandbox, ("s3://other",), lock)
     assert store_batch([allowed, in_container, unlisted]) == {allowed}
+
+
+@pytest.mark.parametrize("is_batched", [False, True])
+def test_an_empty_directory_is_an_output(
+    sandbox: Path, monkeypatch: pytest.MonkeyPatch, is_batched: bool
+) -> None:
+    monkeypatch.setattr(directory, "can_sync_whole", lambda _device: True)
+    monkeypatch.setattr(directory, "sync_whole", lambda _file: None)
+    for path in ("plots", "runs/1", "unnamed", ".tmp/a.csv"):
+        (sandbox / path).mkdir(parents=True)
+    (sandbox / "latest").symlink_to("runs/1")
+    (sandbox / "away").symlink_to("unnamed")
+    missing = ("away", "plots/*", "*.csv")
+    plan = plan_for(sandbox, outputs=("plots", "runs", "latest", *missing))
+    transfer = Transfer(plan, sandbox, (), threading.Lock())
+    if is_batched:
+        assert store_batch([transfer])
+    else:
+        transfer.run()
+    assert transfer.missing == missing
+
+
+def test_a_file_system_that_confuses_two_names_fails_the_upload(tmp_path: Path) -> None:
+    destination = directory.Destination(str(tmp_path), "", "ann", "")
+    with closing(directory.DirectoryWriter(destination)) as writer:
+        writer.write("ann/A", 1, [b"1"])
+        os.link(tmp_path / "ann/A", tmp_path / "ann/a")  # As if it ignored case.
+        with pytest.raises(StoreError, match="ann/A and ann/a for the same file"):
+            writer.write("ann/a", 1, [b"2"])
+
+
+def test_no_exception_of_a_library_keeps_a_slot(
+    sandbox: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_arguments: object) -> None:
+        raise BaseException("marker")
+
+    monkeypatch.setattr(Transfer, "run", fail)
+    monkeypatch.setattr(Transfer, "write_if_small", fail)
+    monkeypatch.setattr(uploader, "report_internal_error", lambda _key, _fence, error: str(error))
+    count = uploader.THREADS_PER_USER + 1
+    upload_at_once([sandbox] * count, events := list[object]())
+    assert set(events) == {UploadEnded(KEY, number, "marker", ()) for number in range(count)}

@@ -1,0 +1,126 @@
+"""The S3 server SeaweedFS, and the Azure emulator Azurite. `make test-long` installs them."""
+
+import base64
+import hmac
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from email.utils import formatdate
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Final
+
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+
+from tests.harness.conditions import eventually
+from tests.harness.replication.real_cluster import free_ports
+
+PROGRAMS: Final = Path(os.environ.get("STORE_SERVERS") or Path(sys.prefix) / "stores") / "bin"
+_ACCOUNT: Final = "lab"
+_SECRET: Final = base64.b64encode(b"right").decode()
+_WRONG_SECRET: Final = base64.b64encode(b"wrong").decode()
+
+
+@dataclass(frozen=True)
+class StoreServer:
+    """A server with a bucket at `url`, and the variables of its clients."""
+
+    url: str
+    environment: dict[str, str]
+    wrong_environment: dict[str, str]
+    process: subprocess.Popen[bytes]
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
+
+
+@contextmanager
+def seaweedfs(directory: Path) -> Iterator[StoreServer]:
+    """Run a server whose clients have only a profile."""
+    credentials = [{"accessKey": _ACCOUNT, "secretKey": _SECRET}]
+    identity = {"name": _ACCOUNT, "credentials": credentials, "actions": ["Admin"]}
+    (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    ports = free_ports(8)
+    port = ports[-1]
+    command = ["weed", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]
+    command += ["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-master.peers=none"]
+    command += ["-master.volumeSizeLimitMB=64", "-volume.max=32", "-master.telemetry=false"]
+    for part in ("s3", "master", "volume", "filer"):
+        command += [f"-{part}.port={ports.pop()}", f"-{part}.port.grpc={ports.pop()}"]
+    endpoint = f"http://127.0.0.1:{port}"
+    config = directory / "config"
+    with config.open("w") as file:
+        for name, secret in (("right", _SECRET), ("wrong", _WRONG_SECRET)):
+            file.write(f"[profile {name}]\nendpoint_url = {endpoint}\n")
+            file.write(f"aws_access_key_id = {_ACCOUNT}\naws_secret_access_key = {secret}\n")
+    request = AWSRequest("PUT", f"{endpoint}/results")
+    S3SigV4Auth(Credentials(_ACCOUNT, _SECRET), "s3", "us-east-1").add_auth(request)
+    with _run(command, directory) as process:
+        _create_bucket(port, "/results", dict(request.headers))
+        yield StoreServer(
+            url="s3://results",
+            environment={"AWS_CONFIG_FILE": str(config), "AWS_PROFILE": "right"},
+            wrong_environment={"AWS_PROFILE": "wrong"},
+            process=process,
+        )
+
+
+@contextmanager
+def azurite(directory: Path) -> Iterator[StoreServer]:
+    """Run a server whose clients have only a connection string."""
+    [port] = free_ports(1)
+    command = ["azurite-blob", "--blobPort", str(port), "--silent", "--disableTelemetry"]
+    path = f"/{_ACCOUNT}/results"
+    headers = {"x-ms-date": formatdate(usegmt=True), "x-ms-version": "2023-11-03"}
+    signed_headers = [f"{name}:{value}" for name, value in headers.items()]
+    signed = ["PUT", *[""] * 11, *signed_headers, f"/{_ACCOUNT}{path}", "restype:container"]
+    signature = hmac.digest(base64.b64decode(_SECRET), "\n".join(signed).encode(), "sha256")
+    headers["Authorization"] = f"SharedKey {_ACCOUNT}:{base64.b64encode(signature).decode()}"
+    variable = "AZURE_STORAGE_CONNECTION_STRING"
+    address = f"BlobEndpoint=http://127.0.0.1:{port}/{_ACCOUNT};AccountName={_ACCOUNT}"
+    with _run(command, directory, AZURITE_ACCOUNTS=f"{_ACCOUNT}:{_SECRET}") as process:
+        _create_bucket(port, f"{path}?restype=container", headers)
+        yield StoreServer(
+            url="az://results",
+            environment={variable: f"{address};AccountKey={_SECRET}"},
+            wrong_environment={variable: f"{address};AccountKey={_WRONG_SECRET}"},
+            process=process,
+        )
+
+
+@contextmanager
+def _run(
+    command: list[str], directory: Path, **variables: str
+) -> Iterator[subprocess.Popen[bytes]]:
+    assert (PROGRAMS / command[0]).exists(), f"{command[0]} is missing; run: make test-long"
+    environment = {"PATH": str(PROGRAMS), "HOME": str(directory), **variables}
+    with (
+        (directory / f"{command[0]}.log").open("w") as log,
+        subprocess.Popen(command, cwd=directory, env=environment, stdout=log, stderr=log) as server,
+    ):
+        try:
+            yield server
+        finally:
+            server.kill()
+
+
+def _create_bucket(port: int, path: str, headers: dict[str, str]) -> None:
+    def is_created() -> bool:
+        with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+            connection.request("PUT", path, headers=headers)
+            with connection.getresponse() as response:
+                return response.status in (200, 201)
+
+    assert eventually(is_created, retry_on=(OSError,))
