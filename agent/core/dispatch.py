@@ -88,6 +88,7 @@ from trimast.agent.core.tasks.launch import (
     on_process_started,
     on_run_tasks,
     on_start_failed,
+    on_start_postponed,
     start,
 )
 from trimast.agent.core.tasks.reports import (
@@ -173,6 +174,8 @@ class Agent:
                 if executor is not None:
                     return on_executor_started(state, executor, event, now_ms)
                 return on_process_started(state, event, stamps, now_ms)
+            case ev.StartPostponed():
+                return on_start_postponed(state, event, stamps)
             case ev.ImageIdentified():
                 return on_image_identified(state, event, stamps)
             case ev.ProcessPaused():

@@ -124,12 +124,20 @@ class ProcessPaused(Value):
     paused: bool
 
 
+class StartPostponed(Value):
+    """The instance of a job waits for a passing condition. `reason` is shown to its user."""
+
+    key: TaskKey
+    fence: int
+    reason: str
+
+
 class StartFailed(Value):
     """The process could not start. No other event about it follows.
 
     Attributes:
         is_revoked: True if the start was cancelled or the task's predecessor did not succeed.
-        is_declined: True if the agent could not have started any task, so this one is not at fault.
+        is_declined: True if the task is not at fault, and may start later or on another agent.
     """
 
     key: TaskKey
@@ -338,6 +346,7 @@ AgentEvent = (
     | ProcessStarted
     | ImageIdentified
     | ProcessPaused
+    | StartPostponed
     | StartFailed
     | ProcessExited
     | UploadEnded

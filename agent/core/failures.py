@@ -38,6 +38,7 @@ def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
             | ev.UploadEnded()
             | ev.ProcessVanished()
             | ev.ProcessMissing()
+            | ev.StartPostponed()
             | ev.StartFailed()
             | ev.DiskExceeded()
             | ev.VolumesLinked()

@@ -12,6 +12,7 @@ from trimast.agent.core.tasks.task import Phase, Task
 from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model import agent_link
 from trimast.model.jobs.info import JOBS
+from trimast.model.task_lifecycle import TaskState
 
 COPY_EXIT_CODE: Final = 78
 """EX_CONFIG, for a refused copy of another agent. Starting it again would not help."""
@@ -111,4 +112,6 @@ def _is_awaited(stopping: PendingStop, task: Task) -> bool:
     """
     if stopping.end_tasks or task.metadata.ends_with_agent:
         return task.is_live
+    if task.key.framework_id == JOBS and task.state is TaskState.STARTING:
+        return False  # Its start is postponed, and it loses nothing by returning to the queue.
     return task.phase in {Phase.ACCEPTED, Phase.STARTING, Phase.RECOVERING}

@@ -11,6 +11,7 @@ ContainerEvent = (
     ev.ProcessStarted
     | ev.ImageIdentified
     | ev.ProcessPaused
+    | ev.StartPostponed
     | ev.StartFailed
     | ev.ProcessExited
     | ev.ProcessVanished

@@ -19,7 +19,8 @@ from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.agent.sandbox.contents import delete_partial_input, record_input
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
-from trimast.agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
+from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, PATIENCE_S, StartWait
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.agent.sandbox.volumes import VolumeMissing
 from trimast.auth.principal import current_user, working_for
@@ -27,7 +28,12 @@ from trimast.model.command import Uri
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import volumes_in
-from trimast.model.status_update import ERROR_LINE_CHARS_MAX, NO_SUMMARY, RunSummary
+from trimast.model.status_update import (
+    ERROR_LINE_CHARS_MAX,
+    NO_SUMMARY,
+    WAITING_TO_START,
+    RunSummary,
+)
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 
@@ -156,19 +162,22 @@ class LaunchFetcher:
     """The fetches that are in progress, one per launch.
 
     Args:
-        on_fetched: Called with the launch, its `Prepared`, and an error message or "".
+        on_fetched: Called with the launch, its `Prepared`, and its failure or None.
+        on_postponed: Called whenever an instance waits for a passing condition.
     """
 
     def __init__(
         self,
         fetcher: Fetcher | None,
         sandboxes: Sandboxes,
-        on_fetched: Callable[[LaunchId, Prepared, str | None], None],
+        on_fetched: Callable[[LaunchId, Prepared, StartFailed | None], None],
+        on_postponed: Callable[[ev.StartPostponed], None],
     ) -> None:
         self._fetcher = fetcher
         self._sandboxes = sandboxes
         self._on_fetched = on_fetched
-        self._in_progress: dict[LaunchId, asyncio.Task[str | None]] = {}
+        self._on_postponed = on_postponed
+        self._in_progress: dict[LaunchId, asyncio.Task[StartFailed | None]] = {}
         self._waiters: set[asyncio.Task[None]] = set()
 
     def begin(self, order: StartProcess, prepared: Prepared) -> None:
@@ -191,20 +200,22 @@ class LaunchFetcher:
             await asyncio.wait(self._waiters)
 
     async def _wait(
-        self, run: LaunchId, fetch: "asyncio.Task[str | None]", prepared: Prepared
+        self, run: LaunchId, fetch: "asyncio.Task[StartFailed | None]", prepared: Prepared
     ) -> None:
         await asyncio.wait([fetch])
-        failure = CANCELLED if fetch.cancelled() else fetch.result()
+        failure = start_failed(run, CANCELLED) if fetch.cancelled() else fetch.result()
         if failure is not None and (sandbox := self._sandboxes.find(*run)) is not None:
             with working_for(owner_of(sandbox)):
                 await asyncio.to_thread(delete_partial_input, sandbox)
         del self._in_progress[run]
         self._on_fetched(run, prepared, failure)
 
-    async def _fetch(self, order: StartProcess) -> str | None:
-        """Fetch the task's URIs, and return an error message, or None on success."""
+    async def _fetch(self, order: StartProcess) -> StartFailed | None:
+        """Fetch the task's URIs, and return the failure, or None on success."""
+        run = LaunchId(order.key, order.fence)
         if self._fetcher is None:
-            return "this agent cannot fetch URIs"
+            return start_failed(run, "this agent cannot fetch URIs")
+        wait = self._plan_wait(order)
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
         try:
             user = user_of_sandbox(sandbox, order)
@@ -212,14 +223,33 @@ class LaunchFetcher:
             uris = permitted_uris(order, sandbox)
             cluster_user = order.owner or owner_of(sandbox)  # Orders of executors have no owner.
             with working_for(cluster_user):
-                await self._fetcher.fetch(uris, sandbox, owner, cluster_user, order.inputs)
+                await self._fetcher.fetch(
+                    uris, sandbox, owner, cluster_user, order.inputs, wait=wait
+                )
                 await asyncio.to_thread(record_input, sandbox)
             self._sandboxes.mark_input(sandbox)
         except (FetchFailed, CannotStart, OSError) as error:
-            return str(error)
+            if isinstance(error, Unavailable) and order.key.framework_id == JOBS:
+                return StartFailed(*run, _describe_wait(str(error)), is_declined=True)
+            return start_failed(run, str(error))
         except Exception as error:
-            return report_internal_error(order.key, order.fence, error)
+            return start_failed(run, report_internal_error(order.key, order.fence, error))
         return None
+
+    def _plan_wait(self, order: StartProcess) -> StartWait:
+        # A framework has its own retries. And a report about a prefetched instance would tell the
+        # masters that it has taken over the resources of its predecessor.
+        if order.key.framework_id != JOBS or order.predecessor is not None:
+            return NO_WAIT
+
+        def report(reason: str) -> None:
+            self._on_postponed(ev.StartPostponed(order.key, order.fence, _describe_wait(reason)))
+
+        return StartWait(report, PATIENCE_S)
+
+
+def _describe_wait(reason: str) -> str:
+    return f"{WAITING_TO_START}: {reason}"[:1000]
 
 
 def permitted_uris(order: StartProcess, sandbox: Path) -> tuple[Uri, ...]:

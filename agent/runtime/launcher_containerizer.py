@@ -147,7 +147,7 @@ class LauncherContainerizer:
         self._held: dict[LaunchId, HeldTask] = {}
         self._prefetch_queue = PrefetchQueue()
         self._to_forget: list[LaunchId] = []
-        self._fetches = LaunchFetcher(fetcher, sandboxes, self._on_fetched)
+        self._fetches = LaunchFetcher(fetcher, sandboxes, self._on_fetched, on_event)
         self._is_closed = False
         self._usage = UsageQuery()
         self.link = LauncherLink(
@@ -325,11 +325,11 @@ class LauncherContainerizer:
             self._provide_container(run, outcome)
         self._cancelled.discard(run)
 
-    def _on_fetched(self, run: LaunchId, prepared: Prepared, failure: str | None) -> None:
+    def _on_fetched(self, run: LaunchId, prepared: Prepared, failure: StartFailed | None) -> None:
         if self._is_closed:
             return
         if failure is not None:
-            self._fail(start_failed(run, failure))
+            self._fail(failure)
         else:
             self._provide_container(run, prepared)
 

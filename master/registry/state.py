@@ -393,6 +393,8 @@ class RegistryState:
             )
             self._update_size(framework_id, None, task)
             job = None if task.job_instance is None else task.job_instance.job
+            if task.state is TaskState.STARTING and job is not None:
+                add_key(self.jobs.postponed, job, key)
             on_agents[agent_id, task.state, job] += 1
             in_roles[framework_id, task.role, task.state, info.resources] += 1
         # Many tasks share a counter, so each counter is updated once, with their sum.
@@ -482,6 +484,11 @@ class RegistryState:
     def _count(self, task: TaskRecord, by: int) -> None:
         add_to(self._states_on, task.agent_id, task.state, by)
         add_to(self.states_of, task.framework_id, task.state, by)
+        if task.state is TaskState.STARTING and task.job_instance is not None:
+            if by > 0:
+                add_key(self.jobs.postponed, task.job_instance.job, task.key)
+            else:
+                drop_key(self.jobs.postponed, task.job_instance.job, task.key)
 
     def _count_for_job(self, task: TaskRecord, by: int) -> None:
         if task.framework_id == JOBS:

@@ -36,7 +36,7 @@ from trimast.master.registry.jobs.dependencies import pending_dependencies
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.reports import is_awaited
 from trimast.master.registry.jobs.targets import split_by_version
-from trimast.master.views.job_health import explain_set_aside, find_failure
+from trimast.master.views.job_health import describe_wait, explain_set_aside, find_failure
 from trimast.master.views.pools import can_pools_run, explain_pools
 from trimast.master.views.resource_holders import holder_of
 from trimast.master.views.volumes import explain_volumes
@@ -44,6 +44,7 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import milli_text
 from trimast.model.status import FailureKind
+from trimast.model.status_update import WAITING_TO_START
 
 EXAMINED_MAX: Final = 200
 """The most agents to describe for a warning, since every submission may cause one."""
@@ -68,6 +69,10 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
     if (scale := job.info.policy.scale) and (history := state.jobs.scaling.get(name)):
         bounds = f"it scales between {scale.min} and {scale.max} instances"
         lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))
+    if wait := describe_wait(state.registry, job):
+        if not with_messages:
+            wait = f"an instance is {WAITING_TO_START}"
+        lines[1:1] = [f"  {wait}", "  this wait uses neither a retry nor the time limit"]
     failure = find_failure(state.registry, job, now_ms=None)
     if failure is not None and failure.kind is not FailureKind.UPDATE:  # `explain` covers updates.
         if not with_messages:
@@ -223,6 +228,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         limits=tuple(_explain_quotas(state, job.info)),
         to_restart=number_to_restart(state.registry, state.jobs.rollouts, job),
         prefetched=len(jobs.prefetched.get(job.info.name, ())),
+        has_postponed=job.info.name in jobs.postponed,
         avoided=avoided_agents,
         avoided_until_ms=avoided_until_ms,
         is_braked=_is_braked(state, job),

@@ -1,7 +1,7 @@
 """Finds failing services and cron jobs, and counts the work that runs or waits."""
 
 from collections import Counter
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Final
 
 from trimast.master.leader.failure_memory import FailureMemory, Scope
@@ -17,11 +17,13 @@ from trimast.model.status import (
     WaitingJob,
     advise_on_set_aside,
 )
+from trimast.model.status_update import WAITING_TO_START
 
 CRASH_LOOP_FAILURES: Final = 3
 """A service instance is in a crash loop after this many consecutive failures."""
 FAILING_JOBS_MAX: Final = 20
 """How many failing jobs of each kind are named. This bounds the number of Prometheus series."""
+_EXAMINED_MAX: Final = 20
 
 
 def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
@@ -79,6 +81,22 @@ def explain_set_aside(failures: FailureMemory, job: JobRecord) -> list[str]:
     if error:  # Even the hold has raised.
         return [f"  {error}; report this bug, and submit the job under another name"]
     return []
+
+
+def describe_wait(registry: RegistryState, job: JobRecord) -> str:
+    """Return the passing condition that keeps an instance from starting, or ""."""
+    jobs = registry.jobs
+    name = job.info.name
+    for key in islice(reversed(jobs.postponed.get(name, {})), _EXAMINED_MAX):
+        task = registry.tasks[key]
+        # A restore also leaves tasks in STARTING, but without a report.
+        if task.latest is not None and task.kill is None:
+            return f"{task.latest.message} (instance {task.instance_id.number} on {task.agent_id})"
+    for number in islice(jobs.waiting.get(name, ()), _EXAMINED_MAX):
+        reason = jobs.instances[name][number].restart_reason
+        if reason.startswith(WAITING_TO_START):
+            return f"{reason} (instance {number}, which has returned to the queue)"
+    return ""
 
 
 def find_failure(registry: RegistryState, job: JobRecord, now_ms: int | None) -> FailingJob | None:

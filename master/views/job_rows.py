@@ -19,7 +19,7 @@ from trimast.master.views.attempts import (
     first_successes,
 )
 from trimast.master.views.failure_groups import hostname_of, item_of
-from trimast.master.views.job_health import find_failure
+from trimast.master.views.job_health import describe_wait, find_failure
 from trimast.master.views.job_report import started_at_ms
 from trimast.master.views.rollouts import Rollout, describe_rollout
 from trimast.master.views.service_addresses import InstanceAddress, address_of, serving_task
@@ -61,7 +61,7 @@ class JobRow:
         cancelled: The number of instances that were cancelled before they had a result.
         priority: Jobs with a higher priority are scheduled first.
         role: The role whose share of the cluster the job uses.
-        reason: Why the job is held, cancelled or failing, or when a cron job runs.
+        reason: Why the job is held, cancelled, failing or delayed, or when a cron job runs.
         index: A unique number that increases with each job. Names can be reused.
         owner: The user who submitted the job, or "".
         submitted_at_ms: The submission time, in milliseconds since the Unix epoch.
@@ -210,6 +210,7 @@ def _describe_state(registry: RegistryState, job: JobRecord) -> str:
         reasons.append(f"runs at {cron.schedule} ({cron.time_zone})")
     if failure is not None:
         reasons.append(failure.reason)
+    reasons.append(describe_wait(registry, job))
     if lost := registry.jobs.count_lost(job.info.name):
         reasons.append(f"a restart of a machine has destroyed {pluralize(lost, 'result')}")
         if job.ended_at_ms is not None and not job.info.policy.is_at_most_once:

@@ -14,6 +14,7 @@ from trimast.agent.core.events import (
     ProcessStarted,
     RunTasks,
     StartFailed,
+    StartPostponed,
     StopReason,
 )
 from trimast.agent.core.executors.launch import assign_executor, dispatch_to_executor
@@ -220,6 +221,17 @@ def on_process_started(
             task.kill.failure_reason = StatusReason.MAX_COMPLETION_TIME_REACHED
         return effects + force_when_due(state, task, now_ms)
     return effects + terminate_started(state, task, now_ms)
+
+
+def on_start_postponed(
+    state: AgentState, event: StartPostponed, stamps: Stamps
+) -> list[fx.AgentEffect]:
+    """Report the first reason why an instance waits. Masters accept STARTING only once."""
+    task = state.tasks.get(event.key)
+    if task is None or task.fence != event.fence or task.state is not TaskState.STAGING:
+        return []
+    report = make_report(state, stamps, task, TaskState.STARTING, message=event.reason)
+    return write_report(state, task, report)
 
 
 def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> list[fx.AgentEffect]:

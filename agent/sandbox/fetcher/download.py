@@ -12,11 +12,15 @@ from typing import Final
 from urllib.request import getproxies, proxy_bypass
 
 from aiohttp import (
+    ClientConnectionError,
+    ClientConnectorError,
     ClientError,
     ClientHttpProxyError,
+    ClientPayloadError,
     ClientResponse,
     ClientResponseError,
     ClientSession,
+    ClientSSLError,
     ClientTimeout,
     TCPConnector,
 )
@@ -24,7 +28,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.resolver import ThreadedResolver
 from yarl import URL
 
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import (
     CHUNK_BYTES,
     CheckedWriter,
@@ -37,6 +41,8 @@ from trimast.net.user_sockets import create_socket_as
 
 REDIRECTS_MAX: Final = 10
 _REDIRECTS: Final = {301, 302, 303, 307, 308}
+_PASSING_STATUSES: Final = {408, 429, 500, 502, 503, 504}
+"""The statuses after which `curl --retry` tries again."""
 _HEADERS: Final = {"Accept-Encoding": "identity", "User-Agent": "trimast-fetcher"}
 
 
@@ -60,8 +66,10 @@ class Downloader:
                     url = redirect
         except TimeoutError:
             host = url.host if url is not None else ""
-            raise FetchFailed(f"{host} sent nothing for {self._rules.stall_ms} ms") from None
+            raise Unavailable(f"{host} sent nothing for {self._rules.stall_ms} ms") from None
         except (ClientError, ValueError) as error:
+            if _is_passing(error):
+                raise Unavailable(_describe_error(error)) from None
             raise FetchFailed(_describe_error(error)) from None
         raise FetchFailed(f"it was redirected more than {REDIRECTS_MAX} times")
 
@@ -76,7 +84,10 @@ class Downloader:
             if response.status in _REDIRECTS:
                 return _redirect_target(url, response)
             if response.status != 200:
-                raise FetchFailed(f"{url.host} returned HTTP {response.status} {response.reason}")
+                message = f"{url.host} returned HTTP {response.status} {response.reason}"
+                if response.status in _PASSING_STATUSES:
+                    raise Unavailable(message)
+                raise FetchFailed(message)
             check_length(response.content_length or 0, self._rules.bytes_max)
             await self._receive(response, writer)
         return None
@@ -175,6 +186,19 @@ def _redirect_target(url: URL, response: ClientResponse) -> URL:
     if url.scheme == "https" and redirect.scheme == "http":
         raise FetchFailed(f"{url.host} redirects from https to http")
     return redirect
+
+
+def _is_passing(error: Exception) -> bool:
+    """Return whether the same request may succeed later, without a change of the job or agent."""
+    if isinstance(error, ClientHttpProxyError):
+        return error.status in _PASSING_STATUSES
+    if isinstance(error, ClientSSLError):
+        return False
+    if not isinstance(error, ClientConnectorError):
+        return isinstance(error, ClientConnectionError | ClientPayloadError)
+    if isinstance(error.os_error, socket.gaierror):
+        return error.os_error.errno == socket.EAI_AGAIN  # Otherwise, the name does not exist.
+    return not isinstance(error.os_error, AddressRefused)
 
 
 def _describe_error(error: BaseException) -> str:

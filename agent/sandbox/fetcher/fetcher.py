@@ -6,6 +6,7 @@ import stat
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -14,13 +15,14 @@ from urllib.parse import unquote, urlsplit
 import structlog
 
 from trimast.agent.results.access import locate_object
-from trimast.agent.results.inputs import download_input, download_object
+from trimast.agent.results.inputs import InputDownload, download_object
 from trimast.agent.sandbox.fetcher.archives import unpack
 from trimast.agent.sandbox.fetcher.cache import FetchCache
 from trimast.agent.sandbox.fetcher.download import Downloader
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, StartWait
 from trimast.agent.sandbox.fetcher.transfer import (
     CheckedWriter,
     StopFlag,
@@ -38,6 +40,29 @@ from trimast.stores.errors import StoreError
 log = structlog.get_logger()
 
 _EXECUTABLE: Final = 0o755
+
+
+@dataclass(slots=True)
+class _Fetch:
+    """The downloads of one task, and what its tries have completed.
+
+    Attributes:
+        left_s: The time that remains for its URIs.
+        created: The paths that its URIs have created.
+        copied: For each job among its inputs, the size of each instance that is complete.
+    """
+
+    sandbox: Path
+    owner: Owner | None
+    user: str
+    wait: StartWait
+    left_s: float
+    fetched_uris: int = 0
+    created: set[str] = field(default_factory=set)
+    copied: dict[str, dict[int, int]] = field(default_factory=dict)
+
+    def count_completed(self) -> int:
+        return self.fetched_uris + sum(map(len, self.copied.values()))
 
 
 class Fetcher:
@@ -85,6 +110,8 @@ class Fetcher:
         owner: Owner | None,
         user: str = "",
         inputs: tuple[JobInput, ...] = (),
+        *,
+        wait: StartWait = NO_WAIT,
     ) -> None:
         """Fetch the URIs in sequence. If the call is cancelled, files remain in the sandbox.
 
@@ -94,63 +121,77 @@ class Fetcher:
 
         Raises:
             FetchFailed: The message names the URI and the reason.
+            Unavailable: The same, for a condition that has outlasted the patience of `wait`.
         """
         start_s = time.monotonic()
         result = FetchResult.GIVEN_UP
+        fetch = _Fetch(sandbox, owner, user, wait, left_s=self._rules.timeout_ms / 1000)
         self._metrics.under_way.inc()
         try:
-            async with self._slots.hold(user):
-                if uris:
-                    await self._fetch_all(uris, sandbox, owner, user)
-                for wanted in inputs:
-                    await self._fetch_input(wanted, sandbox, owner)
+            await wait.retry(partial(self._fetch_rest, fetch, uris, inputs), fetch.count_completed)
             result = FetchResult.FETCHED
             self._metrics.seconds.observe(time.monotonic() - start_s)
         except FetchFailed:
             result = FetchResult.FAILED
             raise
         finally:
+            self._metrics.bytes.inc(sum(sum(sizes.values()) for sizes in fetch.copied.values()))
             self._metrics.under_way.dec()
             self._metrics.results.labels(result).inc()
 
-    async def _fetch_input(self, wanted: JobInput, sandbox: Path, owner: Owner | None) -> None:
+    async def _fetch_rest(
+        self, fetch: _Fetch, uris: tuple[Uri, ...], inputs: tuple[JobInput, ...]
+    ) -> None:
+        """Make one try. Between its tries, a task holds no slot that others could use."""
+        async with self._slots.hold(fetch.user):
+            for uri in uris[fetch.fetched_uris :]:
+                await self._fetch_uri(fetch, uri)
+                fetch.fetched_uris += 1
+            for wanted in inputs:
+                await self._fetch_input(fetch, wanted)
+
+    async def _fetch_input(self, fetch: _Fetch, wanted: JobInput) -> None:
         stop = StopFlag()
-        tree = SandboxTree(sandbox, owner)
-        work = partial(download_input, wanted, tree, stop, self._rules.bytes_max)
+        tree = SandboxTree(fetch.sandbox, fetch.owner)
+        copied = fetch.copied.setdefault(wanted.job, {})
+        download = InputDownload(wanted, tree, stop, self._rules.bytes_max, copied=copied)
+        context = f"cannot fetch the results of {wanted.job}"
         try:
             async with asyncio.timeout(self._rules.timeout_ms / 1000):
-                self._metrics.bytes.inc(await run_stoppable(self._pool, stop, work))
-        except (FetchFailed, OSError) as error:
-            reason = str(getattr(error, "strerror", None) or error)
+                await run_stoppable(self._pool, stop, download.run)
+        except FetchFailed as error:
+            raise error.within(context) from None
+        except OSError as error:
+            reason = error.strerror or str(error)
             reason = reason or f"it took longer than {self._rules.timeout_ms} ms"
-            raise FetchFailed(f"cannot fetch the results of {wanted.job}: {reason}") from None
+            raise FetchFailed(f"{context}: {reason}") from None
         finally:
             tree.close()
 
-    async def _fetch_all(
-        self, uris: tuple[Uri, ...], sandbox: Path, owner: Owner | None, user: str
-    ) -> None:
-        uri = uris[0]
-        tree = SandboxTree(sandbox, owner)
+    async def _fetch_uri(self, fetch: _Fetch, uri: Uri) -> None:
+        tree = SandboxTree(fetch.sandbox, fetch.owner)
+        tree.is_bundle = uri.is_stored
+        tree.created = fetch.created
+        context = f"cannot fetch {redact_uri(uri.value)}"
         try:
-            left_s = self._rules.timeout_ms / 1000
-            for uri in uris:
-                tree.is_bundle = uri.is_stored
-                if uri.is_stored:
-                    # The task is not to blame while the masters are away, so it has no timeout.
-                    await self._fetch(uri, tree, user)
-                    continue
-                began_s = time.monotonic()
-                async with asyncio.timeout(left_s):
-                    await self._fetch(uri, tree, user)
-                left_s -= time.monotonic() - began_s
-        except (FetchFailed, StoreError) as error:
-            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error}") from None
+            if uri.is_stored:
+                # The task is not to blame while the masters are away, so it has no timeout.
+                with fetch.wait.report_if_slow("its files have not yet arrived from the masters"):
+                    await self._fetch(uri, tree, fetch.user)
+                return
+            began_s = time.monotonic()
+            async with asyncio.timeout(fetch.left_s):
+                await self._fetch(uri, tree, fetch.user)
+            fetch.left_s -= time.monotonic() - began_s
+        except FetchFailed as error:
+            raise error.within(context) from None
+        except StoreError as error:
+            raise FetchFailed(f"{context}: {error}") from None
         except TimeoutError:
             reason = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
-            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {reason}") from None
+            raise FetchFailed(f"{context}: {reason}") from None
         except OSError as error:
-            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error.strerror}") from None
+            raise FetchFailed(f"{context}: {error.strerror}") from None
         finally:
             tree.close()
 

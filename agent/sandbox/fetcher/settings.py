@@ -1,8 +1,8 @@
-"""The settings of the fetcher, and its exception."""
+"""The settings of the fetcher, and its exceptions."""
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
 
 from trimast.agent.config import AgentConfig
 
@@ -11,6 +11,14 @@ MIB: Final = 1024 * 1024
 
 class FetchFailed(Exception):
     """A fetch failed. The message names the URI and the reason, and is sent to the framework."""
+
+    def within(self, context: str) -> Self:
+        """Return an error of the same kind, whose message begins with this context."""
+        return type(self)(f"{context}: {self}")
+
+
+class Unavailable(FetchFailed):
+    """A task needs something that is likely to return. The instance of a job waits for it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

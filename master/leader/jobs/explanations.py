@@ -44,6 +44,7 @@ class Queue:
         limits: Descriptions of the quotas that keep the job from starting.
         to_restart: The number of service instances that still have to be restarted.
         prefetched: The number of instances that are prefetched on agents.
+        has_postponed: Whether instances wait on their agents for a passing condition.
         avoided: The agents that all waiting instances avoid until `avoided_until_ms`.
         pools: What the pools do for the job.
         can_grow: Whether pools can add enough machines for the job to start.
@@ -60,6 +61,7 @@ class Queue:
     limits: tuple[str, ...] = ()
     to_restart: int = 0
     prefetched: int = 0
+    has_postponed: bool = False
     avoided: frozenset[AgentId] = frozenset()
     avoided_until_ms: int = 0
     is_braked: bool = False
@@ -120,7 +122,8 @@ def explain(
     elif not waiting and queue.prefetched:
         yield "  the waiting instances are prefetched on agents and start when others finish"
     elif not waiting:
-        yield "  no instances are waiting"
+        if not queue.has_postponed:
+            yield "  no instances are waiting"
     elif running and awaits_digest(job):
         yield "  one instance is pulling the image; the others then start with the same digest"
     elif running >= info.policy.max_parallel:

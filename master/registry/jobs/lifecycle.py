@@ -41,7 +41,7 @@ class AttemptOutcome(Enum):
     REVOKED = auto()
     """It never started, because the masters took it back or its agent was stopped."""
     DECLINED = auto()
-    """It never started, because its agent cannot start tasks at the moment."""
+    """It never started, because its agent cannot start it at the moment."""
     INVALID = auto()
     """It was refused, and every other agent would refuse it too."""
 

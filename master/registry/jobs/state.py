@@ -17,7 +17,7 @@ from trimast.master.registry.jobs.records import (
     size_of,
     size_of_history,
 )
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId
 
 FINISHED_JOBS_MAX: Final = 1_000
@@ -35,6 +35,7 @@ class JobsState:
         instances: The open instances of each job that has any, by number.
         waiting: The open instances that are waiting for their next attempt.
         prefetched: The open instances that are waiting on their agent for another task to finish.
+        postponed: The tasks in STARTING, which agents report only for those that must wait.
         failing: The instances of services that have failed since they last ran well.
         surging: The instances of services that have an outgoing attempt.
         running: How many tasks of a job run on each agent, including replaced ones.
@@ -56,6 +57,7 @@ class JobsState:
     instances: dict[JobName, dict[int, Instance]] = field(default_factory=dict)
     waiting: dict[JobName, dict[int, None]] = field(default_factory=dict)
     prefetched: dict[JobName, dict[int, None]] = field(default_factory=dict)
+    postponed: dict[JobName, dict[TaskKey, None]] = field(default_factory=dict)
     failing: dict[JobName, dict[int, None]] = field(default_factory=dict)
     surging: dict[JobName, dict[int, None]] = field(default_factory=dict)
     running: dict[JobName, Counter[AgentId]] = field(default_factory=dict)

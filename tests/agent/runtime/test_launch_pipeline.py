@@ -155,7 +155,7 @@ def test_a_task_fails_if_a_uri_cannot_be_fetched(tmp_path: Path) -> None:
 def test_a_bug_in_the_fetcher_fails_only_its_task(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def broken(*_: object) -> None:
+    async def broken(*_: object, **__: object) -> None:
         raise KeyError("a bug")
 
     monkeypatch.setattr(Fetcher, "fetch", broken)

@@ -26,6 +26,7 @@ class Server:
     Attributes:
         asked: Requested paths, in order.
         pages: Content by path.
+        errors: The statuses of the next responses, by path.
         gate: `/slow` sends half of its content, and then waits for this.
     """
 
@@ -33,6 +34,7 @@ class Server:
         self.asked: list[str] = []
         self.pages: dict[str, bytes] = {}
         self.moved: dict[str, str] = {}
+        self.errors: dict[str, list[int]] = {}
         self.gate = asyncio.Event()
         self.is_waiting = asyncio.Event()
         self.address = ""
@@ -43,6 +45,8 @@ class Server:
     async def respond(self, request: web.Request) -> web.StreamResponse:
         path = request.path_qs
         self.asked.append(path)
+        if self.errors.get(path):
+            return web.Response(status=self.errors[path].pop())
         if path in self.moved:
             return web.Response(status=302, headers={"Location": self.moved[path]})
         if path.startswith("/slow"):

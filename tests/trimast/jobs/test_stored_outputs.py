@@ -2,7 +2,7 @@
 
 import shutil
 import threading
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from tests.harness.clients.job_output import A1, A2, EVE, JOB, NAME, get, run
 from tests.harness.clients.served_cluster import ServedCluster
-from trimast.agent.results.inputs import download_input
+from trimast.agent.results.inputs import InputDownload
 from trimast.agent.results.transfer import Transfer
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
-from trimast.agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.cli.task.commands import task
 from trimast.jobs import ResultsMissing
@@ -132,11 +132,11 @@ def test_a_dependent_job_gets_the_deciding_attempts_or_does_not_start(
     name = served.core.submit(name="sum", input_from=["job"])
     [wanted] = served.core.started[-1].inputs
     tree = SandboxTree(tmp_path, None)
-    download_input(wanted, tree, StopFlag(), 100)
+    InputDownload(wanted, tree, StopFlag(), 100).run()
     assert (tmp_path / "inputs/job/1/a").read_text() == "job.1.1"
     (stored / "0/0/a").unlink()
     with pytest.raises(FetchFailed, match=r"instance 0: .* a is missing; .* retry --lost job"):
-        download_input(wanted, tree, StopFlag(), 100)
+        InputDownload(wanted, tree, StopFlag(), 100).run()
     tree.close()
     JOB.retry(lost=True)
     jobs = served.core.registry.jobs
@@ -144,6 +144,22 @@ def test_a_dependent_job_gets_the_deciding_attempts_or_does_not_start(
     info = jobs.records[name].info
     assert validate_inputs(jobs, info, "bob") == "job belongs to another user"
     assert "no result store" in str(validate_inputs(jobs, info.with_policy(input_from=(name,)), ""))
+
+
+def test_an_input_waits_for_a_store_that_is_not_mounted(
+    served: ServedCluster, stored: Path, tmp_path: Path
+) -> None:
+    served.core.submit(name="sum", input_from=["job"])
+    [wanted] = served.core.started[-1].inputs
+    with closing(SandboxTree(tmp_path, None)) as tree:
+        download = InputDownload(wanted, tree, StopFlag(), 100)
+        for directory in stored.parents[:2]:
+            away = directory.rename(tmp_path / "away")
+            with pytest.raises(Unavailable, match="mount it"):
+                download.run()
+            away.rename(directory)
+        download.run()
+    assert sorted(download.copied) == [0, 1]
 
 
 def test_the_default_store_applies_unless_a_job_opts_out() -> None:

@@ -327,7 +327,7 @@ def _print_report(row: JobRow, report: JobReport) -> None:
 def _describe_instance(job_name: str, instance: InstanceRow) -> str:
     task = instance["task_id"] or f"{job_name}.{instance['number']}"
     line = f"{task}  {instance['state']}"
-    if instance["message"] and instance["state"] in {"unhealthy", "waiting"}:
+    if instance["message"] and instance["state"] in {"starting", "unhealthy", "waiting"}:
         line += f": {printable(instance['message'])}"
     line += f"  {instance['agent_id']}"
     if instance["ports"]:

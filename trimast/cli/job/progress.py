@@ -91,6 +91,7 @@ class JobWatch:
             for shown in self._client.follow_rollout(self._name, version):
                 job = shown["job"]
                 self._show_counts(job, None)
+                self._show_waits(shown)
                 if time.monotonic() - explained_s >= EXPLAIN_AFTER_S:
                     self._explain_rollout(shown)
                     explained_s = time.monotonic()
@@ -138,6 +139,7 @@ class JobWatch:
 
     def _on_progress(self, shown: JobDetails) -> None:
         job = shown["job"]
+        self._show_waits(shown)
         if job["count"] > 1 or job["is_service"]:
             if not self._is_quiet:
                 self._show_counts(job, job["calls"])
@@ -179,6 +181,13 @@ class JobWatch:
         if job["unreachable"] and not self._is_unreachable:
             _print_message(f"the agent of {self._name} is unreachable; waiting for it to return")
         self._is_unreachable = bool(job["unreachable"])
+
+    def _show_waits(self, shown: JobDetails) -> None:
+        """Print what keeps instances from starting on their agents."""
+        for instance in shown["instances"]:
+            is_postponed = instance["state"] == "starting" and bool(instance["message"])
+            if is_postponed and len(self._printed) < FAILURES_SHOWN:
+                self._print_once(f"{self._name}: {instance['message']}")
 
     def _print_once(self, text: str) -> None:
         if text not in self._printed:
