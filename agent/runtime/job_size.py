@@ -13,6 +13,8 @@ from trimast.model.task import Limits, TaskInfo
 _MIB: Final = 1024 * 1024
 OOM_SCORE_WITHOUT_REQUEST: Final = 1_000
 OOM_SCORE_ABOVE_REQUEST: Final = 500
+_UNBUFFERED: Final = ("PYTHONUNBUFFERED", "1")
+"""Python would hold back its output until a buffer is full, and lose it if the task is stopped."""
 
 
 class JobSize(NamedTuple):
@@ -35,7 +37,7 @@ class JobSize(NamedTuple):
         added = self.variables
         if any(name == OPENMP_VARIABLE for name, _ in task_variables):
             added = tuple((name, value) for name, value in added if name not in OPENMP_OVERRIDES)
-        command = replace(task.command, environment=(*added, *task_variables))
+        command = replace(task.command, environment=(_UNBUFFERED, *added, *task_variables))
         return replace(task, command=command, limits=self.limits)
 
 

@@ -1,4 +1,4 @@
-"""The real `torchrun` runs a distributed program on the instances of a job, as in docs/jobs.md."""
+"""The real PyTorch, and the libraries around it, run in jobs as the guides describe."""
 
 import shutil
 import sys
@@ -11,6 +11,7 @@ from tests.harness.cluster.task_ports import TASK_PORTS
 from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_machine
 from trimast.jobs import submit
+from trimast.local.cluster_file import ClusterFile
 
 TOOLS = Path(sys.executable).parent
 TORCHRUN = (
@@ -68,3 +69,60 @@ def test_four_processes_finish_though_one_of_their_two_machines_dies(
     job.wait()
     last_lines = {rank: output.splitlines()[-1] for rank, output in job.outputs().items()}
     assert last_lines == {rank: b"%d 6" % rank for rank in range(4)}
+
+
+LSTM = """
+import torch
+
+torch.manual_seed(0)
+model, data = torch.nn.LSTM(64, 256, 2), torch.randn(50, 32, 64)
+assert torch.get_num_threads() == 1
+expected, _ = model(data)
+torch.set_num_threads(2)
+torch.testing.assert_close(model(data)[0], expected, atol=1e-4, rtol=1e-4)
+"""
+THREAD_POOLS = """
+import os, onnxruntime, onnxruntime.datasets, tokenizers
+
+def list_threads():
+    return set(os.listdir("/proc/self/task"))
+
+model = onnxruntime.datasets.get_example("sigmoid.onnx")
+first = onnxruntime.InferenceSession(model)
+before = list_threads()
+second = onnxruntime.InferenceSession(model)  # Each session has a pool.
+assert list_threads() <= before
+tokenizers.Tokenizer(tokenizers.models.BPE()).encode_batch(["a b"] * 1000)
+assert len(list_threads() - before) <= 1
+"""
+ACCELERATE = """
+from accelerate import Accelerator
+
+accelerator = Accelerator()
+accelerator.wait_for_everyone()
+print(accelerator.is_main_process)
+accelerator.end_training()
+"""
+
+
+@pytest.mark.parametrize("program", [LSTM, THREAD_POOLS], ids=["more threads", "thread pools"])
+def test_the_cpus_of_a_job_are_the_default_number_of_threads(
+    shared_cluster: ClusterFile, program: str
+) -> None:
+    submit([sys.executable, "-c", program], cpus=1, masters=shared_cluster.master_addresses).wait()
+
+
+def test_accelerate_has_one_main_process(start_cluster: StartCluster, tmp_path: Path) -> None:
+    cluster = start_cluster(masters=1, resources=f"cpus:4;mem:8192;ports:[{TASK_PORTS}]")
+    (tmp_path / "train.py").write_text(ACCELERATE)
+    job = submit(
+        f"{TORCHRUN} {tmp_path}/train.py",
+        count=2,
+        gang=True,
+        ports=1,
+        env={"PATH": f"{TOOLS}:/usr/bin:/bin", "ACCELERATE_USE_CPU": "true"},
+        masters=cluster.master_addresses,
+    )
+    job.wait()
+    last_lines = {rank: output.splitlines()[-1] for rank, output in job.outputs().items()}
+    assert last_lines == {0: b"True", 1: b"False"}

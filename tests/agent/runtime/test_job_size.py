@@ -1,5 +1,7 @@
 """A task of a job knows its CPUs and memory."""
 
+import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -47,3 +49,17 @@ def test_nothing_overrides_the_number_of_threads_that_the_job_sets() -> None:
 
 def test_a_program_may_ask_for_more_threads_than_the_default() -> None:
     assert "OMP_THREAD_LIMIT" not in variables_of(cpus=1)
+
+
+@pytest.mark.parametrize("name", ["RAYON_NUM_THREADS", "ORT_INTRA_OP_NUM_THREADS"])
+def test_libraries_without_openmp_are_sized_too(name: str) -> None:
+    assert variables_of(cpus=3)[name] == "3"
+
+
+@pytest.mark.parametrize(("env", "output"), [({}, b"begun\n"), ({"PYTHONUNBUFFERED": ""}, b"")])
+def test_the_output_of_a_stopped_python_program_is_kept_unless_it_opts_out(
+    env: dict[str, str], output: bytes
+) -> None:
+    command = [sys.executable, "-S", "-c", "import os; print('begun'); os.kill(os.getpid(), 15)"]
+    stopped = subprocess.run(command, env=variables_of(env=env), capture_output=True, check=False)
+    assert stopped.stdout == output

@@ -256,7 +256,7 @@ def run(
     fields = _prepare_script(fields, is_local=masters.is_local)
     _note_sandboxed_output(fields, is_local=masters.is_local)
     task_input = _connect_input(fields, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
-    # Python would otherwise hold back its output until it has filled a buffer.
+    # Agents of release 1.0 do not set this, and Python would hold back its output there.
     fields["env"] = {"PYTHONUNBUFFERED": "1", **fields.get("env", {})}
     if options["name"]:  # Each run is a separate job, even under the same name.
         fields["name"] = new_name([options["name"]])

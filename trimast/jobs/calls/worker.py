@@ -348,7 +348,7 @@ def serve_calls(
         file.write("1000")  # The kernel must not choose the supervisor.
     os.environ[INSIDE_CALL] = "1"
     faulthandler.enable()
-    sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    sys.stdout.reconfigure(line_buffering=True, write_through=False)  # type: ignore[union-attr]
     function, items = load(settings, number, indexes)
     # So that `multiprocessing` finds the functions of the user's script by their names.
     script = sys.modules["__main__"] = ModuleType("__main__")
