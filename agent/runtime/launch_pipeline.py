@@ -18,6 +18,7 @@ from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.agent.sandbox.contents import delete_partial_input, record_input
+from trimast.agent.sandbox.error_line import choose_error_line
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, PATIENCE_S, StartWait
@@ -304,21 +305,22 @@ def _lacks_descriptors(report: TaskReport) -> bool:
 
 
 def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[RunSummary, str]:
-    """Return a run's summary, and the last line of stdout if it failed without one on stderr."""
+    """Return a run's summary, and the error line of stdout if it failed without one on stderr."""
 
-    def read_last_line(name: str) -> str:
-        return secrets.read_last_line(report.launch, f"{sandbox}/{name}")[:ERROR_LINE_CHARS_MAX]
+    def read_error_line(name: str) -> str:
+        lines = secrets.read_last_lines(report.launch, f"{sandbox}/{name}")
+        return choose_error_line(lines)[:ERROR_LINE_CHARS_MAX]
 
     if report.launch.key.framework_id != JOBS:
         return NO_SUMMARY, ""
     has_succeeded = report.exit_code == 0 and not report.mark and not report.memory
-    line = "" if has_succeeded else read_last_line("stderr")
+    line = "" if has_succeeded else read_error_line("stderr")
     totals = report.totals
     calls = read_call_counts(sandbox)
     summary = RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms, line, calls=calls)
     if has_succeeded or line:
         return summary, ""
-    return summary, read_last_line("stdout")
+    return summary, read_error_line("stdout")
 
 
 def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.runtime.command_line import CannotStart, User
 from trimast.agent.runtime.podman.records import container_name, owner_of
-from trimast.agent.sandbox.last_line import read_last_line
+from trimast.agent.sandbox.last_line import read_last_lines
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.secrets import DIRECTORY, to_variable
 from trimast.process.mounts import read_mounts
@@ -108,15 +108,15 @@ class TaskSecrets:
         command = replace(command, environment=(*command.environment, *added.items()))
         return replace(order, task=replace(order.task, command=command)), options
 
-    def read_last_line(self, launch: LaunchId, path: str) -> str:
-        """Return the last line of a task's output without its secrets, or "" if those are gone."""
+    def read_last_lines(self, launch: LaunchId, path: str) -> list[str]:
+        """Return the last lines of a task's output without its secrets, or [] if those are gone."""
         if launch not in self._known:
-            return read_last_line(path)
+            return read_last_lines(path)
         try:
             values = (Path(self._known[launch].read_text()) / "values").read_bytes()
         except OSError:
-            return ""
-        return read_last_line(path, secrets=[b64decode(encoded) for encoded in values.split()])
+            return []
+        return read_last_lines(path, secrets=[b64decode(encoded) for encoded in values.split()])
 
     def forget(self, launch: LaunchId) -> None:
         if (record := self._known.pop(launch, None)) is not None:

@@ -1,4 +1,4 @@
-"""Reads the last line of a task's output."""
+"""Reads the last lines of a task's output."""
 
 import os
 import re
@@ -14,8 +14,16 @@ _PART_BYTES_MIN: Final = 4
 _ESCAPE_SEQUENCE: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
 
-def read_last_line(path: str, secrets: Sequence[bytes] = ()) -> str:
-    """Return the last line that is not blank, without colors and control characters, or "".
+def read_last_line(path: str) -> str:
+    """Return the last line that is not blank, without colors and control characters, or ""."""
+    lines = read_last_lines(path)
+    if not lines:
+        return ""
+    return lines[-1].strip()
+
+
+def read_last_lines(path: str, secrets: Sequence[bytes] = ()) -> list[str]:
+    """Return the lines of the last 4 KiB that are not blank, without colors and control characters.
 
     Args:
         secrets: Values to replace with REDACTED.
@@ -27,18 +35,22 @@ def read_last_line(path: str, secrets: Sequence[bytes] = ()) -> str:
         try:
             info = os.fstat(file)
             if info.st_nlink != 1:
-                return ""  # The task may have linked a file that only the agent can read.
+                return []  # The task may have linked a file that only the agent can read.
             tail = os.pread(file, size, max(0, info.st_size - size))
         finally:
             os.close(file)
     except OSError:
-        return ""
+        return []
     if hidden:
         tail = _redact_tail(tail, hidden)
-    for line in reversed(_ESCAPE_SEQUENCE.sub("", tail.decode("utf-8", "replace")).splitlines()):
-        if printable := "".join(map(_printable_or_space, line)).strip():
-            return printable
-    return ""
+    lines = _ESCAPE_SEQUENCE.sub("", tail.decode("utf-8", "replace")).splitlines()
+    return list(filter(None, map(_clean, lines)))
+
+
+def _clean(line: str) -> str:
+    if not line.isprintable():
+        line = "".join(map(_printable_or_space, line))
+    return line.rstrip()
 
 
 def _printable_or_space(character: str) -> str:

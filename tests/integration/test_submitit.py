@@ -197,3 +197,27 @@ def test_an_interrupted_sweep_cancels_its_runs(start_cluster: StartCluster, tmp_
     with pytest.raises(jobs.JobFailed, match="the sweep was interrupted"):
         job.wait(20)
     assert (job.progress.running, len(read_starts(tmp_path))) == (0, 2)
+
+
+FAILING = """
+import hydra
+
+@hydra.main(version_base=None)
+def main(config):
+    raise [ValueError, KeyError][config.x]("bad")
+
+main()
+"""
+
+
+def test_failures_of_a_hydra_program_are_told_apart(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    (tmp_path / "program.py").write_text(FAILING)
+    command = [sys.executable, "program.py", "+x={}"]
+    masters = shared_cluster.master_addresses
+    job = jobs.submit(command, items=["0", "1"], cwd=str(tmp_path), masters=masters)
+    with pytest.raises(jobs.JobFailed):
+        job.wait()
+    lines = {attempt.last_error_line for attempt in job.attempts}
+    assert lines == {"ValueError: bad", "KeyError: 'bad'"}

@@ -100,7 +100,7 @@ class RunSummary(Value):
     Attributes:
         run_ms: The time from the start of the process to its exit.
         peak_memory_bytes, cpu_ms: The totals for all processes of the task.
-        last_error_line: The last line of stderr that is not blank, unless the task has succeeded.
+        last_error_line: The line of stderr that describes the failure, if the task has failed.
     """
 
     run_ms: int = 0

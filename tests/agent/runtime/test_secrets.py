@@ -36,10 +36,10 @@ def test_a_restarted_agent_keeps_only_known_secrets(secrets: TaskSecrets, tmp_pa
     restarted = TaskSecrets(tmp_path)
     restarted.keep(LAUNCH)
     restarted.delete_unknown()
-    assert restarted.read_last_line(LAUNCH, str(stderr)) == "bad REDACTED"
+    assert restarted.read_last_lines(LAUNCH, str(stderr))[-1] == "bad REDACTED"
     TaskSecrets(tmp_path).delete_unknown()
     assert not file.parent.parent.exists()
-    assert restarted.read_last_line(LAUNCH, str(stderr)) == ""
+    assert restarted.read_last_lines(LAUNCH, str(stderr)) == []
 
 
 def test_podman_never_gets_a_value(secrets: TaskSecrets, tmp_path: Path) -> None:

@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from trimast.agent.sandbox.last_line import read_last_line
+from trimast.agent.sandbox.last_line import read_last_line, read_last_lines
 
 
 def test_the_last_line_is_neither_blank_nor_colored(tmp_path: Path) -> None:
@@ -31,4 +31,4 @@ def test_only_a_file_of_the_task_itself_is_read(tmp_path: Path) -> None:
 )
 def test_secrets_are_redacted(tmp_path: Path, secret: bytes, printed: bytes, line: str) -> None:
     (tmp_path / "stderr").write_bytes(b"earlier\n" * 2_000 + printed + b"\n")
-    assert read_last_line(f"{tmp_path}/stderr", [b"other", secret]) == line
+    assert read_last_lines(f"{tmp_path}/stderr", [b"other", secret])[-1] == line

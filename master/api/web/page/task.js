@@ -93,7 +93,7 @@ function describe({ task: row, hostname, command: line, attempt }, state) {
     attempt?.cpu_ms && run_ms && ["mean cores", beside("cpus", amount("cpus", (1000 * attempt.cpu_ms) / run_ms))],
     attempt && attempt.reason !== "exited" && ["end reason", attempt.reason.replaceAll("_", " ")],
     ["message", row.message],
-    attempt?.last_error_line && ["last line of stderr", h("code", {}, attempt.last_error_line), true],
+    attempt?.last_error_line && ["error on stderr", h("code", {}, attempt.last_error_line), true],
   ]);
 }
 
