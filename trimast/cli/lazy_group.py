@@ -54,9 +54,9 @@ class LazyGroup(click.Group):
         known = [*self._specs, *self.commands]
         if word in known or word.startswith("-") or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
-        from difflib import get_close_matches
+        from trimast.model.strings import correct_typo
 
-        [close] = get_close_matches(word, [*known, *self._hints], n=1) or [""]
+        close = correct_typo(word, [*known, *self._hints]) or ""
         hint = self._hints.get(close) or (close and f"{ctx.command_path} {close}")
         message = f"unknown command {word!r}"
         if hint:

@@ -8,6 +8,8 @@ from pathlib import Path
 from types import UnionType
 from typing import Any, Final
 
+from trimast.model.strings import correct_typo
+
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _SURROGATE_OFFSET: Final = 0xDC00
 """The offset of the surrogates with which Python represents bytes that are not UTF-8."""
@@ -63,10 +65,8 @@ def check_description(fields: Mapping[str, Any]) -> None:
 
 
 def _describe_missing_command(fields: Mapping[str, Any]) -> str:
-    import difflib
-
-    if typos := difflib.get_close_matches("command", fields.keys() - {"command"}, 1, cutoff=0.75):
-        return f"unknown field {typos[0]!r}; did you mean 'command'?"
+    if typo := correct_typo("command", fields.keys() - {"command"}):
+        return f"unknown field {typo!r}; did you mean 'command'?"
     return f"command: is required, and must be {_COMMAND}"
 
 

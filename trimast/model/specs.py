@@ -4,7 +4,6 @@ msgspec decides whether a value is valid. This module words the errors, so that 
 field and the accepted values.
 """
 
-import difflib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from enum import Enum
@@ -16,6 +15,7 @@ import msgspec
 from msgspec import Meta
 
 from trimast.model.encodable import is_encodable
+from trimast.model.strings import correct_typo
 
 SHOWN_CHARS_MAX: Final = 80
 """Limit of the length of an invalid value in an error."""
@@ -224,9 +224,9 @@ def _spec_among(alternatives: tuple[Alternative, ...]) -> type[Spec] | None:
 
 
 def _describe_unknown(name: str, known: list[str], prefix: str) -> str:
-    nearest = difflib.get_close_matches(name[:SHOWN_CHARS_MAX], known, 1)
+    nearest = correct_typo(name[:SHOWN_CHARS_MAX], known)
     if nearest:
-        hint = f"did you mean {nearest[0]!r}?"
+        hint = f"did you mean {nearest!r}?"
     else:
         hint = f"the fields are: {', '.join(known)}"
     return f"unknown field {_shorten(prefix + name)}; {hint}"

@@ -1,7 +1,10 @@
-"""Formats strings for terminals, and validates them as arguments of a program."""
+"""Formats strings for terminals, corrects typos, and validates the arguments of a program."""
 
+from collections.abc import Iterable
 from typing import Final
 
+_SHORT_WORD_CHARS: Final = 4
+_TYPO_SIMILARITY_MIN: Final = 0.75
 _LOG_ENTRIES_MAX: Final = 1_000_000_000
 """More entries than any log holds. A larger lag counts the indexes that a restore has skipped."""
 
@@ -17,6 +20,25 @@ def printable(text: str) -> str:
         else:
             parts.append(repr(character)[1:-1])
     return "".join(parts)
+
+
+def correct_typo(word: str, known: Iterable[str]) -> str | None:
+    """Return the known name that a word misspells or abbreviates, or None.
+
+    A wrong suggestion is worse than none: `top` does not mean `stop`, nor `cores` `secrets`.
+    """
+    from difflib import SequenceMatcher, get_close_matches  # Only errors need this import.
+
+    word = word.lower()
+    for name in get_close_matches(word, list(known)):
+        # A short word with another first letter is another word.
+        if len(word) <= _SHORT_WORD_CHARS and word[0] != name[0]:
+            continue
+        is_similar = SequenceMatcher(None, name, word).ratio() >= _TYPO_SIMILARITY_MIN
+        is_transposed = sorted(word) == sorted(name)
+        if is_similar or is_transposed or name.startswith(word):
+            return name
+    return None
 
 
 def printable_lines(text: str) -> str:

@@ -7,13 +7,13 @@ import tomllib
 import types
 import typing
 from collections.abc import Callable, Mapping
-from difflib import get_close_matches
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
 import click
 
+from trimast.model.strings import correct_typo
 from trimast.process.service_account import MASTER_ACCOUNT, is_controlled_by_master_account
 
 ENVIRONMENT_PREFIX: Final = "TRIMAST_"
@@ -218,9 +218,9 @@ def _read_file(ctx: click.Context, path: Path | None, name: str, hints: Mapping[
 
 
 def _refuse_unknown(where: str, key: str, hints: Mapping[str, Any]) -> NoReturn:
-    close = get_close_matches(key.replace("-", "_"), hints, n=1)
+    close = correct_typo(key.replace("-", "_"), hints)
     if close:
-        hint = f"did you mean {close[0]}?"
+        hint = f"did you mean {close}?"
     else:
         hint = f"valid settings: {', '.join(sorted(hints))}"
     raise click.UsageError(f"{where}: unknown setting {key!r}; {hint}")

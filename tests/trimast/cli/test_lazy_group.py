@@ -5,6 +5,7 @@ import pytest
 from click.testing import CliRunner
 
 from trimast.cli.__main__ import cli
+from trimast.cli.command_table import HINTS
 
 NOWHERE = ("--master", "127.0.0.1:1", "--timeout", "0")
 
@@ -63,6 +64,10 @@ def test_every_listed_command_exists() -> None:
     [
         (["squeue"], "trimast jobs"),
         (["stauts"], "trimast status"),
+        (["top"], "trimast agents"),
+        (["cp"], "trimast job fetch"),
+        (["task", "cp"], "trimast task files"),
+        (["port-forward"], "trimast job forward"),
         (["job", "stop", "web"], "trimast job cancel"),
         (["status", "web"], "trimast job show web"),
     ],
@@ -71,3 +76,21 @@ def test_a_guess_is_answered_with_the_right_command(arguments: list[str], meant:
     assert (
         f"did you mean `{meant}`?" in CliRunner().invoke(cli, arguments, prog_name="trimast").output
     )
+
+
+@pytest.mark.parametrize("word", ["atop", "setup", "town"])
+def test_another_word_is_not_taken_for_a_typo(word: str) -> None:
+    assert "did you mean" not in CliRunner().invoke(cli, [word]).output
+
+
+@pytest.mark.parametrize("name", ["job", "task"])
+def test_each_command_of_a_group_has_a_hint_without_its_group(name: str) -> None:
+    context = click.Context(cli)
+    group = cli.get_command(context, name)
+    assert isinstance(group, click.Group)
+    assert set(group.list_commands(context)) <= {*cli.list_commands(context), *HINTS}
+
+
+def test_a_guessed_option_gets_a_hint() -> None:
+    output = CliRunner().invoke(cli, ["job", "retry", "--failed", "train"]).output
+    assert "without options, it retries the failed" in output

@@ -52,6 +52,9 @@ names_argument = click.argument(
         "run": "trimast submit",
         "update": "trimast submit --name NAME ...",
         "requeue": "trimast job retry",
+        "cp": "trimast job fetch",
+        "port-forward": "trimast job forward",
+        "exec": "trimast task exec",
     },
 )
 def job() -> None:
@@ -144,8 +147,29 @@ def _require_job(text: str, action: str) -> str:
     return name
 
 
+_OPTION_HINTS: Final = {
+    ("retry", "--failed"): "without options, it retries the failed and cancelled instances",
+    ("retry", "--all"): "to repeat the instances that are done, submit the job again",
+    ("cancel", "--all"): "name the jobs, which `trimast jobs` lists",
+}
+"""What to do instead of an option that users guess, by action and option."""
+
+
+class _ActionCommand(click.Command):
+    """A command that answers a guessed option with a hint."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            hint = _OPTION_HINTS.get((self.name or "", error.option_name))
+            if hint is None:
+                raise
+            raise click.UsageError(f"there is no option {error.option_name}; {hint}", ctx) from None
+
+
 def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: str) -> None:
-    @job.command(action, help=help_text)
+    @job.command(action, cls=_ActionCommand, help=help_text)
     @names_argument
     @masters_options
     def command(

@@ -41,7 +41,12 @@ GRACE_MAX_S: Final = 30 * 24 * 60 * 60
 @click.group(
     cls=LazyGroup,
     commands_by_title={"Commands": {"list": ("task.listing:tasks", "List tasks.")}},
-    hints={"stop": "trimast task kill", "status": "trimast tasks"},
+    hints={
+        "stop": "trimast task kill",
+        "status": "trimast tasks",
+        "cp": "trimast task files",
+        "port-forward": "trimast job forward",
+    },
 )
 def task() -> None:
     """Inspect or control one task."""

@@ -123,6 +123,8 @@ def test_all_fields_are_read() -> None:
         ({"command": None}, "command: is required, and must be a string, or a list"),
         ({"command": []}, "command: must be a non-empty string or a non-empty list of strings"),
         ({"command": [""]}, "command: the program must not be empty"),
+        ({"cores": 3}, "unknown field 'cores'; the fields are"),
+        ({"mem": 3}, "unknown field 'mem'; did you mean 'memory'?"),
         ({"cuont": 3}, "unknown field 'cuont'; did you mean 'count'?"),
         ({"mem_mib": 3}, "unknown field 'mem_mib'; "),
         ({"per_agent": 3}, "unknown field 'per_agent'; did you mean 'max_per_agent'?"),
