@@ -20,8 +20,8 @@ from trimast.master.views.finished_tasks import FinishedTask, find_finished_task
 from trimast.master.views.history import ClusterHistory
 from trimast.master.views.rows import TaskRow, task_row
 from trimast.model.access import Verb
-from trimast.model.ids import FrameworkId, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.task_lifecycle import TaskState
 
 EVENTS_MAX: Final = 200
@@ -183,10 +183,12 @@ class TaskRoutes:
 
         Args:
             framework_id: The id of its framework, or `jobs`.
-            task_id: The id of the task.
+            task_id: The id of the task. `JOB.NUMBER` stands for the latest task of that instance.
             fence: The log index of a launch, or 0 for the latest one. Task ids can be used again.
         """
         registry = call.registry
+        if framework_id == JOBS:
+            task_id = _find_latest_task_id(registry, task_id) or task_id
         key = TaskKey(FrameworkId(framework_id), TaskId(task_id))
         task = _find_launch(registry, key, fence)
         is_of_job = task is None and framework_id == JOBS
@@ -288,6 +290,22 @@ class TaskRoutes:
         """
         key = FrameworkId(framework_id), TaskId(task_id)
         await call.submit(lambda number: PauseRequested(number, *key, paused=False))
+
+
+def _find_latest_task_id(registry: RegistryState, instance_name: str) -> TaskId | None:
+    """Return the id of the latest task of an instance such as `web.0`, or None if it has none."""
+    name, _, digits = instance_name.partition(".")
+    if not re.fullmatch("[0-9]{1,9}", digits):
+        return None
+    job = JobName(name)
+    number = int(digits)
+    instance = registry.jobs.instance(job, number)
+    if instance is not None and instance.is_running:
+        return task_id_of(job, number, instance.attempt)
+    finished = registry.jobs.attempts.latest(job, number)
+    if finished is None:
+        return None
+    return task_id_of(job, number, finished.attempt)
 
 
 def _find_launch(registry: RegistryState, key: TaskKey, fence: int) -> TaskRecord | None:

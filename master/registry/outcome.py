@@ -3,7 +3,7 @@
 from typing import Final
 
 from trimast.master.registry.records import Participant, TaskRecord
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, JobName
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusUpdate
@@ -20,6 +20,7 @@ class Applied(Value):
         tasks: The job tasks that the command started or stopped.
         freed_on: The resources that job tasks released, with their agent and participant.
         began: The prefetched tasks that took over the resources of their predecessors.
+        revived: The cancelled jobs that continue because their dependency was retried.
     """
 
     task: TaskRecord | None = None
@@ -28,6 +29,7 @@ class Applied(Value):
     tasks: tuple[TaskRecord, ...] = ()
     freed_on: tuple[tuple[AgentId, Participant, Resources], ...] = ()
     began: tuple[TaskRecord, ...] = ()
+    revived: tuple[JobName, ...] = ()
 
 
 Outcome = Applied | Refused

@@ -210,7 +210,7 @@ class RegistryState:
         return total_scalars(amounts for held in self.held.values() for amounts in held.values())
 
     def number_holding_on(self, agent_id: AgentId) -> int:
-        """Return the number of tasks that hold resources on this agent."""
+        """Return the number of tasks on this agent that hold resources, or are prefetched."""
         counts = self._states_on.get(agent_id)
         if not counts:
             return 0
@@ -219,6 +219,12 @@ class RegistryState:
             if state not in TERMINAL_STATES:
                 total += number
         return total
+
+    def number_running_on(self, agent_id: AgentId) -> int:
+        """Return the number of tasks that hold resources on this agent, without prefetched ones."""
+        if not self.next_of:  # Nothing is prefetched, so the tasks need not be examined.
+            return self.number_holding_on(agent_id)
+        return sum(task.holds_resources for task in self.tasks_of_agent(agent_id))
 
     def number_holding_of(self, framework_id: FrameworkId) -> int:
         """Return the number of this framework's tasks that hold resources."""

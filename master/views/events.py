@@ -137,7 +137,13 @@ def log_events(
         case RecordInternalError():
             detail = f"search its log for {command.request.hex()[:8]}"
             return [LogEvent(*at, Subject.LEADER, command.master_id, "internal error", detail)]
-        case SubmitJob() | ControlJob() | FinishUpdate() | RunCronJob():
+        case ControlJob():
+            detail = f"{command.job} was retried"
+            revived = (
+                LogEvent(*at, Subject.JOB, job, "revived", detail) for job in outcome.revived
+            )
+            return [_job_event(at, command), *revived]
+        case SubmitJob() | FinishUpdate() | RunCronJob():
             return [_job_event(at, command)]
         case AdmitAgent():
             admitted = _admitted(at, registry.agents[command.agent_id])

@@ -201,8 +201,8 @@ def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
 
 def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
     jobs = state.registry.jobs
-    ahead = [
-        other
+    waiting_ahead = [
+        other.unstarted + len(jobs.waiting.get(name, ()))
         for name, other in jobs.records.items()
         if name in state.jobs.queue
         and other.info.policy.role == job.info.policy.role
@@ -217,8 +217,8 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         wake_at_ms = state.jobs.waiting.retry_at_ms.get(job.info.name)
     avoided_agents, avoided_until_ms = _avoided_agents(state, job)
     return Queue(
-        jobs_ahead=len(ahead),
-        instances_ahead=sum(other.unstarted for other in ahead),
+        jobs_ahead=sum(count > 0 for count in waiting_ahead),
+        instances_ahead=sum(waiting_ahead),
         waits_for=tuple(pending_dependencies(jobs, job)),
         reserved=reserved_agents,
         next_try_ms=wake_at_ms,

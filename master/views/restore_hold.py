@@ -112,7 +112,7 @@ def _validate_agents_returned(state: LeaderState) -> str | None:
 
 def _agent_rows(state: LeaderState) -> Iterator[HoldRow]:
     for agent in list(state.registry.agents.values()):
-        tasks = state.registry.number_holding_on(agent.agent_id)
+        tasks = state.registry.number_running_on(agent.agent_id)
         if state.agents.active_link(agent.agent_id) is None:
             detail = (
                 f"at {agent.info.hostname} has not returned, so its newer tasks are not listed, "

@@ -180,7 +180,7 @@ def agent_row(
         http=info.http_address if info.http_port else "",
         resources=str(_total_on(registry, agent)),
         used=str(registry.used_on(agent.agent_id)),
-        tasks=registry.number_holding_on(agent.agent_id),
+        tasks=registry.number_running_on(agent.agent_id),
         version=info.version,
         attributes=format_attributes(info.attributes),
         changed_at_ms=agent.changed_at_ms,

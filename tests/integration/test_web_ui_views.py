@@ -140,7 +140,7 @@ def test_rotated_output_is_not_taken_for_the_whole(shared_cluster: ClusterFile) 
     job = submit("echo older > stdout.rotated.1; echo newer", clean=True, masters=masters)
     job.wait()
     with a_page(shared_cluster.masters[0].http) as page:
-        page.goto(f"http://{shared_cluster.masters[0].http}/#/task/{job.name}.0.0?framework=jobs")
+        page.goto(f"http://{shared_cluster.masters[0].http}/#/task/{job.name}.0")
         page.locator("pre", has_text="older newer").wait_for()
 
 

@@ -255,7 +255,7 @@ class ControlJob(JobCommand):
             changed = replace(changed, progress=RolloutProgress(commit.at_ms))
         state.jobs.put(changed, commit.at_ms)
         if self.action is JobAction.RETRY:
-            _revive_dependents(state, self.job, commit.at_ms)
+            return Applied(revived=_revive_dependents(state, self.job, commit.at_ms))
         return APPLIED
 
     def __str__(self) -> str:
@@ -267,9 +267,10 @@ def uses_rolling_restart(job: JobRecord) -> bool:
     return job.info.policy.is_service and not job.info.policy.is_gang
 
 
-def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> None:
-    """Undo the cancellations that the failure of a retried job has caused."""
+def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> tuple[JobName, ...]:
+    """Undo the cancellations that the failure of a retried job has caused; return those jobs."""
     jobs = state.jobs
+    revived_names: list[JobName] = []
     # A job is always newer than its dependencies.
     found = [jobs.records[dependent] for dependent in dependents_of(jobs, name)]
     for job in sorted(found, key=lambda job: job.index):
@@ -281,6 +282,8 @@ def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> None:
             if job.next and state.has_rules_of_1_1:
                 revived = revived.starting_at(job.highest_attempt + 1)
             jobs.put(revived, at_ms)
+            revived_names.append(job.info.name)
+    return tuple(revived_names)
 
 
 def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:

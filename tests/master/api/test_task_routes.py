@@ -88,3 +88,23 @@ def test_an_attempt_without_a_record_belongs_to_the_owner_of_its_job(
     with acting_for(Principal(IdentityKind.USER, user, Grant(Level.DEVELOPER))):
         details = asyncio.run(TaskRoutes(history).show_task(call, "jobs", "job.0.0"))
     assert (details.task, details.may_read_output) == (None, may_read)
+
+
+def test_an_instance_stands_for_its_latest_task() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(name="web", retries=1)
+    call: Any = SimpleNamespace(registry=cluster.registry)
+
+    def resolve(name: str) -> str:
+        details = asyncio.run(TaskRoutes(ClusterHistory()).show_task(call, "jobs", name))
+        assert details.task is not None
+        return details.task.id
+
+    assert resolve("web.0") == "web.0.0"
+    cluster.end("web.0.0", state=TaskState.FAILED, wait_ms=5_000)
+    assert (resolve("web.0"), resolve("web.0.0")) == ("web.0.1", "web.0.0")
+    cluster.end("web.0.1")
+    assert resolve("web.0") == "web.0.1"
+    with pytest.raises(ApiError):
+        resolve("web.1")

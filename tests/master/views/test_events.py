@@ -66,6 +66,19 @@ def test_jobs_and_their_instances_are_events() -> None:
     ]
 
 
+def test_the_last_event_of_a_revived_job_is_not_its_cancellation() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    first = cluster.submit(name="first")
+    cluster.submit(name="second", after=["first"])
+    cluster.submit(name="third", after=["second"])
+    cluster.end("first.0.0", state=TaskState.FAILED)
+    cluster.order(first, JobAction.RETRY)
+    for name in ("second", "third"):
+        states = [event.state for event in events_in(cluster) if event.id == name]
+        assert states == ["submitted", "cancel", "revived"]
+
+
 def an_event(index: int) -> LogEvent:
     return LogEvent(index, 0, Subject.TASK, f"t{index}", "running")
 

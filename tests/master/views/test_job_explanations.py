@@ -4,8 +4,9 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.views import job_explanations
-from trimast.master.views.job_explanations import warnings_about
+from trimast.master.views.job_explanations import explanation, warnings_about
 from trimast.model.ids import AgentId
+from trimast.model.task_lifecycle import TaskState
 
 
 @pytest.fixture
@@ -41,3 +42,14 @@ def test_a_warning_says_how_many_absent_agents_it_disregards(cluster: JobCluster
         cluster.disconnect(AgentId(f"a{number}"))
     lines = warnings_about(cluster.leader.state, cluster.submit(cpus=3))
     assert lines[-1].startswith("this disregards 1 of the agents")
+
+
+def test_an_instance_that_waits_for_another_attempt_is_counted_in_the_queue() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=1))
+    cluster.submit(name="earlier", retries=1)
+    cluster.submit(name="blocker")
+    cluster.end("earlier.0.0", state=TaskState.FAILED, wait_ms=5_000)
+    cluster.submit()
+    lines = explanation(cluster.leader.state, cluster.job())
+    assert "  ahead of it in the queue: 1 job with 1 waiting instance" in lines

@@ -38,7 +38,7 @@ export function task(state, actions) {
   const current = row ? (row.paused ? "paused" : row.state) : data?.events.at(-1).state;
   const is_rotated = !source?.job && responses.directory?.data?.entries.some(({ name }) => name === `${state.route.query.file || "stdout"}.rotated.1`);
   return [
-    panel(id, { wide: true, aside: current && badge(current) }, status !== 404 && errorMessage(error),
+    panel(row?.id ?? id, { wide: true, aside: current && badge(current) }, status !== 404 && errorMessage(error),
       data?.events.length > 0 && lifeline(data.events, state.now),
       row ? describe(data, state) : h("p", { class: "sum" }, "The masters have forgotten the details of this task."),
       data?.may_control && buttons(state, taskOperations({ ...row, is_over: TERMINAL_STATES.has(row.state) }), actions),
@@ -63,8 +63,10 @@ function mayRead({ responses }) {
 
 /** The source for the log viewer, or null while the task's agent is unknown. */
 function sourceOf(state) {
-  const { route: { id, query }, responses } = state;
+  const { route, route: { query }, responses } = state;
   const { task: row, attempt: record, events = [] } = responses.task?.data ?? {};
+  // The address may name an instance, such as web.0, but agents know only the ids of tasks.
+  const id = row?.id ?? route.id;
   const agent = row?.agent_id || query.agent || events.findLast((event) => event.agent_id)?.agent_id;
   if (!agent || !responses.task) return null;
   const [, job, instance, attempt] = (row?.framework_id === "jobs" && id.match(/^(.*)\.(\d+)\.(\d+)$/)) || [];
