@@ -25,7 +25,13 @@ from trimast.master.mesos.redirects import NO_LEADER, confirmed_leader
 from trimast.master.registry.records import TaskRecord
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
-from trimast.master.views.registry_view import BATCH_SIZE, RegistryView, group, take_view
+from trimast.master.views.registry_view import (
+    BATCH_SIZE,
+    RegistryView,
+    add_finished_job_tasks,
+    group,
+    take_view,
+)
 from trimast.master.views.roles import (
     RoleRow,
     RoleShares,
@@ -164,6 +170,7 @@ def render_state(view: RegistryView, master: Mapping[str, object]) -> Pieces:
 
 def render_summary(view: RegistryView, master: Mapping[str, object]) -> Pieces:
     """Yield `/state-summary`: the number of tasks in each state, by agent and by framework."""
+    view = yield from add_finished_job_tasks(view)
     by_agent: dict[AgentId, Counter[TaskState]] = {}
     by_framework: dict[FrameworkId, Counter[TaskState]] = {}
     pairs: dict[tuple[AgentId, FrameworkId], None] = {}
@@ -245,7 +252,8 @@ def render_frameworks(view: RegistryView, framework_id: FrameworkId | None) -> P
 
 
 def render_tasks(view: RegistryView, query: TaskQuery) -> Pieces:
-    return json_pieces({"tasks": task_documents(view, selected_tasks(view, query))})
+    view = yield from add_finished_job_tasks(view)
+    yield from json_pieces({"tasks": task_documents(view, selected_tasks(view, query))})
 
 
 def render_roles(view: RegistryView, rows: Iterable[RoleRow]) -> Pieces:

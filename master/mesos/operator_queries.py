@@ -22,7 +22,7 @@ from trimast.master.registry.records import (
 )
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.executors_of import executors_of
-from trimast.master.views.registry_view import RegistryView, group
+from trimast.master.views.registry_view import RegistryView, add_finished_job_tasks, group
 from trimast.master.views.roles import (
     offers_by_agent,
     role_rows,
@@ -45,6 +45,7 @@ _BATCH_SIZE: Final = 20
 
 
 def fill_tasks(tasks: _Response.GetTasks, view: RegistryView) -> Steps:
+    view = yield from add_finished_job_tasks(view)
     for number, record in enumerate(view.tasks):
         is_unreachable = view.state_of(record) is TaskState.UNREACHABLE
         task = task_to_proto(record, view.agents.get(record.agent_id), record.role)
@@ -122,6 +123,7 @@ def fill_agents(agents: _Response.GetAgents, view: RegistryView) -> Steps:
 
 
 def fill_state(state: _Response.GetState, view: RegistryView) -> Steps:
+    view = yield from add_finished_job_tasks(view)
     for part in (state.get_tasks, state.get_executors, state.get_frameworks, state.get_agents):
         part.SetInParent()
     yield from fill_tasks(state.get_tasks, view)

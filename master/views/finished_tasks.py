@@ -1,19 +1,27 @@
 """Finds the finished tasks of jobs, which the registry keeps only as attempt records."""
 
+import math
 import re
-from collections.abc import Iterable, Iterator
-from itertools import chain
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from trimast.master.registry.jobs.attempts import Attempt
+from msgspec.structs import replace
+
+from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, JobAttempts
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.retention import truncate_task
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import InstanceStates
 from trimast.master.views.rows import TaskRow
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
+from trimast.model.status_update import StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
+RECENT_TASKS_MAX: Final = 1_000
+"""How many finished tasks of jobs the Mesos APIs list. Mesos keeps as many for each framework."""
 _NUMBERS: Final = re.compile(r"[0-9.]+")
 
 
@@ -49,6 +57,64 @@ class FinishedTask(NamedTuple):
             unacknowledged=0,
             paused=False,
         )
+
+    def to_record(self) -> TaskRecord:
+        """Return the task as the Mesos APIs list it. All viewers read it, so it has no message."""
+        job, attempt = self
+        name = f"{job.info.name}.{attempt.number}"
+        info = replace(job.info.run.template, task_id=self.id, name=name, agent_id=attempt.agent_id)
+        status = StatusUpdate(
+            framework_id=JOBS,
+            task_id=self.id,
+            agent_id=attempt.agent_id,
+            state=self.state,
+            source=StatusSource.MASTER,
+            timestamp_ms=attempt.ended_at_ms,
+        )
+        record = TaskRecord(
+            framework_id=JOBS,
+            info=info,
+            fence=0,
+            launched_at_ms=attempt.ended_at_ms - attempt.run_ms,
+            state=self.state,
+            latest=status,
+            role=job.info.policy.role,
+        )
+        return truncate_task(record)
+
+
+RecentJobs = Sequence[tuple[JobRecord, JobAttempts]]
+
+
+def copy_recent_jobs(registry: RegistryState) -> RecentJobs:
+    """Return enough jobs for `list_recent_tasks`: unfinished ones, and then the last to finish."""
+    jobs = registry.jobs
+    candidates = [jobs.records[name] for name in jobs.records.keys() & jobs.attempts.pages.keys()]
+    candidates.sort(key=lambda job: (job.ended_at_ms or math.inf, job.index), reverse=True)
+    recent = []
+    task_count = 0
+    for job in candidates:
+        recent.append((job, jobs.attempts.of(job.info.name)))
+        task_count += max(1, job.done)
+        if task_count >= RECENT_TASKS_MAX:
+            break
+    return recent
+
+
+def list_recent_tasks(recent: RecentJobs) -> Iterator[FinishedTask]:
+    """Yield up to `RECENT_TASKS_MAX` tasks, starting with the last instances of each job."""
+    tasks = (
+        FinishedTask(job, attempt) for job, records in recent for attempt in _list_backward(records)
+    )
+    return islice(tasks, RECENT_TASKS_MAX)
+
+
+def _list_backward(records: JobAttempts) -> Iterator[Attempt]:
+    for page in sorted(records.pages, reverse=True):
+        start = page * ROWS_PER_PAGE
+        numbers = [number for number, _ in records.locations(start, start + ROWS_PER_PAGE)]
+        yield from filter(None, map(records.latest, reversed(numbers)))
+    yield from reversed(records.earlier)
 
 
 def find_finished_task(registry: RegistryState, task_id: str, fence: int) -> FinishedTask | None:

@@ -1,9 +1,12 @@
 """A consistent view of the cluster for listings."""
 
+import dataclasses
 from collections import defaultdict
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from trimast.master.leader.presence import LinkStage
 from trimast.master.leader.state import LeaderState
@@ -16,9 +19,9 @@ from trimast.master.registry.records import (
     unreachable_since_ms,
     visible_state,
 )
-from trimast.master.registry.state import RegistryState
+from trimast.master.views.finished_tasks import RecentJobs, copy_recent_jobs, list_recent_tasks
 from trimast.model.framework import FrameworkInfo, Offer
-from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
@@ -41,6 +44,7 @@ class RegistryView:
     """A snapshot of the registry and the leader's connections.
 
     Attributes:
+        completed_tasks: Those of frameworks. `add_finished_job_tasks` adds those of `recent_jobs`.
         held: The scalar resources of each framework's tasks and executors, by role.
         linked: The agents that are connected and registered.
         subscribed: The frameworks that are connected.
@@ -58,6 +62,7 @@ class RegistryView:
     operations: list[OperationRecord]
     linked: frozenset[AgentId]
     subscribed: frozenset[FrameworkId]
+    recent_jobs: RecentJobs = ()
 
     @property
     def known_agents(self) -> list[AgentRecord]:
@@ -83,20 +88,21 @@ class RegistryView:
         return self.frameworks.get(framework_id) or self.completed_frameworks.get(framework_id)
 
 
-def _frameworks(registry: RegistryState) -> dict[FrameworkId, FrameworkRecord]:
-    """Return all frameworks, including that of jobs if they have tasks."""
-    frameworks = dict(registry.frameworks)
-    if registry.number_holding_of(JOBS):
-        frameworks[JOBS] = JOBS_FRAMEWORK
-    return frameworks
-
-
 def take_view(leader: LeaderState) -> RegistryView:
     registry = leader.registry
+    recent_jobs = copy_recent_jobs(registry)
+    frameworks = dict(registry.frameworks)
+    completed_frameworks = dict(registry.completed_frameworks)
+    subscribed = set(leader.frameworks.stream_of)
+    if registry.number_holding_of(JOBS):
+        frameworks[JOBS] = JOBS_FRAMEWORK
+        subscribed.add(JOBS)
+    elif recent_jobs:
+        completed_frameworks[JOBS] = replace(JOBS_FRAMEWORK, state=FrameworkState.REMOVED)
     return RegistryView(
         agents=dict(registry.agents),
-        frameworks=_frameworks(registry),
-        completed_frameworks=dict(registry.completed_frameworks),
+        frameworks=frameworks,
+        completed_frameworks=completed_frameworks,
         tasks=list(registry.tasks.values()),
         completed_tasks=list(registry.completed_tasks.values()),
         used=dict(registry.used),
@@ -111,12 +117,34 @@ def take_view(leader: LeaderState) -> RegistryView:
             for agent_id, link in leader.agents.link_of.items()
             if link.stage is not LinkStage.ADMITTING
         ),
-        subscribed=frozenset((*leader.frameworks.stream_of, JOBS)),
+        subscribed=frozenset(subscribed),
+        recent_jobs=recent_jobs,
     )
 
 
 BATCH_SIZE: Final = 1_000
 """Number of records to process before other work may run."""
+_CONVERTED_BATCH_SIZE: Final = 100
+
+
+def add_finished_job_tasks(view: RegistryView) -> Generator[Any, None, RegistryView]:
+    """Return the view with the completed tasks of jobs. Yield "" to let other work run."""
+    if not view.recent_jobs:
+        return view
+    finished: dict[TaskId, TaskRecord] = {}
+    for number, finished_task in enumerate(list_recent_tasks(view.recent_jobs)):
+        if number % _CONVERTED_BATCH_SIZE == 0:
+            yield ""
+        finished.setdefault(finished_task.id, finished_task.to_record())
+    # An attempt that was given up has a record although its task is still listed as unreachable.
+    for number, task in enumerate(view.tasks, 1):
+        if task.framework_id == JOBS:
+            finished.pop(task.info.task_id, None)
+        if number % BATCH_SIZE == 0:
+            yield ""
+    completed_tasks = [*view.completed_tasks, *reversed(finished.values())]
+    return dataclasses.replace(view, completed_tasks=completed_tasks, recent_jobs=())
+
 
 Tasks = dict[FrameworkId, list[TaskRecord]]
 
@@ -141,6 +169,7 @@ class Groups:
 
 def group(view: RegistryView) -> Generator[Any, None, Groups]:
     """Group the tasks and offers of a view. Yield "" periodically to let other work run."""
+    view = yield from add_finished_job_tasks(view)
     groups = Groups()
     for number, task in enumerate(view.tasks, 1):
         if view.state_of(task) is TaskState.UNREACHABLE:

@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.led_cluster import AGENT, LINK, a_cluster_with_agent_and_framework
+from tests.harness.leader.recorded_attempts import an_attempt
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.mesos.legacy_json import TaskQuery
 from trimast.master.mesos.legacy_listings import (
@@ -17,9 +19,14 @@ from trimast.master.mesos.legacy_listings import (
     render_tasks,
     task_query,
 )
+from trimast.master.mesos.operator_queries import fill_state
+from trimast.master.registry.jobs.attempts import EndReason
+from trimast.master.views import finished_tasks
 from trimast.master.views.registry_view import RegistryView, take_view
 from trimast.mesos.json_pieces import Pieces
 from trimast.model.ids import AgentId, FrameworkId, TaskId
+from trimast.model.task_lifecycle import TaskState
+from trimast.protos.mesos.v1.master import master_pb2
 
 
 @pytest.mark.parametrize(
@@ -129,3 +136,45 @@ def test_a_large_cluster_is_written_in_small_pieces() -> None:
 def test_the_summary_does_not_count_tasks_of_removed_frameworks() -> None:
     [agent] = read(render_summary(dataclasses.replace(a_view(), frameworks={}), {}))["slaves"]
     assert (agent["TASK_RUNNING"], agent["framework_ids"]) == (0, [])
+
+
+def listed_states(cluster: JobCluster) -> list[tuple[str, str]]:
+    tasks = read(render_tasks(take_view(cluster.leader.state), TaskQuery()))["tasks"]
+    return sorted((task["id"], task["state"]) for task in tasks)
+
+
+def test_the_finished_tasks_of_jobs_are_in_all_listings() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(retries=1)
+    cluster.end("job.0.0", state=TaskState.FAILED, wait_ms=5_000)
+    cluster.end("job.0.1")
+    assert listed_states(cluster) == [("job.0.0", "TASK_FAILED"), ("job.0.1", "TASK_FINISHED")]
+    view = take_view(cluster.leader.state)
+    [framework] = read(render_state(view, {}))["completed_frameworks"]
+    assert (framework["active"], len(framework["completed_tasks"])) == (False, 2)
+    assert read(render_summary(view, {}))["slaves"][0]["TASK_FINISHED"] == 1
+    state = master_pb2.Response.GetState()
+    list(fill_state(state, view))
+    assert len(state.get_tasks.completed_tasks) == 2
+
+
+def test_only_the_tasks_of_the_last_jobs_to_finish_are_listed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(finished_tasks, "RECENT_TASKS_MAX", 1)
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(name="long", count=2, cpus=0.5)
+    cluster.submit(name="short")
+    cluster.end("short.0.0")
+    cluster.end("long.0.0", "long.1.0")
+    assert listed_states(cluster) == [("long.1.0", "TASK_FINISHED")]
+
+
+def test_a_task_that_was_given_up_is_listed_once() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    name = cluster.submit()
+    cluster.registry.jobs.attempts.add(name, an_attempt(reason=EndReason.LOST))
+    assert listed_states(cluster) == [("job.0.0", "TASK_STAGING")]

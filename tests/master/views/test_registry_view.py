@@ -24,7 +24,6 @@ from trimast.master.views.registry_view import (
 )
 from trimast.mesos.codecs.statuses import status_to_proto
 from trimast.model.ids import TaskKey
-from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -32,7 +31,7 @@ def test_a_view_has_connected_clients_and_running_tasks() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     view = take_view(cluster.leader.state)
-    assert (set(view.linked), set(view.subscribed)) == ({AGENT}, {FRAMEWORK, JOBS})
+    assert (set(view.linked), set(view.subscribed)) == ({AGENT}, {FRAMEWORK})
     [agent] = view.known_agents
     assert str(view.total_on(agent)) == "cpus:2;mem:1024"
     assert str(view.used_on(agent)) == "cpus:1;mem:512"
