@@ -67,6 +67,30 @@ def test_scaling_down_keeps_results(shared_cluster: ClusterFile) -> None:
         assert eventually(lambda: not unfinished(shared_cluster), within_s=15)
 
 
+def test_nanny_plugins_reach_running_workers_and_their_replacements(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    from distributed import Environ, UploadDirectory
+
+    (package := tmp_path / "uploaded").mkdir()
+    (package / "__init__.py").write_text("import os; COLOR = os.environ.get('COLOR')")
+    with dask_on(shared_cluster, 1, env={"OMP_NUM_THREADS": "3"}) as client:
+
+        def import_color() -> Any:
+            return client.submit(lambda: __import__("uploaded").COLOR, pure=False).result(60)
+
+        client.register_plugin(UploadDirectory(str(package), skip_words=()))
+        assert import_color() is None
+        client.register_plugin(Environ({"COLOR": "red"}))
+        assert import_color() == "red"
+        [address] = client.run(os.getpid, nanny=True)
+        assert client.restart_workers([address]) == {address: "OK"}
+        assert address not in client.nthreads()
+        client.restart()
+        assert import_color() == "red"
+        assert variable(client, "OMP_NUM_THREADS") == ["3"]
+
+
 def test_adaptive_scaling_works_inside_a_running_event_loop(shared_cluster: ClusterFile) -> None:
     async def cell() -> None:
         with dask_on(shared_cluster, 0) as client:
@@ -246,9 +270,14 @@ def test_other_users_get_neither_the_key_nor_a_connection(tmp_path: Path) -> Non
             pid, key, job = json.loads(program.stdout.readline())
             shown = cluster.run("job", "show", job, "--json") + cluster.run("logs", job)
             assert key not in shown + str(psutil.Process(pid).environ())
-            for process in (pid, program.pid):
-                connections = psutil.Process(process).net_connections()
-                [port] = {each.laddr[1] for each in connections if each.status == "LISTEN"}
+            ports = [
+                connection.laddr[1]
+                for process in (pid, program.pid)
+                for connection in psutil.Process(process).net_connections()
+                if connection.status == "LISTEN"
+            ]
+            assert len(set(ports)) == 3, "those of the scheduler, the worker and its nanny"
+            for port in ports:
                 address = ("127.0.0.1", port)
                 stranger = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 stranger.check_hostname, stranger.verify_mode = False, ssl.CERT_NONE

@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from dask.utils import parse_bytes, parse_timedelta
-from distributed import Scheduler, Security, SpecCluster, Status
+from distributed import Security, SpecCluster, Status
 from distributed.exceptions import WorkerStartTimeoutError
 from tornado.ioloop import PeriodicCallback
 
 from trimast import jobs
 from trimast.dask.job import JobTemplate, WorkerJob, find_error
-from trimast.dask.scheduler import RestoringScheduler
+from trimast.dask.scheduler import JobScheduler, RestoringScheduler
 
 RETRY_S: Final = 10
 _log: Final = logging.getLogger(__name__)
@@ -85,7 +85,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
             **(scheduler_options or {}),
         }
         size = {"nthreads": worker_options["nthreads"], "memory": int(memory) * 2**20}
-        scheduler_class = RestoringScheduler if keep_scattered else Scheduler
+        scheduler_class = RestoringScheduler if keep_scattered else JobScheduler
         super().__init__(
             scheduler={"cls": scheduler_class, "options": options},
             worker={"cls": WorkerJob, "options": {"cluster": self, **size}},

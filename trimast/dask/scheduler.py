@@ -1,6 +1,7 @@
-"""A Dask scheduler whose scattered data survives the loss of workers."""
+"""Dask schedulers that restart workers as new jobs, and restore lost scattered data."""
 
 import asyncio
+import time
 from functools import partial
 from typing import Any
 
@@ -9,7 +10,57 @@ from distributed import Scheduler
 from distributed.protocol.serialize import merge_and_deserialize
 
 
-class RestoringScheduler(Scheduler):  # type: ignore[misc]
+class JobScheduler(Scheduler):  # type: ignore[misc]
+    """A scheduler whose workers are jobs, which the cluster replaces when they are removed."""
+
+    async def register_nanny_plugin(
+        self, comm: None, plugin: bytes, name: str, idempotent: bool
+    ) -> Any:
+        """Set up a plugin on all nannies, and restart their workers if the plugin asks for that."""
+        responses = await super().register_nanny_plugin(comm, plugin, name, idempotent)
+        workers = [address for address in responses if responses[address].get("needs_restart")]
+        if workers:
+            # A replacement that is late is no error: it sets up the plugin before it takes calls.
+            await self.restart_workers(workers, on_error="return", stimulus_id=f"plugin-{name}")
+        return responses
+
+    async def restart_workers(
+        self,
+        workers: list[str] | None = None,
+        *,
+        client: str | None = None,
+        timeout: float = 30,  # noqa: ASYNC109 - This is Dask's signature.
+        wait_for_workers: bool = True,
+        on_error: str = "raise",
+        stimulus_id: str,
+    ) -> dict[str, str]:
+        """Remove some workers, or all, and wait up to `timeout` seconds for their replacements.
+
+        Raises:
+            TimeoutError: Replacements are still missing, and `on_error` is "raise".
+        """
+        expected = len(self.workers)
+        addresses = set(self.workers)
+        if workers is not None:
+            addresses &= set(workers)
+        await asyncio.gather(
+            *(self.remove_worker(address, stimulus_id=stimulus_id) for address in addresses)
+        )
+        deadline_s = time.monotonic() + timeout
+        while wait_for_workers and len(self.workers) < expected:
+            if time.monotonic() < deadline_s:
+                await asyncio.sleep(0.1)
+            elif on_error == "raise":
+                raise TimeoutError(
+                    f"only {len(self.workers)} of {expected} workers run {timeout} s after the "
+                    "restart; to see why: trimast jobs"
+                )
+            else:
+                return dict.fromkeys(addresses, "timed out")
+        return dict.fromkeys(addresses, "OK")
+
+
+class RestoringScheduler(JobScheduler):
     """A scheduler that keeps a copy of scattered data for as long as the data is needed.
 
     Dask computes lost results again, but cancels all work that depends on lost scattered data.

@@ -7,11 +7,48 @@ import os
 import signal
 import sys
 from pathlib import Path
+from typing import Any
 
-from distributed import Security, Status, Worker
+import dask.config
+from distributed import Nanny, Security, Status, Worker
 from distributed.comm import connect
 
 CONNECT_TIMEOUT_S = 10
+NANNY_OPTIONS = ("death_timeout", "host", "interface", "local_directory", "name")
+
+
+class InProcessNanny(Nanny):  # type: ignore[misc]
+    """A nanny that sets up its plugins, and then runs the worker in this process.
+
+    The agent supervises the process already, and `JobScheduler` restarts a worker by replacing its
+    job. A second process would only add to the memory and the start time of each worker.
+    """
+
+    worker_address: str | None = None
+
+    def __init__(self, scheduler: str, security: Security, options: dict[str, Any]) -> None:
+        shared = {name: options[name] for name in NANNY_OPTIONS if name in options}
+        super().__init__(scheduler, security=security, memory_limit=0, **shared)
+        self._options = options
+        for name in self.pre_spawn_env:  # These defaults must not override the job's `env`.
+            del self.env[name]
+
+    async def plugin_add(self, plugin: bytes, name: str) -> Any:
+        response = await super().plugin_add(plugin, name)
+        if response["status"] == "OK":
+            response["needs_restart"] = bool(self.plugins[name].restart)
+        return response
+
+    async def instantiate(self) -> Status:
+        if self.env:
+            os.environ.update(self.env)
+            dask.config.refresh()
+        self.worker = await Worker(
+            self.scheduler_addr, security=self.security, nanny=self.address, **self._options
+        )
+        self.worker.http_server.stop()  # It has no authentication.
+        self.worker_address = self.worker.address
+        return Status.running
 
 
 async def run_worker(sandbox: Path) -> None:
@@ -35,8 +72,11 @@ async def run_worker(sandbox: Path) -> None:
         "startup_information": {"agent": lambda _: os.environ["MESOS_AGENT_ID"]},
         "death_timeout": 60,
     }
-    worker = await Worker(address, security=security, **options | settings["options"])
-    worker.http_server.stop()  # It has no authentication.
+    try:
+        nanny = await InProcessNanny(address, security, options | settings["options"])
+    except RuntimeError as error:  # It says only that the nanny has failed to start.
+        raise error.__cause__ or error from None
+    worker = nanny.worker
     stopping = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
     while worker.status not in (Status.closing, Status.closed, Status.failed):
