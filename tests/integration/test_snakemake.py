@@ -234,6 +234,36 @@ def test_ctrl_c_cancels_running_and_waiting_steps(start_cluster: StartCluster, w
     assert len(jobs.list_jobs(state="cancelled", masters=cluster.master_addresses)) == 4
 
 
+def test_the_steps_of_a_killed_run_are_cancelled(shared_cluster: ClusterFile, work: Path) -> None:
+    with snakemake(shared_cluster, work, ENDLESS) as run:
+        run.wait_for(work / "started")
+    assert eventually(lambda: not jobs.list_jobs(masters=shared_cluster.master_addresses), WAIT_S)
+
+
+EXCLUSIVE = """
+rule exclusive:
+    output: "out"
+    shell:
+        "exec 9> lock; flock -n 9; echo begun >> out;"
+        "[ -e started ] || (touch started; sleep 600); echo ended >> out"
+"""
+
+
+def test_a_step_is_repeated_only_when_that_of_a_crashed_run_has_stopped(
+    shared_cluster: ClusterFile, work: Path
+) -> None:
+    with snakemake(shared_cluster, work, EXCLUSIVE) as run:
+        run.wait_for(work / "started")
+        for watchdog in psutil.Process(run.process.pid).children():
+            watchdog.kill()  # A crash of the machine would take it too.
+    with snakemake(shared_cluster, work, EXCLUSIVE, "--unlock") as run:
+        run.finish()
+    with snakemake(shared_cluster, work, EXCLUSIVE, "--rerun-incomplete") as run:
+        assert "Stopping steps of an earlier run" in run.finish()
+    assert (work / "out").read_text() == "begun\nended\n"
+    assert_nothing_runs(shared_cluster, work)
+
+
 OUTAGE = """
 import trimast.jobs.connections
 trimast.jobs.connections.TIMEOUT_S = 1

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from trimast.snakemake.claims import EarlierClaims, record_claim
 from trimast.snakemake.steps import step_to_fields, write_script
 
 PLUGIN = Path(__file__).parents[2] / "trimast/plugins/snakemake_executor_plugin_trimast"
@@ -63,3 +64,25 @@ def test_a_step_runs_only_if_its_directory_and_input_are_visible(
     assert run() == (0, "ran\n")
     work.parent.rename(tmp_path / "elsewhere")
     assert run() == (1, f"{work.parent} is not visible")
+
+
+def test_a_run_stops_only_the_unfinished_steps_that_use_its_outputs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def copy(source: str, target: str) -> Any:
+        return SimpleNamespace(input=[source], output=[target], is_group=lambda: False)
+
+    monkeypatch.chdir(tmp_path)
+    (directory := tmp_path / ".snakemake/tmp.killed").mkdir(parents=True)
+    earlier = {
+        "writer": copy("raw", "clean"),
+        "reader": copy("./clean", "plot"),
+        "group": step(copy("raw", "clean"), copy("clean", "table")),
+        "unrelated": copy("raw", "backup"),
+        "finished": copy("raw", "clean"),
+    }
+    for name, earlier_step in earlier.items():
+        record_claim(directory, name, earlier_step)
+    claims = EarlierClaims(earlier.keys() - {"finished"})
+    assert claims.take_over([copy("raw", "clean")]) == {"writer", "reader", "group"}
+    assert claims.take_over([copy("raw", "clean")]) == set()

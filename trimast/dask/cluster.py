@@ -5,12 +5,10 @@ import itertools
 import logging
 import os
 import re
-import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final
 
 from dask.utils import parse_bytes, parse_timedelta
@@ -21,6 +19,7 @@ from tornado.ioloop import PeriodicCallback
 from trimast import jobs
 from trimast.dask.job import JobTemplate, WorkerJob, find_error
 from trimast.dask.scheduler import JobScheduler, RestoringScheduler
+from trimast.jobs.watchdog import Watchdog
 
 RETRY_S: Final = 10
 _log: Final = logging.getLogger(__name__)
@@ -72,7 +71,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         self._numbers = itertools.count()
         self._error: Exception | None = None
         self._has_had_workers = False
-        self._watchdog: subprocess.Popen[bytes] | None = None
+        self._watchdog: Watchdog | None = None
         host = host or jobs.find_own_address(masters)
         if ":" in host:  # It is an IPv6 address.
             host = f"[{host}]"
@@ -131,20 +130,15 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         if not self.scheduler_spec["options"]["dashboard"]:
             self.scheduler.services.pop("dashboard").stop()  # It has no authentication.
             self.scheduler_info["services"].clear()
-        program = [sys.executable, "-P", str(Path(__file__).with_name("watchdog.py"))]
-        self._watchdog = subprocess.Popen(  # noqa: ASYNC220 - It must not depend on the loop.
-            [*program, str(os.getpid()), f"{self.name}-*", self._masters],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            start_new_session=True,
-        )
+        # Running workers exit by themselves when the scheduler is gone, but queued ones cannot.
+        self._watchdog = Watchdog(f"{self.name}-*", "its Dask cluster was closed", self._masters)
 
     async def _close(self) -> None:
         await super()._close()
         if self._watchdog is not None:
             watchdog = self._watchdog
             self._watchdog = None
-            watchdog.communicate(b"\n")  # No thread can be started while Python exits.
+            watchdog.trigger()  # No thread can be started while Python exits.
 
     def _replace(self, name: str) -> None:
         if self.worker_spec.pop(name, None) and self.status == Status.running:

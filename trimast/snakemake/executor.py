@@ -3,14 +3,16 @@
 import asyncio
 import os
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 from typing import Any, Final
 
 from trimast import jobs
+from trimast.jobs.watchdog import Watchdog
 from trimast.snakemake import steps
+from trimast.snakemake.claims import EarlierClaims, record_claim
 
 try:
     from snakemake_interface_common.exceptions import WorkflowError
@@ -43,9 +45,12 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         self._run = f"snakemake-{os.urandom(4).hex()}"
         self._unfinished: set[str] = set()
         try:
-            jobs.list_jobs(name=self._run)
+            other_steps = jobs.list_jobs(name="snakemake-*")
         except jobs.ClusterError as error:
             raise WorkflowError(str(error)) from None
+        self._earlier_claims = EarlierClaims(job.name for job in other_steps)
+        self._stop_earlier_steps(self.dag.needrun_jobs())
+        self._watchdog = Watchdog(f"{self._run}-*", "Snakemake was killed")
         self.logger.info(f"The names of this run's Trimast jobs begin with {self._run}.")
 
     def get_job_exec_prefix(self, job: Any) -> str:
@@ -70,6 +75,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         command = self.format_job_exec(job)
         fields["command"] = steps.write_script(script, command, files, patience_s)
         fields["env"] = {"PATH": os.environ.get("PATH", os.defpath), **self.envvars()}
+        self._stop_earlier_steps([job])  # A checkpoint may have added this step since the start.
+        record_claim(Path(self.tmpdir), name, job)
         self.report_job_submission(SubmittedJobInfo(job, name, aux=fields))
 
     async def check_active_jobs(self, active_jobs: list[Any]) -> AsyncIterator[Any]:
@@ -99,17 +106,28 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         self.wait = False
         self.wait_thread.join()
         try:
-            cancelled = []
-            for name in self._unfinished:
-                with suppress(jobs.NotFound):
-                    jobs.Job(name).cancel("Snakemake was stopped")
-                    cancelled.append(name)
-            with suppress(jobs.JobFailed):
-                jobs.wait_all(cancelled, STOP_MAX_S)
+            _stop_jobs(self._unfinished, "Snakemake was stopped")
         except (jobs.ClusterError, TimeoutError) as error:
             names = " ".join(sorted(self._unfinished))
             self.logger.error(f"Steps may still run: {error}. To stop them: trimast cancel {names}")
-        super().shutdown()
+        else:
+            super().shutdown()  # This deletes the claims of the steps.
+        self._watchdog.dismiss()
+
+    def _stop_earlier_steps(self, new_steps: Iterable[Any]) -> None:
+        """Stop the steps of killed runs that read or write the outputs of these steps."""
+        conflicting = self._earlier_claims.take_over(new_steps)
+        if not conflicting:
+            return
+        names = " ".join(sorted(conflicting))
+        self.logger.warning(f"Stopping steps of an earlier run that use the same files: {names}")
+        try:
+            _stop_jobs(conflicting, f"the later run {self._run} writes its files")
+        except (jobs.ClusterError, TimeoutError) as error:
+            raise WorkflowError(
+                f"steps of an earlier run may still use the files of this run: {error}. "
+                f"Try again when they have stopped: trimast cancel {names}"
+            ) from None
 
     def _submit(self, step: Any) -> str | None:
         """Submit the job of a step, and return the reason if the cluster refuses it."""
@@ -134,6 +152,21 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         # Snakemake drops the message of `report_job_error` for a group.
         self.logger.error(f"Trimast job {step.external_jobid} {failure}")
         self.report_job_error(step, msg=f"Its job {failure.splitlines()[0]}. ")
+
+
+def _stop_jobs(names: Iterable[str], reason: str) -> None:
+    """Cancel jobs, and wait until they have stopped.
+
+    Raises:
+        ClusterError, TimeoutError: Some may still run.
+    """
+    cancelled = []
+    for name in names:
+        with suppress(jobs.NotFound):
+            jobs.Job(name).cancel(reason)
+            cancelled.append(name)
+    with suppress(jobs.JobFailed):
+        jobs.wait_all(cancelled, STOP_MAX_S)
 
 
 def _find_states(names: list[str]) -> dict[str, str]:
