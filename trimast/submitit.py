@@ -12,7 +12,10 @@ import signal
 import stat
 import sys
 import time
+import traceback
+from collections.abc import Callable
 from pathlib import Path
+from types import FrameType
 from typing import Any, Final
 
 import psutil
@@ -29,6 +32,8 @@ _JOB_FIELDS: Final = {
     *("memory_limit", "priority", "resources", "role", "strategy", "time_limit", "user"),
 }
 """Parameters that are passed on unchanged. AutoExecutor would divert a name that Slurm has, too."""
+_SIGNAL_SKEW_S: Final = 0.5
+"""How long a failed call waits for a signal that has reached its children or peers first."""
 _STATES: Final = {
     "waiting": "PENDING",
     "done": "COMPLETED",
@@ -226,7 +231,46 @@ class TrimastJobEnvironment(job_environment.JobEnvironment):  # type: ignore[mis
         # submitit takes any signal in the last ten minutes for the time limit, even a drain's.
         limit_s = call._timeout_min * 60 or math.inf
         handler.has_timed_out = lambda: time.time() - psutil.Process().create_time() > limit_s - 2
-        signal.signal(self._usr_sig(), handler.checkpoint_and_try_requeue)
+        interruptible = _InterruptibleCall(call.result, handler)
+        call.result = interruptible.run
+        signal.signal(self._usr_sig(), interruptible.on_signal)
+
+
+class _InterruptibleCall:
+    """A call that has no outcome once it has been asked to stop, so that it runs again.
+
+    The signal reaches all processes of a gang. It terminates the programs that the call has
+    started, and its peers, so what the call returns or raises afterwards means nothing.
+    """
+
+    def __init__(self, function: Callable[[], Any], handler: Any) -> None:
+        self._function = function
+        self._handler = handler
+        self._pid = os.getpid()
+        self._is_interrupted = False
+
+    def on_signal(self, number: int, frame: FrameType | None) -> None:
+        # A forked child inherits this handler, with an outdated copy of the callable. The child
+        # keeps running, since the checkpoint of its parent may need it.
+        if os.getpid() != self._pid or self._is_interrupted:
+            return
+        self._is_interrupted = True
+        self._handler.checkpoint_and_try_requeue(number, frame)
+
+    def run(self) -> Any:
+        try:
+            result = self._function()
+        except utils.UncompletedJobError:  # The handler has decided against another attempt.
+            raise
+        except Exception:
+            time.sleep(_SIGNAL_SKEW_S)
+            if not self._is_interrupted:
+                raise
+            traceback.print_exc()
+        else:
+            if not self._is_interrupted:
+                return result
+        sys.exit("the call was interrupted")
 
 
 def _run_task() -> None:

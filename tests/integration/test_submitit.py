@@ -221,3 +221,42 @@ def test_failures_of_a_hydra_program_are_told_apart(
         job.wait()
     lines = {attempt.last_error_line for attempt in job.attempts}
     assert lines == {"ValueError: bad", "KeyError: 'bad'"}
+
+
+CHILDREN = """
+import multiprocessing
+
+class Parent:
+    is_resumed = False
+
+    def __call__(self, kind):
+        if self.is_resumed:
+            return kind
+        if kind == "pool":
+            with multiprocessing.get_context("fork").Pool(3) as pool:
+                Path("pool-0").touch()
+                pool.map(time.sleep, [600] * 3)
+        rank = submitit.JobEnvironment().global_rank
+        subprocess.run(f"touch {kind}-{rank}; sleep 600", shell=True, check=True)
+
+    def checkpoint(self, kind):
+        with open("checkpoints", "a") as checkpoints:
+            print(kind, file=checkpoints)
+        self.is_resumed = True
+        return submitit.helpers.DelayedSubmission(self, kind)
+
+pool = executor.submit(Parent(), "pool")
+executor.update_parameters(tasks_per_node=2)
+gang = executor.submit(Parent(), "gang")
+wait_for("pool-0"), wait_for("gang-0"), wait_for("gang-1")
+restart = [sys.executable, "-m", "trimast.cli", "job", "restart", pool.job_id, gang.job_id]
+subprocess.run(restart, check=True)
+assert (pool.result(), gang.results()) == ("pool", ["gang", "gang"])
+assert sorted(Path("checkpoints").read_text().split()) == ["gang", "pool"]
+"""
+
+
+def test_calls_with_child_processes_checkpoint_once_and_resume(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    assert start(shared_cluster, tmp_path, PRELUDE + CHILDREN).wait() == 0
