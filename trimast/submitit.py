@@ -13,6 +13,7 @@ import stat
 import sys
 import time
 import traceback
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
@@ -273,6 +274,30 @@ class _InterruptibleCall:
         sys.exit("the call was interrupted")
 
 
+def _describe_gang(task: TrimastJobEnvironment) -> dict[str, str]:
+    """Return the variables from which Lightning and JAX learn a task's rank and its peers.
+
+    On Slurm, submitit starts the tasks with `srun`, so programs rely on its variables. Those of
+    PyTorch, such as RANK, are left out: `TorchDistributedEnvironment` refuses to replace them.
+    """
+    hosts = ",".join(task.hostnames)
+    job_number = zlib.crc32(task.raw_job_id.encode())  # Both libraries compute a port from it.
+    variables = {
+        **dict.fromkeys(("SLURM_JOB_ID", "SLURM_JOBID"), job_number),
+        **dict.fromkeys(("SLURM_NODELIST", "SLURM_JOB_NODELIST", "SLURM_STEP_NODELIST"), hosts),
+        **dict.fromkeys(("SLURM_NTASKS", "SLURM_NPROCS", "SLURM_STEP_NUM_TASKS"), task.num_tasks),
+        **dict.fromkeys(
+            ("SLURM_NNODES", "SLURM_JOB_NUM_NODES", "SLURM_STEP_NUM_NODES"), task.num_nodes
+        ),
+        **dict.fromkeys(("SLURM_PROCID", "SLURM_NODEID", "NODE_RANK"), task.global_rank),
+        "SLURM_JOB_NAME": task.raw_job_id,
+        "SLURM_LOCALID": 0,
+        "SLURM_NTASKS_PER_NODE": 1,
+        "SLURM_CPUS_PER_TASK": os.environ["TRIMAST_CPUS"],
+    }
+    return {name: str(value) for name, value in variables.items()}
+
+
 def _run_task() -> None:
     """Run the call of this instance, unless an earlier attempt has written its outcome."""
     folder = os.environ["SUBMITIT_FOLDER"]
@@ -298,6 +323,8 @@ def _run_task() -> None:
     for path in pickles:
         Path(f"{path}.save_tmp").unlink(missing_ok=True)  # A killed attempt may have left it.
     os.write(1, os.fsencode(f"The output is in {paths.stdout}\n"))
+    if task.num_tasks > 1:
+        os.environ.update(_describe_gang(task))
     own_stderr = os.dup(2)
     for descriptor, log in enumerate(logs, 1):
         os.dup2(log.fileno(), descriptor)

@@ -1,6 +1,8 @@
 """The real PyTorch, and the libraries around it, run in jobs as the guides describe."""
 
+import os
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -126,3 +128,30 @@ def test_accelerate_has_one_main_process(start_cluster: StartCluster, tmp_path: 
     job.wait()
     last_lines = {rank: output.splitlines()[-1] for rank, output in job.outputs().items()}
     assert last_lines == {0: b"True", 1: b"False"}
+
+
+LIGHTNING = """
+import submitit
+
+def train(exports):
+    import torch
+    from lightning.fabric import Fabric
+
+    if exports:
+        submitit.helpers.TorchDistributedEnvironment().export(set_cuda_visible_devices=False)
+    fabric = Fabric(accelerator="cpu", devices=1, num_nodes=2, strategy="ddp")
+    fabric.launch()
+    return fabric.global_rank, int(fabric.all_reduce(torch.tensor(1), reduce_op="sum"))
+
+executor = submitit.AutoExecutor("logs", cluster="trimast")
+executor.update_parameters(tasks_per_node=2, timeout_min=2)
+for exports in (False, True):
+    assert executor.submit(train, exports).results() == [(0, 2), (1, 2)]
+"""
+
+
+def test_lightning_finds_its_ranks_in_a_call_of_submitit(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    environment = os.environ | {"TRIMAST_MASTERS": ",".join(shared_cluster.master_addresses)}
+    subprocess.run([sys.executable, "-c", LIGHTNING], cwd=tmp_path, env=environment, check=True)
