@@ -24,6 +24,7 @@ from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_u
 from trimast.agent.core.tasks.task import Task
 from trimast.agent.core.write_ahead import records_of
 from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.accounts import ClusterAccounts
 from trimast.agent.runtime.bridge import validate_bridge_support
@@ -274,6 +275,7 @@ class RunningAgent:
             self._on_container_event,
             isolation=isolation_settings(config, work_dir.path / "meta", accounts),
             fetcher=self._fetcher,
+            store_probe=StoreProbe(config.store_urls, self._access.find_login),
             volumes=self._volumes,
             podman=podman_rules(config),
         )

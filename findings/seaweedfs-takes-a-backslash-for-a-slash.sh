@@ -11,10 +11,11 @@ directory=$(mktemp -d)
 trap 'kill -9 $(jobs -p) || true; wait; rm -rf "$directory"' EXIT
 micromamba create -qy -p "$directory/env" -c conda-forge seaweedfs=4.18
 cd "$directory"
+echo '{"identities": [{"name": "anonymous", "actions": ["Admin"]}]}' >s3.json
 env -i env/bin/weed server -s3 -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.peers=none -master.telemetry=false \
-    -master.volumeSizeLimitMB=64 -volume.max=32 &>log &
+    -master.volumeSizeLimitMB=64 -volume.max=32 -s3.config=s3.json &>log &
 request() {
-    curl -fs --noproxy '*' --retry 60 --retry-delay 1 --retry-connrefused -H 'Content-Type: text/plain' "$@"
+    curl -fsS --noproxy '*' --retry 60 --retry-delay 1 --retry-connrefused -H 'Content-Type: text/plain' "$@"
 }
 bucket=http://127.0.0.1:8333/bucket
 request -X PUT $bucket

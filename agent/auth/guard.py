@@ -95,6 +95,13 @@ class AgentAccess:
         """Return the Unix accounts by user. Any thread may read the result, which never changes."""
         return self._rules.accounts
 
+    def find_login(self, user: str) -> str:
+        """Return the login account to which a user is mapped, or ""."""
+        account = self._rules.accounts.get(user)
+        if account is None:
+            return ""
+        return account.login
+
     def record_owners(self, runs: Iterable[RunTask]) -> None:
         """Record the owners of tasks that a master has ordered to run."""
         if self.identity is not None:

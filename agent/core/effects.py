@@ -56,7 +56,7 @@ class StartProcess(Value):
         predecessor: The launch that must succeed first, or None to start immediately.
         gpus: The indexes of the GPUs assigned to the process.
         is_executor: True for an executor, whose tasks may get more GPUs later.
-        outputs: The patterns of the job's `outputs`.
+        results: The job's `outputs` and store, or None if it has neither.
         owner: The user who started the job or framework, whose results the task may fetch.
         inputs: The results of other jobs to download first.
         volume_directories: Where the volumes of `options.mounts` are. The runtime fills it in.
@@ -71,7 +71,7 @@ class StartProcess(Value):
     predecessor: LaunchId | None = None
     gpus: tuple[str, ...] = ()
     is_executor: bool = False
-    outputs: tuple[str, ...] = ()
+    results: ResultPlan | None = None
     owner: str = ""
     inputs: tuple[JobInput, ...] = ()
     secrets: tuple[TaskSecret, ...] = ()

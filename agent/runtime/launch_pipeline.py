@@ -2,8 +2,10 @@
 
 import asyncio
 import errno
+import os
 from collections import Counter, deque
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -11,6 +13,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
 from trimast.agent.launcher.messages import LaunchPhase, TaskReport
+from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.command_line import CannotStart, user_of_sandbox
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
@@ -37,6 +40,7 @@ from trimast.model.status_update import (
 )
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
+from trimast.stores.errors import StoreError
 
 BATCH_SIZE_MAX: Final = 32
 """The number of tasks that a thread prepares before the first of them is launched."""
@@ -160,11 +164,12 @@ CANCELLED = "it was killed while its URIs were being fetched"
 
 
 class LaunchFetcher:
-    """The fetches that are in progress, one per launch.
+    """Tests the result stores of launches, and fetches their URIs and inputs.
 
     Args:
         on_fetched: Called with the launch, its `Prepared`, and its failure or None.
         on_postponed: Called whenever an instance waits for a passing condition.
+        store_probe: If None, stores are not tested.
     """
 
     def __init__(
@@ -173,13 +178,19 @@ class LaunchFetcher:
         sandboxes: Sandboxes,
         on_fetched: Callable[[LaunchId, Prepared, StartFailed | None], None],
         on_postponed: Callable[[ev.StartPostponed], None],
+        store_probe: StoreProbe | None = None,
     ) -> None:
+        self._store_probe = store_probe
         self._fetcher = fetcher
         self._sandboxes = sandboxes
         self._on_fetched = on_fetched
         self._on_postponed = on_postponed
         self._in_progress: dict[LaunchId, asyncio.Task[StartFailed | None]] = {}
         self._waiters: set[asyncio.Task[None]] = set()
+
+    def has_work(self, order: StartProcess) -> bool:
+        """Return whether a launch needs `begin`."""
+        return _has_downloads(order) or self._is_probe_due(order)
 
     def begin(self, order: StartProcess, prepared: Prepared) -> None:
         run = LaunchId(order.key, order.fence)
@@ -219,6 +230,10 @@ class LaunchFetcher:
         wait = self._plan_wait(order)
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
         try:
+            if self._is_probe_due(order):
+                await wait.retry(partial(self._probe_store, order, sandbox))
+            if not _has_downloads(order):
+                return None
             user = user_of_sandbox(sandbox, order)
             owner = None if user is None else (user.uid, user.gid)
             uris = permitted_uris(order, sandbox)
@@ -237,6 +252,22 @@ class LaunchFetcher:
             return start_failed(run, report_internal_error(order.key, order.fence, error))
         return None
 
+    def _is_probe_due(self, order: StartProcess) -> bool:
+        # The availability of a service matters more than its results.
+        if self._store_probe is None or order.results is None or order.options.is_service:
+            return False
+        return self._store_probe.is_due(order.results)
+
+    async def _probe_store(self, order: StartProcess, sandbox: Path) -> None:
+        """Raise FetchFailed if the task's results could not be stored. Raises OSError."""
+        assert self._store_probe is not None
+        assert order.results is not None
+        try:
+            await self._store_probe.check(order.results, os.lstat(sandbox).st_uid)
+        except StoreError as error:
+            failure = FetchFailed if error.is_permanent else Unavailable
+            raise failure(f"cannot write to {order.results.store}: {error}") from None
+
     def _plan_wait(self, order: StartProcess) -> StartWait:
         # A framework has its own retries. And a report about a prefetched instance would tell the
         # masters that it has taken over the resources of its predecessor.
@@ -247,6 +278,10 @@ class LaunchFetcher:
             self._on_postponed(ev.StartPostponed(order.key, order.fence, _describe_wait(reason)))
 
         return StartWait(report, PATIENCE_S)
+
+
+def _has_downloads(order: StartProcess) -> bool:
+    return bool(order.task.command.uris or order.inputs)
 
 
 def _describe_wait(reason: str) -> str:

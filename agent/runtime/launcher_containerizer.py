@@ -18,6 +18,7 @@ from trimast.agent.core.limits import Isolation, bounds_of
 from trimast.agent.launcher import messages as msg
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.messages import ResizeTask, SignalTask, StartTask, WatchTask
+from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.bridge import Bridges
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.exec import ExecProcesses
@@ -77,6 +78,7 @@ class LauncherContainerizer:
     Args:
         directory: The launcher's directory.
         fetcher: If None, tasks with URIs fail.
+        store_probe: If None, result stores are not tested before a start.
         volumes: If None, tasks with a persistent volume fail.
         podman: By default, tasks with an image fail.
 
@@ -98,6 +100,7 @@ class LauncherContainerizer:
         idle_s: float = IDLE_S,
         isolation: IsolationSettings = NO_ISOLATION,
         fetcher: Fetcher | None = None,
+        store_probe: StoreProbe | None = None,
         volumes: Volumes | None = None,
         podman: PodmanRules = NO_PODMAN,
     ) -> None:
@@ -147,7 +150,7 @@ class LauncherContainerizer:
         self._held: dict[LaunchId, HeldTask] = {}
         self._prefetch_queue = PrefetchQueue()
         self._to_forget: list[LaunchId] = []
-        self._fetches = LaunchFetcher(fetcher, sandboxes, self._on_fetched, on_event)
+        self._fetches = LaunchFetcher(fetcher, sandboxes, self._on_fetched, on_event, store_probe)
         self._is_closed = False
         self._usage = UsageQuery()
         self.link = LauncherLink(
@@ -319,7 +322,7 @@ class LauncherContainerizer:
             self._fail(outcome)
         elif run in self._cancelled:
             self._fail(revoked_event(run))
-        elif order.task.command.uris or order.inputs:
+        elif self._fetches.has_work(order):
             self._fetches.begin(order, outcome)
         else:
             self._provide_container(run, outcome)

@@ -182,8 +182,8 @@ class LaunchPreparer:
             client: A name like `client:ann` if the task runs as its cluster user, or else "".
         """
         container = order.task.container
-        if order.outputs:
-            record_outputs(sandbox, order.outputs)
+        if order.results is not None and order.results.outputs:
+            record_outputs(sandbox, order.results.outputs)
         variables = environment(order, sandbox, user)
         if order.options.peers:
             hostfile = _create_file(f"{sandbox}/hostfile", user)

@@ -257,8 +257,7 @@ class EffectPerformer:
     def _upload(self, order: fx.UploadResults) -> None:
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
         bytes_max = self._disk_limits.granted_to(self._state.tasks[order.key])
-        account = self._access.accounts().get(order.plan.owner_directory)
-        login = "" if account is None else account.login
+        login = self._access.find_login(order.plan.owner_directory)
         self._uploader.start(order, sandbox, account=login, bytes_max=bytes_max)
 
     def _refuse(self, effect: RefuseOrder) -> None:

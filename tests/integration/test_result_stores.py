@@ -5,8 +5,9 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -67,13 +68,29 @@ def submit(cluster: JoinedCluster, options: str, script: str, code: int) -> str:
     return cluster.run(*command, user="ann", code=code)
 
 
-def fail_upload(cluster: JoinedCluster, name: str, store: str) -> str:
-    """Run a command that succeeds, and return why its job has failed."""
-    message = submit(cluster, f"--name {name} --results {store}", "echo 42", code=1)
+def fail_start(cluster: JoinedCluster, name: str, store: str) -> str:
+    """Submit a job with an unusable store, and return why it has not started."""
+    submit(cluster, f"--name {name} --results {store}", "echo 42", code=1)
+    [attempt] = json.loads(cluster.run("job", "attempts", name, "--json"))
+    assert attempt["reason"] == "never_started"
+    return str(attempt["message"])
+
+
+def fail_upload(
+    cluster: JoinedCluster, name: str, store: str, break_store: Callable[[], object]
+) -> str:
+    """Break the store while a command runs that succeeds, and return why its job has failed."""
+    gate = cluster.directory / f"{name}.gate"
+    script = f"touch {gate}; while [ -e {gate} ]; do sleep 0.1; done; seq 10000"
+    cluster.run("submit", "--name", name, "--results", store, "--", "sh", "-c", script, user="ann")
+    assert eventually(gate.exists)
+    break_store()
+    gate.unlink()
+    assert eventually(lambda: row_of(cluster, name)["ended_at_ms"] is not None)
     [attempt] = json.loads(cluster.run("job", "attempts", name, "--json"))
     assert (attempt["reason"], attempt["exit_code"]) == ("upload_failed", 0)
     assert (row_of(cluster, name)["state"], attempt["is_stored"]) == ("failed", False)
-    return message
+    return str(attempt["message"])
 
 
 def test_a_local_cluster_uses_its_default_store(
@@ -128,16 +145,16 @@ def test_a_missing_output_fails_the_attempt(cluster: JoinedCluster) -> None:
 def test_a_directory_that_cannot_be_written_fails_the_attempt(cluster: JoinedCluster) -> None:
     disk = cluster.directory / "disk"
     restart_agents(cluster, "upload_timeout_ms = 4000")
-    assert "create the directory, or mount it" in fail_upload(cluster, "absent", f"file://{disk}")
+    assert "create the directory, or mount it" in fail_start(cluster, "absent", f"file://{disk}")
     disk.mkdir(0o755)
-    assert "--result-stores" in fail_upload(cluster, "closed", f"file://{disk} --user nobody")
+    assert "--result-stores" in fail_start(cluster, "closed", f"file://{disk} --user nobody")
     assert not os.listdir(disk)
     submit(cluster, f"--results file://{disk}", "echo 42", code=0)
     with small_disk(disk, 1):
-        fill_up(disk)
-        assert "no space left on device" in fail_upload(cluster, "full", f"file://{disk}")
+        message = fail_upload(cluster, "full", f"file://{disk}", partial(fill_up, disk))
+        assert "no space left on device" in message
         subprocess.run(["mount", "-o", "remount,ro", disk], check=True)
-        assert "read-only file system" in fail_upload(cluster, "fixed", f"file://{disk}")
+        assert "read-only file system" in fail_start(cluster, "fixed", f"file://{disk}")
 
 
 def restart_agents(cluster: JoinedCluster, setting: str = "") -> None:
@@ -153,17 +170,18 @@ def test_a_bucket_that_cannot_be_written_fails_the_attempt(
     cluster: JoinedCluster, s3: FlakyProxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     restart_agents(cluster, "upload_timeout_ms = 8000")
-    assert "the bucket does not exist" in fail_upload(cluster, "no-bucket", "s3://other")
-    for s3.fault, reason in (
+    assert "the bucket does not exist" in fail_start(cluster, "no-bucket", "s3://other")
+    for fault, reason in (
         ("full", "507 Insufficient Storage, StorageFull"),
         ("read-only", "access is denied (403 Forbidden, AccessDenied)"),
         ("hanging", "it has not responded for 8 s"),
     ):
-        assert reason in fail_upload(cluster, f"s3-{s3.fault}", STORE)
-    s3.fault = ""
+        break_store = partial(setattr, s3, "fault", fault)
+        assert reason in fail_upload(cluster, f"s3-{fault}", STORE, break_store)
+        s3.fault = ""
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "wrong")
     restart_agents(cluster)
-    assert "InvalidAccessKeyId); check the credentials" in fail_upload(cluster, "key", STORE)
+    assert "InvalidAccessKeyId); check the credentials" in fail_start(cluster, "key", STORE)
 
 
 def test_all_results_outlive_killed_processes_and_deleted_agents(

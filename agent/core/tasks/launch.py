@@ -159,7 +159,6 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
     task.phase = Phase.STARTING
     environment = task_environment(state, task.info, task.role, task.metadata.gpus)
     task_info = replace(task.info, command=replace(task.info.command, environment=environment))
-    results = task.metadata.results
     order = fx.StartProcess(
         agent_id=state.agent_id,
         key=task.key,
@@ -169,7 +168,7 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
         group=task.metadata.group,
         predecessor=_predecessor_of(state, task),
         gpus=task.metadata.gpus,
-        outputs=results.outputs if results else (),
+        results=task.metadata.results,
         owner=task.owner,
         inputs=task.inputs,
         secrets=task.secrets,

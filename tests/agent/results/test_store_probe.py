@@ -4,14 +4,24 @@ import asyncio
 import os
 import threading
 from pathlib import Path
+from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from tests.harness.agent.fetcher_rig import fetching
+from tests.harness.agent.job_tasks import KEY
+from tests.harness.agent.one_agent import AGENT, task_info
 from tests.harness.conditions import until
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.events import StartFailed
 from trimast.agent.results import store_probe
 from trimast.agent.results.directory import DirectoryWriter
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.results.uploader import THREADS_PER_USER
+from trimast.agent.runtime.launch_pipeline import LaunchFetcher
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.model.jobs.process_options import ProcessOptions
 from trimast.model.jobs.results import ResultPlan
 from trimast.stores.errors import StoreError
 from trimast.stores.result_store import Bucket
@@ -97,3 +107,41 @@ def test_a_hanging_store_delays_no_other(tmp_path: Path, monkeypatch: pytest.Mon
 
     monkeypatch.setattr(Bucket, "write", hang)
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("is_permanent", [False, True])
+def test_a_launch_waits_only_for_a_transient_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_permanent: bool
+) -> None:
+    def fail(*_arguments: object) -> None:
+        monkeypatch.undo()
+        raise StoreError("marker", is_permanent=is_permanent)
+
+    async def story() -> StartFailed | None:
+        sandboxes = Sandboxes(tmp_path / "sandboxes")
+        sandboxes.create(AGENT, KEY, 7)
+        outcomes = asyncio.Queue[StartFailed | None]()
+        order = StartProcess(AGENT, KEY, 7, task_info(KEY), "", results=plan_for(store))
+        prepared: Any = None
+        async with fetching(tmp_path) as rig:
+            fetches = LaunchFetcher(
+                rig.fetcher,
+                sandboxes,
+                on_fetched=lambda _run, _prepared, failure: outcomes.put_nowait(failure),
+                on_postponed=lambda event: reasons.append(event.reason),
+                store_probe=create_probe(),
+            )
+            assert fetches.has_work(order)
+            assert not fetches.has_work(replace(order, options=ProcessOptions(is_service=True)))
+            fetches.begin(order, prepared)
+            return await outcomes.get()
+
+    store = f"file://{tmp_path}"
+    reason = f"cannot write to {store}: marker"
+    reasons: list[str] = []
+    monkeypatch.setattr(DirectoryWriter, "write", fail)
+    outcome = asyncio.run(story())
+    if is_permanent:
+        assert outcome == StartFailed(KEY, 7, f"Cannot start the task: {reason}")
+    else:
+        assert (outcome, reasons) == (None, [f"waiting to start: {reason}"])

@@ -6,9 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.cluster.local_cluster import start_cluster
 from tests.harness.company_ca import ROOT
 from tests.harness.programs.scripted_bucket import ScriptedBucket, scripted_bucket
 from trimast.stores import result_store
+
+__all__ = ["start_cluster"]
 
 
 @pytest.fixture(autouse=True)

@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.cluster.local_cluster import StartCluster, trimast
+from tests.harness.conditions import eventually
 from tests.harness.programs.store_servers import StoreServer, azurite, seaweedfs
 from trimast.agent.results.transfer import Transfer
+from trimast.jobs import submit
 from trimast.model.jobs.results import ResultPlan
 from trimast.stores.errors import ObjectLost, StoreError
 from trimast.stores.result_store import Bucket, read_manifest, read_verified
@@ -74,3 +77,26 @@ def test_errors_name_their_cause(store: StoreServer, monkeypatch: pytest.MonkeyP
     with pytest.raises(StoreError, match="access is denied") as raised:
         Bucket(store.url).write("key", 1, [b"x"])
     assert raised.value.is_permanent
+
+
+def test_a_job_waits_for_its_store_and_cannot_choose_the_settings_of_the_agent(
+    store: StoreServer, start_cluster: StartCluster
+) -> None:
+    cluster = start_cluster(masters=1)
+    masters = ",".join(cluster.master_addresses)
+    with store.paused():
+        job = submit(
+            "mkdir a empty; echo 1 > a/b; echo 2 > 'a\\b'",
+            name="parts",
+            outputs=["a*", "empty"],
+            results=store.url,
+            env=store.wrong_environment,
+            retries=0,
+            masters=masters,
+        )
+        reason = f"cannot write to {store.url}"
+        assert eventually(lambda: reason in trimast(cluster, "explain", "job", "parts").stdout)
+    job.wait()
+    reader = submit("cd inputs/parts/0; cat a/b 'a\\b'", input_from=["parts"], masters=masters)
+    reader.wait()
+    assert reader.outputs() == {0: b"1\n2\n"}
