@@ -75,10 +75,12 @@ def translate_request_error(error: BaseException, origin: str, object_name: str)
         status_line, digits = statuses[-1]
         status = int(digits)
         response = ", ".join(filter(None, (status_line.strip(), code)))
-    if is_transient_response(status, code):
-        return StoreError(f"{response or code}; check the store")
+    is_transient = is_transient_response(status, code)
     if server in _METADATA_SERVICES:
-        return InvalidSettings(f"there are no credentials; check {origin}")
+        message = f"there are no credentials, and {server} has supplied none; check {origin}"
+        return StoreError(message, is_permanent=not is_transient)
+    if is_transient:
+        return StoreError(f"{response or code}; check {server or 'the store'}")
     if code in ("NoSuchBucket", "ContainerNotFound"):
         return StoreError("the bucket does not exist; create it", is_permanent=True)
     if isinstance(error, FileNotFoundError) and object_name:

@@ -257,3 +257,14 @@ def test_a_reader_also_tries_the_name_of_release_1_0(server: ScriptedBucket) -> 
     with pytest.raises(ObjectLost):
         list(Bucket("s3://bucket").read("a\\b"))
     assert server.paths == ["/bucket/a%255Cb", "/bucket/a%5Cb"]
+
+
+@pytest.mark.usefixtures("config")
+def test_missing_credentials_are_not_blamed_on_the_store(
+    server: ScriptedBucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("http_proxy", server.url)  # It responds for the metadata service.
+    server.status = 404
+    assert fail("there are no credentials").is_permanent
+    server.status = 429
+    assert not fail("there are no credentials").is_permanent
