@@ -24,6 +24,7 @@ from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_u
 from trimast.agent.core.tasks.task import Task
 from trimast.agent.core.write_ahead import records_of
 from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.accounts import ClusterAccounts
@@ -287,6 +288,7 @@ class RunningAgent:
         self._prober = Prober(
             self._sandboxes, exec_processes, self.submit, self._metrics.count_probe
         )
+        self._manifests = ManifestWriter(config.store_urls)
         self._uploader = Uploader(
             self.submit,
             stores=config.store_urls,
@@ -317,6 +319,7 @@ class RunningAgent:
             executors=self._executors,
             prober=self._prober,
             uploader=self._uploader,
+            manifests=self._manifests,
             result_checker=self._result_checker,
             disk_limits=disk_limits,
             volumes=self._volumes,
@@ -478,6 +481,7 @@ class RunningAgent:
         await self._link.stop()
         await self._containerizer.close(end=stopping is not None and stopping.end_tasks)
         self._uploader.close()
+        await self._manifests.close()
         await self._result_checker.close()
         await self._fetcher.close()
         self._volumes.close()

@@ -391,6 +391,8 @@ def _execute(
             return [agent_link.Pong(link.link_id, probe=order.probe)]
         case agent_link.VerifyResults() as order:
             return [fx.CheckResults(link.link_id, order)]
+        case agent_link.WriteManifest() as order:
+            return [fx.StoreManifest(link.link_id, order)]
         case Welcome() as order:
             return on_welcome(state, order, event.epoch, now_ms)
         case AgentRejected() as order:

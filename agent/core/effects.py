@@ -15,7 +15,7 @@ from trimast.agent.core.records import Record
 from trimast.agent.core.tasks.task import ProbePurpose
 from trimast.model.access import AccessRules
 from trimast.model.agent import VolumeRecord
-from trimast.model.agent_link import AgentMessage, LinkId, TaskSecret, VerifyResults
+from trimast.model.agent_link import AgentMessage, LinkId, TaskSecret, VerifyResults, WriteManifest
 from trimast.model.checks import Probe
 from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
@@ -154,6 +154,13 @@ class CheckResults(Value):
     question: VerifyResults
 
 
+class StoreManifest(Value):
+    """Write the manifest of a job, and respond on this link."""
+
+    link_id: LinkId
+    order: WriteManifest
+
+
 class LimitUpload(Value):
     """Let an upload fail unless it succeeds within `left_ms`."""
 
@@ -260,6 +267,7 @@ AgentEffect = (
     | UploadResults
     | LimitUpload
     | CheckResults
+    | StoreManifest
     | ReleaseSandbox
     | ExitAgent
     | LinkVolumes

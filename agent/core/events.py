@@ -61,6 +61,7 @@ Order = (
     | agent_link.ShutDownExecutor
     | agent_link.FrameworkChanged
     | agent_link.VerifyResults
+    | agent_link.WriteManifest
     | agent_link.KeepVolumes
     | AccessRules
     | UnreadableOrder

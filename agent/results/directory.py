@@ -53,11 +53,15 @@ class DirectoryWriter:
 
     The store is never created: on an agent that has not mounted it, that would be a false success.
 
+    Args:
+        must_exist: Fail instead of creating the directory of the user.
+
     Attributes:
         syncs_whole: Whether `sync` syncs the file system at once, instead of each file.
     """
 
-    def __init__(self, destination: Destination) -> None:
+    def __init__(self, destination: Destination, *, must_exist: bool = False) -> None:
+        self._must_exist = must_exist
         self._directories: dict[str, int] = {}
         """The open directories by path: the parents of the latest object."""
         self._chown: tuple[int, int] | None = None
@@ -104,6 +108,22 @@ class DirectoryWriter:
         with _translate_errors():
             os.unlink(name, dir_fd=self._open(path))
 
+    def publish(self, job_prefix: str, key: str, data: bytes) -> None:
+        """Write an object below the existing directory of a job, atomically, and sync it.
+
+        Several agents may publish the same object at once.
+        """
+        path, _, name = key.rpartition("/")
+        temporary = f".{os.urandom(8).hex()}.tmp"
+        self.syncs_whole = False  # The contents must be durable before they get their name.
+        with _translate_errors():
+            job_directory = job_prefix.partition("/")[2]
+            self._directories[job_prefix] = open_beneath(self._own, job_directory, _DIRECTORY)
+            self.write(f"{path}/{temporary}", len(data), [data])
+            parent = self._open(path)
+            os.rename(temporary, name, src_dir_fd=parent, dst_dir_fd=parent)
+        self.sync()
+
     def sync(self) -> None:
         with _translate_errors():
             if self.syncs_whole:
@@ -144,6 +164,8 @@ class DirectoryWriter:
         try:
             user_directory = open_beneath(store, owner, _DIRECTORY)
         except FileNotFoundError:
+            if self._must_exist:
+                raise
             _create_own(store, owner, account)
             user_directory = open_beneath(store, owner, _DIRECTORY)
         info = os.fstat(user_directory)

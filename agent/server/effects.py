@@ -20,6 +20,7 @@ from trimast.agent.core.log_effects import (
 )
 from trimast.agent.core.state import AgentState
 from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.containerizer import Containerizer
 from trimast.agent.runtime.prober import Prober
@@ -77,6 +78,7 @@ class EffectPerformer:
         executors: ExecutorStreams,
         prober: Prober,
         uploader: Uploader,
+        manifests: ManifestWriter,
         result_checker: ResultChecker,
         disk_limits: DiskLimits,
         volumes: Volumes,
@@ -93,6 +95,7 @@ class EffectPerformer:
         self._executors = executors
         self._prober = prober
         self._uploader = uploader
+        self._manifests = manifests
         self._result_checker = result_checker
         self._disk_limits = disk_limits
         self._volumes = volumes
@@ -125,6 +128,7 @@ class EffectPerformer:
                 | agent_link.Goodbye()
                 | agent_link.StopAnnounced()
                 | agent_link.ResultsVerified()
+                | agent_link.ManifestWritten()
                 | agent_link.MessageFromExecutor()
                 | agent_link.ExecutorExited()
                 | agent_link.VolumesDestroyed()
@@ -151,6 +155,9 @@ class EffectPerformer:
                     effect.question,
                     lambda lost: self._link.send(agent_link.ResultsVerified(link_id, lost)),
                 )
+            case fx.StoreManifest():
+                login = self._access.find_login(effect.order.owner_directory)
+                self._manifests.start(effect, login, self._link.send)
             case fx.LimitUpload():
                 self._uploader.limit(LaunchId(effect.key, effect.fence), effect.left_ms)
             case RunProbe():

@@ -48,7 +48,7 @@ class JobWaiters:
         self._is_due = False
         ended = self._registry.jobs.finished.keys()
         for finished, names in self._waiting.items():
-            # This iterates over the smaller collection, and at most 1,000 finished jobs are kept.
+            # This iterates over the smaller collection.
             if not finished.done() and not ended.isdisjoint(names):
                 finished.set_result(None)
 

@@ -8,6 +8,7 @@ from trimast.master.leader.agents.access_rules import on_access_decided
 from trimast.master.leader.agents.drain import follow_drain, on_drain_decided
 from trimast.master.leader.agents.job_volumes import on_volumes_changed, on_volumes_claimed
 from trimast.master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
+from trimast.master.leader.agents.manifests import on_manifests_finished
 from trimast.master.leader.agents.registration import on_agent_admitted, on_agent_trusted
 from trimast.master.leader.agents.reports import (
     on_acknowledgement_decided,
@@ -52,6 +53,7 @@ from trimast.master.registry.auth import AccessCommand
 from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
 from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.eviction import FinishManifests
 from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
@@ -161,6 +163,9 @@ def on_command_decided(
             return []
         case MarkResultsLost() as command:
             on_results_marked(state, command, now_ms)
+            return []
+        case FinishManifests() as command:
+            on_manifests_finished(state, command)
             return []
         case RecordPreemption() as command:
             state.jobs.reservations.stored[command.job] = None

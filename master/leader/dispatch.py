@@ -13,6 +13,7 @@ from trimast.master.leader.agents.capacity import (
 )
 from trimast.master.leader.agents.claims import on_hello, refuse_challenger, withdraw_challenge
 from trimast.master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
+from trimast.master.leader.agents.manifests import notice_new_manifests, on_manifest_written
 from trimast.master.leader.agents.pings import expect_reports
 from trimast.master.leader.agents.registration import on_inventory_received
 from trimast.master.leader.agents.reports import on_agent_reported, on_report_acknowledged
@@ -54,6 +55,7 @@ from trimast.master.leader.frameworks.subscription import (
     on_framework_update_requested,
     on_teardown_requested,
 )
+from trimast.master.leader.jobs.eviction import schedule_eviction
 from trimast.master.leader.operator_commands import on_conversion_requested, on_pause_requested
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import on_hook_finished
@@ -85,6 +87,8 @@ class Leader:
         state = self.state
         match event:
             case ev.CommandDecided():
+                notice_new_manifests(state, now_ms)
+                schedule_eviction(state, now_ms)
                 hold = note_outcome(state, event, now_ms)
                 return hold + on_command_decided(state, event, now_ms)
             case agent_link.StatusReports():
@@ -131,6 +135,8 @@ class Leader:
                 return on_stop_announced(state, event, now_ms)
             case agent_link.ResultsVerified():
                 return on_results_verified(state, event, now_ms)
+            case agent_link.ManifestWritten():
+                return on_manifest_written(state, event, now_ms)
             case agent_link.Inventory():
                 return on_inventory_received(state, event, now_ms)
             case agent_link.DiskSpace():

@@ -47,6 +47,8 @@ class PeriodicTask(IntEnum):
     AUDIT_RESULTS = auto()
     INVITE_AGENTS = auto()
     SHARE_ACCESS_RULES = auto()
+    EVICT_JOBS = auto()
+    WRITE_MANIFESTS = auto()
 
 
 ON_DEMAND: Final = {
@@ -55,5 +57,7 @@ ON_DEMAND: Final = {
     PeriodicTask.AUDIT_RESULTS,
     PeriodicTask.INVITE_AGENTS,
     PeriodicTask.SHARE_ACCESS_RULES,
+    PeriodicTask.EVICT_JOBS,
+    PeriodicTask.WRITE_MANIFESTS,
 }
 """The tasks that are scheduled only by the event that gives them work."""

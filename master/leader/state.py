@@ -11,6 +11,7 @@ from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.failure_memory import FailureMemory
 from trimast.master.leader.frameworks.deliveries import Deliveries
 from trimast.master.leader.jobs.memory.queue import JobQueue
+from trimast.master.leader.jobs.memory.retention import RetentionMemory
 from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.memory import PoolMemory
@@ -111,6 +112,7 @@ class LeaderState:
     past_usage: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
     days_to_count: list[int] = field(default_factory=list)
     pools: PoolMemory = field(default_factory=PoolMemory)
+    retention: RetentionMemory = field(default_factory=RetentionMemory)
     last_offers_ms: int = -1_000_000
     allocation_runs: int = 0
     uncounted_ms: int = 0

@@ -4,7 +4,9 @@ from collections import deque
 
 from trimast.master.leader.agents.absences import resume_absences
 from trimast.master.leader.agents.loss import continue_removal
+from trimast.master.leader.agents.manifests import notice_new_manifests
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
+from trimast.master.leader.jobs.eviction import schedule_eviction
 from trimast.master.leader.jobs.preemption import resume_preemption
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.stops import restart_instances, stop_later
@@ -108,6 +110,8 @@ def _resume_jobs(state: LeaderState, now_ms: int) -> None:
             version = split_by_version(jobs, jobs.records[name])[0]
             resume_preemption(state.jobs.reservations, version, now_ms)
     update_jobs(state, unfinished, now_ms)
+    notice_new_manifests(state, now_ms)
+    schedule_eviction(state, now_ms)
     for name in jobs.instances:
         job = jobs.records[name]
         if job.restart_before:

@@ -14,6 +14,7 @@ from trimast.master.leader.agents.loss import (
     mark_lost_agents,
     remove_agents,
 )
+from trimast.master.leader.agents.manifests import write_manifests
 from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.agents.result_audit import audit_results
 from trimast.master.leader.agents.standby import invite_agents
@@ -26,6 +27,7 @@ from trimast.master.leader.frameworks.status_updates import retry_deliveries
 from trimast.master.leader.frameworks.subscription import retire_tasks_of_removed
 from trimast.master.leader.jobs.autoscaling import scale_services
 from trimast.master.leader.jobs.cron import run_cron_jobs
+from trimast.master.leader.jobs.eviction import evict_jobs
 from trimast.master.leader.jobs.offer_reclaim import reclaim_offers
 from trimast.master.leader.jobs.preemption import preempt_instances
 from trimast.master.leader.jobs.prefetch import revoke_overdue_prefetches
@@ -115,6 +117,8 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.RECORD_ABSENCES: record_absences,
     PeriodicTask.DECIDE_CHALLENGES: decide_challenges,
     PeriodicTask.AUDIT_RESULTS: audit_results,
+    PeriodicTask.EVICT_JOBS: evict_jobs,
+    PeriodicTask.WRITE_MANIFESTS: write_manifests,
     PeriodicTask.INVITE_AGENTS: invite_agents,
     PeriodicTask.SHARE_ACCESS_RULES: share_access_rules,
     PeriodicTask.PING_AGENTS: ping_agents,

@@ -166,6 +166,12 @@ class StateCollector:
             len(registry.jobs.list_lost()),
         )
         yield _gauge(
+            "trimast_master_job_manifests_pending",
+            "Jobs whose manifest is not in their store yet. It stays above 0 if no agent can write "
+            "there.",
+            len(registry.jobs.manifests.pending),
+        )
+        yield _gauge(
             "trimast_master_agents_distrusted",
             "Agents that claim more resources or other attributes than they are trusted with: see "
             "trimast agents.",

@@ -29,6 +29,8 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     try:
         state.command_version = max(version, command.since)
         state.at_ms = entry.at_ms
+        state.jobs.commit_index = index
+        state.jobs.has_rules_of_1_1 = state.has_rules_of_1_1
         # The leader checked before it proposed, but owners and permissions may have changed since.
         if entry.is_enrolled and isinstance(command, OWNED_COMMANDS):
             error = validate_access(state, command, entry.by, state.grant_of(entry.by))

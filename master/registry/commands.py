@@ -21,6 +21,7 @@ from trimast.master.registry import (
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs import (
     cron,
+    eviction,
     lost_results,
     progress,
     reports,
@@ -34,6 +35,7 @@ from trimast.master.registry.jobs import (
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, pools, backups),
     *(submission, starts, reports, surges, cron, auth, logins, secrets, failovers, versions),
+    eviction,
     lost_results,
     progress,
     survivors,

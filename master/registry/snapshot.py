@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, fields
 
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.jobs.attempts import JobAttempts
+from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
@@ -51,6 +52,7 @@ class RegistrySnapshot:
     backups: BackupRecord = field(default_factory=BackupRecord)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
     attempts: list[JobAttempts] = field(default_factory=list)
+    manifests: list[PendingManifest] = field(default_factory=list)
     unused_attempts: list[tuple[JobName, int]] = field(default_factory=list)
     survivors: list[tuple[AgentId, tuple[Survivor, ...]]] = field(default_factory=list)
     job_volumes: list[JobVolume] = field(default_factory=list)
@@ -86,6 +88,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         backups=state.backups,
         restore=state.restore,
         attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
+        manifests=list(state.jobs.manifests.pending.values()),
         unused_attempts=list(state.jobs.unused_attempts.items()),
         survivors=list(state.jobs.survivors_on.items()),
         job_volumes=list(state.job_volumes.values()),

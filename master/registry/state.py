@@ -129,7 +129,7 @@ class RegistryState:
     changes: UndoLog = field(default_factory=UndoLog, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        for part in (self, self.jobs, self.jobs.attempts):
+        for part in (self, self.jobs, self.jobs.attempts, self.jobs.manifests):
             for attribute in fields(part):
                 setattr(part, attribute.name, undoable(getattr(part, attribute.name), self.changes))
 

@@ -27,12 +27,14 @@ class AdoptRules(Command):
 
     version: int
 
-    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         if self.version <= state.rules_version:
             detail = f"version {state.rules_version} of the rules already applies"
             return refused(RefusalReason.NOTHING_TO_DO, detail)
         state.rules_version = self.version
         record_earlier_attempts(state)
+        for name in sorted(state.jobs.finished):  # Release 1.0 wrote no manifests.
+            state.jobs.queue_manifest(state.jobs.records[name], commit.at_ms)
         return APPLIED
 
     def __str__(self) -> str:

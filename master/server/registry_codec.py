@@ -17,6 +17,7 @@ from trimast.master.registry.auth_state import BrowserSession
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.jobs.attempts import JobAttempts
+from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.submission import SubmitJob
@@ -178,6 +179,8 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "survivors": list[tuple[AgentId, tuple[Survivor, ...]]],
     "attempts": list[JobAttempts],
     "attempt_pages": list[tuple[JobName, int, bytes]],
+    "manifests": list[PendingManifest],
+    "manifest_pages": list[tuple[str, int, bytes]],
     "end": list[None],
 }
 """Each chunk of a snapshot is the name of a section and a list of some of its records."""
@@ -256,6 +259,15 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
             (attempts.job, number, page)
             for attempts in snapshot.attempts
             for number, page in attempts.pages.items()
+        ),
+        "manifests": (
+            replace(manifest, attempts=replace(manifest.attempts, pages={}))
+            for manifest in snapshot.manifests
+        ),
+        "manifest_pages": (
+            (manifest.job.prefix, number, page)
+            for manifest in snapshot.manifests
+            for number, page in manifest.attempts.pages.items()
         ),
     }
 
@@ -378,6 +390,11 @@ class SnapshotDecoder:
                 state.jobs.set_survivors(*record)
             case "attempts":
                 state.jobs.attempts.restore(record)
+            case "manifests":
+                state.jobs.manifests.put(record)
+            case "manifest_pages":
+                prefix, number, page = record
+                state.jobs.manifests.pending[prefix].attempts.pages[number] = page
             case "attempt_pages":
                 name, number, page = record
                 state.jobs.attempts.pages.setdefault(name, {})[number] = page

@@ -132,6 +132,26 @@ def test_a_job_takes_the_results_of_another_of_the_same_user(
     assert "there is no such file" in run(cluster, f"--uri {uri}", ":", code=1)
 
 
+@pytest.mark.parametrize("kind", ["s3", "file"])
+def test_a_forgotten_job_is_read_from_its_store_alone(
+    cluster: JoinedCluster, kind: str, tmp_path: Path
+) -> None:
+    store = STORE
+    if kind == "file":
+        archive = cluster.directory / "archive"
+        archive.mkdir()
+        store = f"file://{archive}"
+    name = f"{kind}-old"
+    submit(cluster, f"--name {name} --count 65 --results {store}", "echo {}", code=0)
+    cluster.run("job", "forget", name, user="ann")
+    cluster.restart_leader()
+    assert "--results URL" in cluster.run("job", "fetch", name, user="ann", code=1)
+    alone = ("--results", store, "--master", "127.0.0.1:1")
+    cluster.run("job", "fetch", name, str(tmp_path), *alone, user="ann")
+    for number in range(65):
+        assert (tmp_path / str(number) / "stdout").read_text() == f"{number}\n"
+
+
 def test_a_missing_output_fails_the_attempt(cluster: JoinedCluster) -> None:
     message = submit(
         cluster, "--name lazy --outputs model.pt", "ln -s /etc/passwd model.pt", code=1

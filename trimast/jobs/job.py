@@ -17,6 +17,7 @@ from trimast.jobs.description import BadDescription, new_name
 from trimast.jobs.errors import FailedInstances, JobFailed, PartialResults, find_remedy, warn_about
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report
+from trimast.jobs.store_locations import locate_in_store
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
 from trimast.net.errors import ClusterError, NotFound
@@ -103,11 +104,14 @@ class Job:
         masters: HTTP addresses, or () for the cluster that the CLI would use.
         index: Set by `submit` and `list_jobs`. If the job is forgotten and another one takes its
             name, methods raise `NotFound` instead of acting on that job.
+        results: The URL of a result store, or of the directory of a user or of the job in it.
+            With it, `outputs`, `files` and `fetch` read only that store, and need no cluster.
     """
 
     name: str
     masters: tuple[str, ...] = ()
     index: int | None = field(default=None, compare=False, repr=False)
+    results: str = field(default="", repr=False)
 
     def wait(self, timeout: float | None = None) -> None:
         """Block until the job has finished.
@@ -314,7 +318,10 @@ class Job:
             )
 
     def _locate(self, number: int | None = None) -> JobLocations:
-        found = locate(self._client, self.name, number)
+        if self.results:
+            found = locate_in_store(self.results, self.name, number)
+        else:
+            found = locate(self._client, self.name, number)
         self.check_row(found.job)
         return found
 
@@ -332,7 +339,8 @@ class Job:
         return found.in_states("done", "failed")
 
     def _report(self, found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
-        outputs.confirm_job(self._client, found)
+        if not self.results:  # Jobs with the same name never share a directory.
+            outputs.confirm_job(self._client, found)
         gaps.merge(found.undecided)
         gaps.report(found.job, is_partial=is_partial)
 

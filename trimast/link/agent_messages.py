@@ -86,6 +86,7 @@ NOTICES: Final = {
     "goodbye": _notice(agent_link.Goodbye, pb.Goodbye),
     "stop_announced": _notice(agent_link.StopAnnounced, pb.StopAnnounced),
     "results_verified": _notice(agent_link.ResultsVerified, pb.ResultsVerified),
+    "manifest_written": _notice(agent_link.ManifestWritten, pb.ManifestWritten),
     "disk_space": _notice(agent_link.DiskSpace, pb.DiskSpace),
     "stall": _notice(agent_link.Stall, pb.Stall),
     "broken_gpus": _notice(agent_link.BrokenGpus, pb.BrokenGpus),

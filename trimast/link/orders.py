@@ -55,6 +55,7 @@ SINGLE_ORDERS: Final[dict[str, MessageMap[Any, Any]]] = {
     "keep_volumes": MessageMap(agent_link.KeepVolumes, pb.KeepVolumes, _VOLUMES),
     "ping": MessageMap(agent_link.Ping, pb.Ping),
     "verify_results": MessageMap(agent_link.VerifyResults, pb.VerifyResults),
+    "write_manifest": MessageMap(agent_link.WriteManifest, pb.WriteManifest),
     "rejected": MessageMap(agent_link.AgentRejected, pb.AgentRejected),
 }
 """The orders that are sent one per message, by field of `MasterMessage`. Others are batched."""

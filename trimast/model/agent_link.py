@@ -214,6 +214,26 @@ class VerifyResults(Value):
     results: tuple[ExpectedResult, ...]
 
 
+class WriteManifest(Value):
+    """Asks to write the manifest of a job to its store; see `ManifestWritten`.
+
+    Attributes:
+        is_default_store: Whether an operator chose the store, and not the job's owner.
+        prefix: The directory of the job in the store.
+        data: The contents of the file, which the agent does not interpret.
+    """
+
+    store: str
+    is_default_store: bool
+    prefix: str
+    revision: int
+    data: bytes
+
+    @property
+    def owner_directory(self) -> str:
+        return self.prefix.partition("/")[0]
+
+
 class AgentRejected(Value):
     """Rejects the registration of an agent.
 
@@ -240,6 +260,7 @@ Order = (
     | AccessRules
     | Ping
     | VerifyResults
+    | WriteManifest
     | AgentRejected
 )
 
@@ -296,6 +317,15 @@ class ResultsVerified(Value):
 
     link_id: LinkId
     lost: tuple[int, ...]
+
+
+class ManifestWritten(Value):
+    """The response to `WriteManifest`. Unless it has failed, the manifest is durable."""
+
+    link_id: LinkId
+    prefix: str
+    revision: int
+    has_failed: bool
 
 
 class Stall(Value):
@@ -441,6 +471,7 @@ AgentMessage = (
     | Goodbye
     | StopAnnounced
     | ResultsVerified
+    | ManifestWritten
     | MessageFromExecutor
     | ExecutorExited
     | VolumesDestroyed

@@ -60,7 +60,7 @@ class Reader:
 
     Attributes:
         agent: None if the agent cannot be asked.
-        agent_state: active, unreachable, removed or revoked.
+        agent_state: active, unreachable, removed, revoked, or unknown without a cluster.
         attempts: The attempts of a job that the tasks are, if any.
         launch: Selects the sandbox on the agent instead of `attempts`, for a single task.
         store: None unless the attempts are stored.
@@ -218,6 +218,8 @@ class Reader:
         """Return the agent's client, which gives up sooner if waiting is unlikely to pay."""
         if self.agent_state == "removed":
             raise ReadError(f"agent {self.agent_id} was removed", is_lost=True)
+        if self.agent_state == "unknown":
+            raise ReadError("its output was not uploaded to the store")
         if self.agent_state == "revoked":
             raise ReadError(f"{self.agent_id} cannot be read: this agent was revoked", 503)
         if self.agent is None:

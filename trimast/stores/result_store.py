@@ -179,7 +179,7 @@ def read_verified(store: StoreReader, prefix: str, file: StoredFile) -> Iterator
     yield held
 
 
-def open_store(url: str) -> StoreReader:
+def open_store(url: str) -> "DirectoryReader | Bucket":
     """Return a store for reading with the rights of this process. Raises StoreError."""
     if url.startswith(FILE_SCHEME):
         return DirectoryReader(url.removeprefix(FILE_SCHEME))
@@ -212,6 +212,17 @@ class DirectoryReader:
             message = f"permission denied; ask an operator for access to {user_directory}"
             raise StoreError(message, is_permanent=True) from None
         except OSError as error:
+            is_permanent = error.errno in PERMANENT_ERRNOS
+            raise StoreError(str(error.strerror).lower(), is_permanent=is_permanent) from None
+
+    def list_names(self, key: str) -> list[str]:
+        """Return the entries of a directory, or [] if there is none. Raises StoreError."""
+        try:
+            return os.listdir(f"{self._root}/{key}")
+        except OSError as error:
+            is_missing = isinstance(error, FileNotFoundError | NotADirectoryError)
+            if is_missing and os.path.isdir(self._root):
+                return []
             is_permanent = error.errno in PERMANENT_ERRNOS
             raise StoreError(str(error.strerror).lower(), is_permanent=is_permanent) from None
 
@@ -260,6 +271,13 @@ class Bucket:
         with self._translate_errors(""):
             listing = self._store.list_with_delimiter(self._name("").rstrip("/") or None)
         return [entry["path"].rpartition("/")[2] for entry in listing["objects"]]
+
+    def list_names(self, key: str) -> list[str]:
+        """Return the objects and directories directly below a key. Raises StoreError."""
+        with self._translate_errors(""):
+            listing = self._store.list_with_delimiter(self._name(key).rstrip("/") or None)
+        paths = [*listing["common_prefixes"], *(entry["path"] for entry in listing["objects"])]
+        return [path.rpartition("/")[2] for path in paths]
 
     def delete(self, key: str) -> None:
         """Delete an object. Raises StoreError."""

@@ -10,6 +10,7 @@ from typing import Final
 
 from trimast.master.leader.agents.drain import follow_drain
 from trimast.master.leader.agents.loss import dismiss_agent
+from trimast.master.leader.agents.manifests import is_needed_for_manifest
 from trimast.master.leader.effects import LeaderEffect, RunHook, propose
 from trimast.master.leader.events import HookFinished
 from trimast.master.leader.failure_memory import Scope
@@ -19,6 +20,7 @@ from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.jobs.needs import keeps_machine
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.master.registry.pools import MoveMachine, RequestMachines, has_data, is_in_use
@@ -291,11 +293,12 @@ def _find_results(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[
 
 
 def _keeps_results(state: LeaderState, machine: PoolMachine, now_ms: int) -> bool:
-    """Return whether a job with results only here is unfinished, or has finished recently."""
-    keep_ms = state.registry.pools[machine.pool].info.keep_results_ms
+    """Return whether results that only this machine has are needed, or await their manifest."""
+    if is_needed_for_manifest(state, machine.id, now_ms):
+        return True
     names = reversed(_find_results(state, machine.id, now_ms))
     return any(
-        job.ended_at_ms is None or state.wall_ms(now_ms) < job.ended_at_ms + keep_ms
+        keeps_machine(state.registry, job, machine, state.wall_ms(now_ms))
         for name in names
         if (job := state.registry.jobs.find(JobName(name))) is not None
     )

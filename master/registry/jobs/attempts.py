@@ -146,6 +146,9 @@ _ROW: Final = Struct("<BIIIHfffBBHH")
 """Reason (0 if the row is empty), attempt, agent, end in s and ms, run time, peak memory, CPU time,
 flags, exit code or signal, message and error line. A float has seven significant digits."""
 _HEAD: Final = Struct("<BII18xB5x")
+_FLAGS_OFFSET: Final = 27
+_STRING_BYTES: Final = 300
+"""The typical memory of a message or an agent id that rows refer to."""
 _REASONS: Final = tuple(EndReason)
 _CODES: Final = {reason: code for code, reason in enumerate(_REASONS, 1)}
 _HAS_EXITED: Final = 1
@@ -212,6 +215,12 @@ class JobAttempts(Value):
     unstored: Sequence[tuple[AgentId, int]]
     pages: dict[int, bytes]
     lost: tuple[tuple[AgentId, int], ...] = ()
+
+    @property
+    def has_stored(self) -> bool:
+        """Whether the latest attempt of any instance is in the job's store."""
+        columns = (page[_FLAGS_OFFSET :: _ROW.size] for page in self.pages.values())
+        return any(flags & _IS_STORED for column in columns for flags in set(column))
 
     def latest(self, number: int) -> Attempt | None:
         page, position = divmod(number, ROWS_PER_PAGE)
@@ -307,6 +316,12 @@ class AttemptTable:
         if not (row and row[0]):
             return None
         return _unpack(number, row, list(self.agents[job]), list(self.texts.get(job, ())))
+
+    def size_of(self, job: JobName) -> int:
+        """Return the estimated memory of the latest attempts of a job, in bytes."""
+        rows = ROWS_PER_PAGE * len(self.pages.get(job, ()))
+        strings = len(self.agents.get(job, ())) + len(self.texts.get(job, ()))
+        return BYTES_PER_INSTANCE * rows + _STRING_BYTES * strings
 
     def add(self, job: JobName, attempt: Attempt) -> None:
         """Make this the latest attempt of its instance."""

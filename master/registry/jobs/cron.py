@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.images import with_open_pin
-from trimast.master.registry.jobs.limits import validate_budget
+from trimast.master.registry.jobs.limits import validate_budget, validate_retention
+from trimast.master.registry.jobs.needs import find_reader
 from trimast.master.registry.jobs.records import CronState, JobRecord, size_of_info
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
@@ -64,7 +65,8 @@ class RunCronJob(JobCommand):
         if (active and overlap is Overlap.SKIP) or len(active) >= ACTIVE_MAX:
             error = EARLIER_RUN
         elif commit.budget is not None:
-            error = validate_budget(state.jobs, job.owner, commit.budget, size_of_info(job.info))
+            error = validate_budget(state, job.owner, commit.budget, size_of_info(job.info))
+            error = error or validate_retention(state, job.owner, job.info)
         if error is not None:
             schedule = replace(
                 schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skip_reason=error
@@ -83,7 +85,7 @@ class RunCronJob(JobCommand):
             run = with_open_pin(state, run)
             state.jobs.put(replace(run, is_run=True), commit.at_ms)
             runs.append(name)
-        runs_kept = _prune_runs(state.jobs, runs)
+        runs_kept = _prune_runs(state, runs)
         schedule = replace(schedule, last_due_ms=self.due_ms, runs=runs_kept)
         _put(state.jobs, job, schedule, commit.at_ms)
         return APPLIED
@@ -113,13 +115,17 @@ def _put(jobs: JobsState, job: JobRecord, schedule: CronState, at_ms: int) -> No
     jobs.put(replace(job, schedule=schedule), at_ms)
 
 
-def _prune_runs(jobs: JobsState, runs: list[JobName]) -> tuple[JobName, ...]:
-    """Remove the oldest finished runs and return the names of the remaining runs."""
+def _prune_runs(state: RegistryState, runs: list[JobName]) -> tuple[JobName, ...]:
+    """Remove the oldest finished runs that no job reads, and return the remaining runs."""
+    jobs = state.jobs
     surplus = len(runs) - RUNS_MAX
     kept: list[JobName] = []
     for name in runs:
         if surplus > 0 and name in jobs.finished:
-            jobs.forget(name)
+            if find_reader(state, jobs.records[name]):
+                kept.append(name)
+            else:
+                jobs.forget(name)
             surplus -= 1
         else:
             kept.append(name)

@@ -1,16 +1,22 @@
 """Limits on the number of a user's open jobs and on the master memory that they use.
 
-Finished jobs are evicted to make room for new ones. The leader puts its settings into the log
-entry, so that all masters reach the same decision.
+Finished jobs are evicted to make room for new ones, unless they are needed. The leader puts its
+settings into the log entry, so that all masters reach the same decision.
 """
 
 from collections.abc import Collection, Iterable
 from typing import Final
 
+from trimast.master.registry.jobs.needs import is_needed
 from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
+from trimast.model.jobs.info import JobInfo
 from trimast.model.value import Value
 
+KEPT_JOBS_MAX: Final = 80_000
+"""The bound on finished jobs, listed or past. Only needed jobs can bring their number near it."""
+PENDING_MANIFESTS_MAX: Final = 40_000
 _MIB: Final = 1024 * 1024
 
 
@@ -29,7 +35,7 @@ class JobBudget(Value):
 
 
 def validate_budget(
-    jobs: JobsState, user: str, budget: JobBudget, size: int, *, is_new: bool = True
+    state: RegistryState, user: str, budget: JobBudget, size: int, *, is_new: bool = True
 ) -> str | None:
     """Return an error if the user may not add a job of `size` bytes, or None.
 
@@ -38,6 +44,7 @@ def validate_budget(
     Args:
         is_new: False for a new version of an existing job.
     """
+    jobs = state.jobs
     open_jobs = jobs.open_of[user]
     all_open = sum(jobs.open_of.values())
     if is_new and open_jobs >= budget.user_jobs:
@@ -49,20 +56,50 @@ def validate_budget(
     if taken + size <= budget.user_bytes and all_taken + size <= budget.bytes:
         return None
     # Only a job that does not fit pays for this scan of the finished jobs.
-    finished = {name: jobs.records[name].owner for name in jobs.finished}
+    finished = {name: jobs.records[name].owner for name in _select_evictable(state, jobs.finished)}
+    counted = "open jobs"
+    if len(finished) < len(jobs.finished):
+        counted = "open jobs and the needed finished jobs"
     taken -= sum(jobs.sizes[name] for name, owner in finished.items() if owner == user)
     all_taken -= sum(jobs.sizes[name] for name in finished)
     if taken + size > budget.user_bytes:
-        used = f"the open jobs of {user} take {_mib(taken)}"
+        used = f"the {counted} of {user} take {_mib(taken)}"
         return f"{used}, this one {_mib(size)}, and {_mib(budget.user_bytes)} are allowed"
     if all_taken + size > budget.bytes:
-        used = f"the open jobs of all users take {_mib(all_taken)}"
+        used = f"the {counted} of all users take {_mib(all_taken)}"
         return f"{used}, this one {_mib(size)}, and {_mib(budget.bytes)} are allowed"
     return None
 
 
+def validate_retention(state: RegistryState, user: str, info: JobInfo) -> str | None:
+    """Return an error if the masters could not keep what a new job leaves behind, or None.
+
+    As in `FairSlots`, a user must hold less than is free, and so cannot block the other users.
+    """
+    jobs = state.jobs
+    if not state.has_rules_of_1_1:
+        return None
+    pending = jobs.manifests.weight_of
+    if info.run.store and pending[user] >= PENDING_MANIFESTS_MAX - sum(pending.values()):
+        return (
+            "too many finished jobs wait for their manifests; try again later, and check the "
+            "agents' logs for manifest_failed"
+        )
+    may_keep_machines = not (info.run.store or info.policy.is_service)
+    if not (may_keep_machines or info.policy.input_from):
+        return None
+    kept = jobs.finished_of[user] + len(jobs.past_of.get(user, ()))
+    if kept < KEPT_JOBS_MAX - len(jobs.finished) - len(jobs.past):
+        return None
+    return (
+        f"the masters keep {kept:,} of your finished jobs, because pools have the only copy of "
+        "their results or other jobs read them; submit with --results URL, remove jobs with "
+        "`trimast job forget`, or lower the pools' --keep-results"
+    )
+
+
 def make_room(
-    jobs: JobsState, user: str, budget: JobBudget, size: int, needed: Collection[JobName] = ()
+    state: RegistryState, user: str, budget: JobBudget, size: int, needed: Collection[JobName] = ()
 ) -> None:
     """Reduce finished jobs to their results until a job of `size` bytes fits.
 
@@ -71,12 +108,17 @@ def make_room(
     Args:
         needed: Jobs to keep, because the new one depends on them.
     """
+    jobs = state.jobs
     excess = jobs.bytes_of[user] + size - budget.user_bytes
     if excess > 0:
-        _retire(jobs, jobs.finished_by_age(user), excess, needed)
+        _retire(jobs, _select_evictable(state, jobs.finished_by_age(user)), excess, needed)
     excess = sum(jobs.bytes_of.values()) + size - budget.bytes
     if excess > 0:
-        _retire(jobs, jobs.finished_by_age(), excess, needed)
+        _retire(jobs, _select_evictable(state, jobs.finished_by_age()), excess, needed)
+
+
+def _select_evictable(state: RegistryState, names: Iterable[JobName]) -> Iterable[JobName]:
+    return (name for name in names if not is_needed(state, state.jobs.records[name], state.at_ms))
 
 
 def _retire(

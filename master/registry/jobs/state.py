@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
 from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, AttemptTable
+from trimast.master.registry.jobs.manifests import ManifestQueue, describe_job
 from trimast.master.registry.jobs.records import (
     Instance,
     JobRecord,
@@ -21,9 +22,9 @@ from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId
 
 FINISHED_JOBS_MAX: Final = 1_000
-"""How many finished jobs are kept. Beyond that, the user with the most loses their oldest."""
+"""How many finished jobs are listed, besides needed ones; see master/leader/jobs/eviction.py."""
 PAST_JOBS_MAX: Final = 10_000
-"""How many results of older finished jobs are kept, with the same eviction rule."""
+"""How many results of older finished jobs are kept."""
 
 
 @dataclass(slots=True)
@@ -43,14 +44,16 @@ class JobsState:
         past: The results of jobs that were evicted from `records`, oldest first. Users can still
             query them, and other jobs can depend on them.
         dependents: The jobs that depend on each job.
+        readers: The unfinished jobs that have each job in their `input_from`.
         past_of: The names in `past` by owner, oldest first.
         sizes: The memory of each job in `records`, in bytes; see `records.py`.
         bytes_of: The sum of `sizes` for each owner.
-        open_of: The number of unfinished jobs of each owner.
+        open_of, finished_of: The number of unfinished and finished `records` of each owner.
         route_claims: The services with each claim of `Routes`, by owner.
-        attempts: The finished attempts of the jobs in `records`, and of small ones in `past`.
+        attempts: The finished attempts of the jobs in `records`, and the latest ones in `past`.
         unused_attempts: The next attempt number of recent job names; see `attempt_numbers.py`.
         survivors_on, survivors_of: The survivors of a restore, by agent and by instance.
+        commit_index, has_rules_of_1_1: The log index and the rules of the current command.
     """
 
     records: dict[JobName, JobRecord] = field(default_factory=dict)
@@ -63,26 +66,28 @@ class JobsState:
     running: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     finished: dict[JobName, None] = field(default_factory=dict)
     dependents: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
+    readers: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
     past: dict[JobName, JobRecord] = field(default_factory=dict)
     past_of: dict[str, dict[JobName, None]] = field(default_factory=dict)
     sizes: dict[JobName, int] = field(default_factory=dict)
     bytes_of: Counter[str] = field(default_factory=Counter)
     open_of: Counter[str] = field(default_factory=Counter)
+    finished_of: Counter[str] = field(default_factory=Counter)
     route_claims: dict[str, dict[str, dict[JobName, None]]] = field(default_factory=dict)
     attempts: AttemptTable = field(default_factory=AttemptTable)
     survivors_on: dict[AgentId, tuple[Survivor, ...]] = field(default_factory=dict)
     survivors_of: dict[JobName, dict[int, dict[Survivor, None]]] = field(default_factory=dict)
     unused_attempts: dict[JobName, int] = field(default_factory=dict)
+    manifests: ManifestQueue = field(default_factory=ManifestQueue)
+    commit_index: int = field(default=0, repr=False, compare=False)
+    has_rules_of_1_1: bool = field(default=False, repr=False, compare=False)
 
     def is_producing(self, name: JobName, fence: int) -> bool:
-        """Return whether a launch belongs to an unfinished job that is not a service."""
-        job = self.records.get(name)
-        return (
-            job is not None
-            and job.index < fence
-            and job.ended_at_ms is None
-            and not job.info.policy.is_service
-        )
+        """Return whether a launch belongs to a batch job that is unfinished, or is being read."""
+        job = self.find(name)
+        if job is None or job.index >= fence or job.info.policy.is_service:
+            return False
+        return job.ended_at_ms is None or name in self.readers
 
     def find(self, job: JobName) -> JobRecord | None:
         """Return a job, or what is left of it in `past`."""
@@ -162,18 +167,31 @@ class JobsState:
             record = replace(record, ended_at_ms=None)  # For example, the job was retried.
         if name not in self.records:
             self._record_dependencies(record)
-            self._forget_past(name)
+            self.forget_past(name)
         elif record.progress is not None and self.records[name].is_rollout_paused:
             # The time of a pause does not count toward the deadline.
             record = replace(record, progress=replace(record.progress, at_ms=at_ms))
         self._account(name, record)
         self.records[name] = record
+        if self.has_rules_of_1_1 and has_finished != (name in self.finished):
+            self.queue_manifest(record, at_ms)
         if has_finished:
             self.finished.setdefault(name)
-            if len(self.finished) > FINISHED_JOBS_MAX:
+            # Since release 1.1, the leader chooses the jobs to evict.
+            if not self.has_rules_of_1_1 and len(self.finished) > FINISHED_JOBS_MAX:
                 self.retire(self._first_to_retire())
         else:
             self.finished.pop(name, None)
+
+    def queue_manifest(self, record: JobRecord, at_ms: int) -> None:
+        """Have the current state of a job written to its store, if it has results there."""
+        info = record.info
+        if not info.run.store or info.policy.is_service:
+            return
+        attempts = self.attempts.of(info.name)
+        if attempts.has_stored:
+            state = self.state_of(record)
+            self.manifests.put(describe_job(record, state, attempts, self.commit_index, at_ms))
 
     def restore(self, record: JobRecord) -> None:
         """Add a job from a snapshot. Its open instances follow with `set_instance`."""
@@ -185,11 +203,15 @@ class JobsState:
             self.finished[name] = None
 
     def forget(self, job: JobName) -> None:
-        """Remove a finished job. If it succeeded, its dependents record that in `met`."""
+        """Remove a finished job."""
+        self._unlist(job)
+        self.attempts.forget(job)
+
+    def _unlist(self, job: JobName) -> None:
+        """Remove a job from `records`. If it succeeded, its dependents record that in `met`."""
         self._account(job, None)
         record = self.records.pop(job)
         self.finished.pop(job, None)
-        self.attempts.forget(job)
         for dependency in record.info.policy.after:
             drop_key(self.dependents, dependency.job, job)
         if self.state_of(record) is not JobState.DONE:
@@ -200,6 +222,15 @@ class JobsState:
                 self.records[name] = replace(dependent, met=(*dependent.met, job))
 
     def retire(self, job: JobName) -> None:
+        """Keep only the result of a job and its latest attempts."""
+        if not self.has_rules_of_1_1:
+            self._retire_as_in_1_0(job)
+            return
+        self.put_past(self.records[job].result)
+        self._unlist(job)
+        self.attempts.earlier.pop(job, None)
+
+    def _retire_as_in_1_0(self, job: JobName) -> None:
         """Keep only the result of a job and, if it is small, its latest attempts."""
         record = self.records[job]
         latest: list[Attempt | None] = []
@@ -211,7 +242,7 @@ class JobsState:
                 self.attempts.add(job, attempt)
             self.put_past(record.result)
             if len(self.past) > PAST_JOBS_MAX:
-                self._forget_past(self._first_past_to_forget())
+                self.forget_past(self._first_past_to_forget())
 
     def put_past(self, record: JobRecord) -> None:
         """Keep the result of a job that is not in `records`."""
@@ -219,7 +250,8 @@ class JobsState:
         self.past[name] = record
         self.past_of.setdefault(record.owner, {})[name] = None
 
-    def _forget_past(self, job: JobName) -> None:
+    def forget_past(self, job: JobName) -> None:
+        """Remove what is left of an evicted job, if anything."""
         record = self.past.pop(job, None)
         if record is not None:
             drop_key(self.past_of, record.owner, job)
@@ -261,6 +293,10 @@ class JobsState:
             add(self.bytes_of, before.owner, -self.sizes.pop(name))
             if before.ended_at_ms is None:
                 add(self.open_of, before.owner, -1)
+                for source in before.info.policy.input_from:
+                    drop_key(self.readers, source, name)
+            else:
+                add(self.finished_of, before.owner, -1)
             for claim in before.route_claims:
                 drop_key(self.route_claims[claim], before.owner, name)
                 if not self.route_claims[claim]:
@@ -270,6 +306,10 @@ class JobsState:
             add(self.bytes_of, after.owner, self.sizes[name])
             if after.ended_at_ms is None:
                 add(self.open_of, after.owner, 1)
+                for source in after.info.policy.input_from:
+                    add_key(self.readers, source, name)
+            else:
+                add(self.finished_of, after.owner, 1)
             for claim in after.route_claims:
                 add_key(self.route_claims.setdefault(claim, {}), after.owner, name)
 

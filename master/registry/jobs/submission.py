@@ -16,7 +16,13 @@ from trimast.master.registry.jobs.dependencies import (
 from trimast.master.registry.jobs.history import note_submission, note_verdict
 from trimast.master.registry.jobs.images import find_pin, pin_update, pinned_image_of, with_open_pin
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
-from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
+from trimast.master.registry.jobs.limits import (
+    JobBudget,
+    make_room,
+    validate_budget,
+    validate_retention,
+)
+from trimast.master.registry.jobs.needs import find_reader, is_needed
 from trimast.master.registry.jobs.records import (
     CronState,
     JobRecord,
@@ -112,6 +118,10 @@ class SubmitJob(JobCommand):
     def _add_job(self, state: RegistryState, commit: Commit) -> Outcome:
         """Add a job whose name is free, unless its inputs or dependencies are invalid."""
         name = self.info.name
+        evicted = state.jobs.past.get(name)
+        if evicted is not None and is_needed(state, evicted, commit.at_ms):
+            detail = f"the results of an earlier job {name} are still needed; choose another name"
+            return refused(RefusalReason.JOB_EXISTS, detail)
         if error := validate_inputs(state.jobs, self.info, commit.by):
             return refused(RefusalReason.INVALID, f"input_from: {error}")
         met: list[JobName] = []
@@ -149,7 +159,7 @@ class SubmitJob(JobCommand):
         if commit.budget is not None:
             size = size_of_info(self.info)
             needed = {dependency.job for dependency in self.info.policy.after}
-            make_room(state.jobs, job.owner, commit.budget, size, needed)
+            make_room(state, job.owner, commit.budget, size, needed)
         state.jobs.put(with_open_pin(state, job), commit.at_ms)
         return APPLIED
 
@@ -170,7 +180,9 @@ class SubmitJob(JobCommand):
             return None
         owner = user if known is None else known.owner
         size = size_of_info(self.info)
-        return validate_budget(state.jobs, owner, budget, size, is_new=known is None)
+        if known is None and (error := validate_retention(state, user, self.info)):
+            return error
+        return validate_budget(state, owner, budget, size, is_new=known is None)
 
     def __str__(self) -> str:
         return f"submit job {self.info.name}"
@@ -246,6 +258,9 @@ class ControlJob(JobCommand):
             if job.ended_at_ms is None:
                 detail = f"{self.job} has not finished; cancel it first"
                 return refused(RefusalReason.INVALID, detail)
+            if reader := find_reader(state, job):
+                detail = f"{reader} reads the results of {self.job}; wait for it, or cancel it"
+                return refused(RefusalReason.JOB_EXISTS, detail)
             state.jobs.forget(self.job)
             return APPLIED
         if changed == job:

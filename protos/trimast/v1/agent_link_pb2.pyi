@@ -113,6 +113,7 @@ class AgentMessage(_message.Message):
     STOP_ANNOUNCED_FIELD_NUMBER: _builtins.int
     RESULTS_VERIFIED_FIELD_NUMBER: _builtins.int
     STANDBY_FIELD_NUMBER: _builtins.int
+    MANIFEST_WRITTEN_FIELD_NUMBER: _builtins.int
     REPORTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
@@ -143,6 +144,8 @@ class AgentMessage(_message.Message):
     @_builtins.property
     def standby(self) -> Global___Standby: ...
     @_builtins.property
+    def manifest_written(self) -> Global___ManifestWritten: ...
+    @_builtins.property
     def reports(self) -> Global___StatusReports:
         """Only in version 1."""
 
@@ -163,13 +166,14 @@ class AgentMessage(_message.Message):
         stop_announced: Global___StopAnnounced | None = ...,
         results_verified: Global___ResultsVerified | None = ...,
         standby: Global___Standby | None = ...,
+        manifest_written: Global___ManifestWritten | None = ...,
         reports: Global___StatusReports | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "reports"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "reports"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -193,6 +197,7 @@ class MasterMessage(_message.Message):
     ACCESS_FIELD_NUMBER: _builtins.int
     FRAMEWORK_UPDATED_FIELD_NUMBER: _builtins.int
     VERIFY_RESULTS_FIELD_NUMBER: _builtins.int
+    WRITE_MANIFEST_FIELD_NUMBER: _builtins.int
     GREETING_FIELD_NUMBER: _builtins.int
     RUN_FIELD_NUMBER: _builtins.int
     FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
@@ -225,6 +230,8 @@ class MasterMessage(_message.Message):
     @_builtins.property
     def verify_results(self) -> Global___VerifyResults: ...
     @_builtins.property
+    def write_manifest(self) -> Global___WriteManifest: ...
+    @_builtins.property
     def greeting(self) -> Global___Greeting: ...
     @_builtins.property
     def run(self) -> Global___RunTasks:
@@ -249,15 +256,16 @@ class MasterMessage(_message.Message):
         access: Global___AccessRules | None = ...,
         framework_updated: Global___FrameworkUpdated | None = ...,
         verify_results: Global___VerifyResults | None = ...,
+        write_manifest: Global___WriteManifest | None = ...,
         greeting: Global___Greeting | None = ...,
         run: Global___RunTasks | None = ...,
         framework_changed: Global___FrameworkChanged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "greeting", "run", "framework_changed"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "greeting", "run", "framework_changed"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -1673,6 +1681,66 @@ class ResultsVerified(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ResultsVerified: _TypeAlias = ResultsVerified  # noqa: Y015
+
+@_typing.final
+class WriteManifest(_message.Message):
+    """Asks to write the manifest of a job to its result store. It may be repeated."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STORE_FIELD_NUMBER: _builtins.int
+    IS_DEFAULT_STORE_FIELD_NUMBER: _builtins.int
+    PREFIX_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    store: _builtins.str
+    is_default_store: _builtins.bool
+    """Whether an operator chose the store."""
+    prefix: _builtins.str
+    """The directory of the job in the store."""
+    revision: _builtins.int
+    data: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        store: _builtins.str = ...,
+        is_default_store: _builtins.bool = ...,
+        prefix: _builtins.str = ...,
+        revision: _builtins.int = ...,
+        data: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "is_default_store", b"is_default_store", "prefix", b"prefix", "revision", b"revision", "store", b"store"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WriteManifest: _TypeAlias = WriteManifest  # noqa: Y015
+
+@_typing.final
+class ManifestWritten(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PREFIX_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
+    HAS_FAILED_FIELD_NUMBER: _builtins.int
+    prefix: _builtins.str
+    revision: _builtins.int
+    has_failed: _builtins.bool
+    def __init__(
+        self,
+        *,
+        prefix: _builtins.str = ...,
+        revision: _builtins.int = ...,
+        has_failed: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_failed", b"has_failed", "prefix", b"prefix", "revision", b"revision"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ManifestWritten: _TypeAlias = ManifestWritten  # noqa: Y015
 
 @_typing.final
 class AgentRejected(_message.Message):

@@ -60,6 +60,7 @@ class Stage:
             prober=Prober(Sandboxes(tmp_path), unused, unused, unused),
             disk_limits=DiskLimits(has_quota=False, usual_bytes=0),
             uploader=unused,
+            manifests=unused,
             result_checker=unused,
             volumes=unused,
             access=unused,

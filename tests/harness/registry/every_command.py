@@ -53,6 +53,7 @@ from trimast.master.registry.frameworks import (
     RetireTasks,
 )
 from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.eviction import EvictJobs, FinishManifests
 from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import StopReason, Survivor
@@ -261,5 +262,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     FinishRestart(JOB, 7, "why"),
     MarkResultsLost(AGENT, JobName("train"), 7, ((0, 1),)),
     FinishResultAudit(AGENT, 7),
+    EvictJobs(((JOB, 7),), from_past=True),
+    FinishManifests((("ann/train.7.0000000000008", 9),)),
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
 ]

@@ -31,9 +31,11 @@ from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget
+from trimast.master.registry.jobs.manifests import describe_job
 from trimast.master.registry.jobs.records import (
     ImagePin,
     JobRecord,
+    JobState,
     RolloutProgress,
     StopReason,
     Survivor,
@@ -88,6 +90,7 @@ from trimast.model.agent_link import (
     ShutDownExecutor,
     TaskSecret,
     VerifyResults,
+    WriteManifest,
 )
 from trimast.model.attributes import Attribute
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
@@ -140,6 +143,7 @@ ORDERS: Final[list[Order]] = [
     ReportsTaken((b"1", b"2")),
     Ping(2_000),
     VerifyResults(JobName("train"), 7, (ExpectedResult(0, 1),)),
+    WriteManifest("s3://bucket", True, "ann/train.7.0000000000008", 9, b"data"),
     KeepVolumes(()),
     KeepVolumes((VolumeRecord(HeldVolume("db", "v", 7), is_doomed=True),)),
     AccessRules(
@@ -315,6 +319,9 @@ def a_full_registry() -> RegistryState:
     state.jobs.unused_attempts[JobName("past")] = 2
     state.jobs.set_survivors(AGENT, (Survivor(JobName("web"), 0, 1, AGENT, (31_000,)),))
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
+    stored = replace(state.jobs.records[batch], ended_at_ms=6)
+    attempts = state.jobs.attempts.of(batch)
+    state.jobs.manifests.put(describe_job(stored, JobState.CANCELLED, attempts, 7, 8))
     add_database(state, jobs[1])
     state.access.revoked_users["carl"] = 7
     state.access.login_expiries[b"key"] = 8

@@ -39,6 +39,7 @@ MESSAGES: Final[list[agent_link.AgentMessage]] = [
     agent_link.Goodbye(LINK),
     agent_link.StopAnnounced(LINK),
     agent_link.ResultsVerified(LINK, (0, 7)),
+    agent_link.ManifestWritten(LINK, "ann/train.7.0000000000008", 9, has_failed=True),
     agent_link.MessageFromExecutor(LINK, KEY.framework_id, ExecutorId("x"), b"data"),
     agent_link.ExecutorExited(LINK, KEY.framework_id, ExecutorId("x"), 256),
     agent_link.VolumesDestroyed(LINK, (HeldVolume("web", "v", 1),)),

@@ -8,9 +8,10 @@ import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster, trimast
 from tests.harness.conditions import eventually
+from tests.harness.leader.stored_jobs import StoreCluster
 from tests.harness.programs.store_servers import StoreServer, azurite, seaweedfs
 from trimast.agent.results.transfer import Transfer
-from trimast.jobs import submit
+from trimast.jobs import Job, submit
 from trimast.model.jobs.results import ResultPlan
 from trimast.stores.errors import ObjectLost, StoreError
 from trimast.stores.result_store import Bucket, read_manifest, read_verified
@@ -57,6 +58,18 @@ def test_objects_of_release_1_0_stay_readable(store: StoreServer) -> None:
     for name in ("old/a\\b", "old/c."):
         bucket._store.put(name, b"old")
         assert list(bucket.read(name)) == [b"old"]
+
+
+def test_a_job_is_found_and_read_without_its_cluster(store: StoreServer) -> None:
+    url = f"{store.url}/jobs"
+    cluster = StoreCluster()
+    cluster.connect("a1")
+    name = cluster.submit(name="a@b:c+d", results=url)
+    task_id = f"{name}.0.0"
+    cluster.upload(task_id)
+    cluster.end_stored(task_id)
+    cluster.write_manifests()
+    assert Job(name, results=url).outputs() == {0: task_id.encode()}
 
 
 def test_backups_can_be_listed_and_deleted(store: StoreServer) -> None:

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -11,7 +11,7 @@ import click
 
 from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
-from trimast.cli.errors import Failed, InvalidUsage
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.job.commands import parse_instance
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, is_over
@@ -20,6 +20,7 @@ from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, form
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize, printable_lines
 from trimast.net.api_client import ABSENT_AGENT_STATES
+from trimast.net.errors import NotFound
 from trimast.net.responses import AgentRow, JobDetails, JobRow
 from trimast.output.agent_client import ConnectionPool
 from trimast.output.errors import ReadError
@@ -36,6 +37,55 @@ partial_option = click.option(
     is_flag=True,
     help="Accept incomplete output, and list what is missing.",
 )
+results_option = click.option(
+    "--results",
+    "store",
+    default="",
+    metavar="URL",
+    help="Read a finished job from this store alone, without a cluster.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Source:
+    """The masters or, without a client, the store that says which attempts count."""
+
+    client: JobApi | None
+    store: str = ""
+
+    def locate(self, text: str) -> JobLocations:
+        """Return the locations of NAME or NAME.NUMBER."""
+        if "://" in text:
+            raise InvalidUsage("NAME is the name of a job; pass its store with --results URL")
+        name, number = parse_instance(text)
+        if self.client is None:
+            # Other commands avoid this slow import.
+            from trimast.jobs.store_locations import locate_in_store
+
+            found = locate_in_store(self.store, name, number)
+            _print_message(f"reading {found.job['results']}")
+            return found
+        try:
+            return locate(self.client, name, number)
+        except NotFound as error:
+            if not str(error).startswith("there is no job"):
+                raise
+            remedy = "to read an old job from its store, add --results URL"
+            raise NotFound(f"{error}\n  {remedy}") from None
+
+    def confirm(self, found: JobLocations) -> None:
+        if self.client is not None:  # In a store, jobs with the same name never share a directory.
+            outputs.confirm_job(self.client, found)
+
+
+@contextmanager
+def _open_source(target: Target, store: str) -> Iterator[_Source]:
+    if store:
+        with cli_errors():
+            yield _Source(None, store)
+    else:
+        with open_jobs(target, waits=True) as client:
+            yield _Source(client)
 
 
 @click.command()
@@ -48,6 +98,7 @@ partial_option = click.option(
     help="Write the output to files in this directory.",
 )
 @partial_option
+@results_option
 @masters_options
 def logs(
     names: tuple[str, ...],
@@ -55,6 +106,7 @@ def logs(
     is_stderr: bool,
     out: Path | None,
     is_partial: bool,
+    store: str,
     target: Target,
 ) -> None:
     """Print the output of a job, ordered by instance number.
@@ -68,18 +120,22 @@ def logs(
     """
     if follow and out is not None:
         raise InvalidUsage("--follow and --out are mutually exclusive")
-    with open_jobs(target, waits=True) as client:
-        for name, number in map(parse_instance, names):
+    if follow and store:
+        raise InvalidUsage("--follow and --results are mutually exclusive")
+    with _open_source(target, store) as source:
+        for text in names:
             if follow:
-                with closing(_Follower(client, number, is_stderr=is_stderr)) as follower:
+                assert source.client is not None
+                name, number = parse_instance(text)
+                with closing(_Follower(source.client, number, is_stderr=is_stderr)) as follower:
                     _report(*follower.follow(name), is_partial=is_partial)
             else:
-                found = locate(client, name, number)
-                _print_outputs(client, found, out, is_stderr=is_stderr, is_partial=is_partial)
+                found = source.locate(text)
+                _print_outputs(source, found, out, is_stderr=is_stderr, is_partial=is_partial)
 
 
 def _print_outputs(
-    client: JobApi, found: JobLocations, out: Path | None, *, is_stderr: bool, is_partial: bool
+    source: _Source, found: JobLocations, out: Path | None, *, is_stderr: bool, is_partial: bool
 ) -> None:
     job = found.job
     errors = dict[int, bytes]()
@@ -90,7 +146,7 @@ def _print_outputs(
         wanted = found if is_single else found.in_states("failed")
         errors, stderr_gaps = outputs.collect(wanted.only(contents), "stderr")
         gaps.merge(stderr_gaps)
-    outputs.confirm_job(client, found)
+    source.confirm(found)
     # The end of a long output is what the reader of a service or of a running job expects.
     undecided = found.undecided
     if gaps.truncated.issuperset(gaps.by_number) and gaps.truncated <= undecided.by_number.keys():
@@ -309,9 +365,10 @@ def _print_message(text: str) -> None:
     help="Copy only matching files, such as '*.npy'.",
 )
 @partial_option
+@results_option
 @masters_options
 def fetch(
-    name: str, destination: Path | None, pattern: str, is_partial: bool, target: Target
+    name: str, destination: Path | None, pattern: str, is_partial: bool, store: str, target: Target
 ) -> None:
     """Copy the files that the deciding attempts have written to DIR/NUMBER/.
 
@@ -319,8 +376,8 @@ def fetch(
     a service, unfinished instances contribute what their latest attempt has written so far. The
     command fails if DIR/NUMBER/ has other matching files, such as those of an earlier job.
     """
-    with open_jobs(target, waits=True) as client:
-        found = locate(client, *parse_instance(name))
+    with _open_source(target, store) as source:
+        found = source.locate(name)
         undecided = Gaps() if found.job["is_service"] else found.undecided
         if not is_partial:
             _report(found, undecided, is_partial=False)
@@ -330,7 +387,7 @@ def fetch(
             stale = outputs.find_stale(found, pattern, destination, fetched)
         except OSError as error:
             raise Failed(f"{error.filename or destination}: {error.strerror}") from None
-        outputs.confirm_job(client, found)
+        source.confirm(found)
         gaps.merge(undecided)
         _report(found, gaps, is_partial=is_partial)
     _note_failures(found)

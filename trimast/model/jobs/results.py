@@ -6,7 +6,7 @@ clusters may share a store, so a job's directory also has the log index and time
 
 import re
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.model.value import Value
 
@@ -95,6 +95,23 @@ def owner_directory(owner: str) -> str:
 def job_prefix(owner: str, name: str, index: int, submitted_at_ms: int) -> str:
     """Return the directory of a job in its store."""
     return f"{owner_directory(owner)}/{name}.{index}.{submitted_at_ms:013d}"
+
+
+class JobDirectory(NamedTuple):
+    """The parts of the name of a job's directory."""
+
+    name: str
+    log_index: int
+    submitted_at_ms: int
+
+
+def parse_job_directory(path: str) -> JobDirectory | None:
+    """Return the job that the last part of a path or URL names, or None."""
+    directory = path.rpartition("/")[2]
+    if not _JOB_DIRECTORY.fullmatch(directory):
+        return None
+    name, index, submitted_at_ms = directory.split(".")
+    return JobDirectory(name, int(index), int(submitted_at_ms))
 
 
 def owners_in(parts: Sequence[str]) -> set[str]:

@@ -6,6 +6,7 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
+from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs
 from trimast.master.leader.jobs.preemption import PREEMPT_AFTER_MS
 from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
 from trimast.master.registry.agents import DrainAgent
@@ -81,7 +82,7 @@ def test_a_job_that_has_succeeded_can_be_forgotten_before_others_start() -> None
 def test_the_result_of_a_job_outlives_its_place_in_the_list(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("trimast.master.registry.jobs.state.FINISHED_JOBS_MAX", 2)
+    keep_few_jobs(monkeypatch, listed=2, past=10)
     cluster = JobCluster()
     cluster.connect("a1")
     for name in ("first", "second", "third", "fourth"):
@@ -89,6 +90,7 @@ def test_the_result_of_a_job_outlives_its_place_in_the_list(
         state = TaskState.FAILED if name == "second" else TaskState.FINISHED
         cluster.end(f"{name}.0.0", state=state)
     jobs = cluster.registry.jobs
+    await_eviction(cluster)
     assert list(jobs.records) == ["third", "fourth"]
     results = {name: jobs.state_of(job) for name, job in jobs.past.items()}
     assert results == {"first": JobState.DONE, "second": JobState.FAILED}

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
-from trimast.master.registry.jobs import state as jobs_state
+from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs
 from trimast.master.registry.jobs.attempts import (
     BYTES_PER_INSTANCE,
     EARLIER_MAX,
@@ -149,12 +149,12 @@ def test_a_stale_list_of_lost_results_changes_nothing() -> None:
 
 
 def test_records_leave_with_their_job(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jobs_state, "FINISHED_JOBS_MAX", 1)
-    monkeypatch.setattr(jobs_state, "PAST_JOBS_MAX", 1)
+    keep_few_jobs(monkeypatch)
     cluster = JobCluster()
     cluster.connect("a1")
     for name in "abc":
         cluster.end(f"{cluster.submit(name=name)}.0.0")
+    await_eviction(cluster)
     assert cluster.registry.jobs.attempts.jobs == ["b", "c"]
     cluster.order(JobName("c"), JobAction.FORGET)
     assert cluster.registry.jobs.attempts.jobs == ["b"]

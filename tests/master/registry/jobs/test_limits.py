@@ -8,10 +8,10 @@ from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from trimast.master.registry.jobs.records import JobRecord, JobState, size_of_info
-from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
     command_from_bytes,
@@ -125,11 +125,12 @@ def test_a_snapshot_keeps_the_accounts() -> None:
 
 
 def test_a_job_may_fill_the_budget_exactly_and_evicts_no_more_than_it_needs() -> None:
-    jobs = JobsState()
+    state = RegistryState()
+    jobs = state.jobs
     for index, name in enumerate("ab"):
         jobs.put(JobRecord(a_job(name), index, 0, cancelled="by carl", owner="carl"), 0)
     size = size_of_info(a_job("a"))
     budget = replace(AMPLE, user_bytes=2 * size, bytes=2 * size)
-    assert validate_budget(jobs, "dora", budget, 2 * size) is None
-    make_room(jobs, "dora", budget, size)
+    assert validate_budget(state, "dora", budget, 2 * size) is None
+    make_room(state, "dora", budget, size)
     assert list(jobs.records) == ["b"]

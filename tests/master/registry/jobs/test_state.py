@@ -1,4 +1,4 @@
-"""Finished jobs are kept, and no user can evict the jobs of other users."""
+"""Finished jobs are kept and evicted under the rules of release 1.0."""
 
 import pytest
 

@@ -1,0 +1,120 @@
+"""The manifests of jobs that have yet to be written to their stores.
+
+An entry needs nothing else from the registry, so its job may be forgotten or evicted meanwhile.
+See docs/decisions/0106-eviction-and-job-manifests.md.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+from trimast.master.registry.collections import add
+from trimast.master.registry.jobs.attempts import JobAttempts
+from trimast.master.registry.jobs.records import JobRecord, JobState
+from trimast.model.jobs.manifest import UNFINISHED, InstanceResult, InstanceState, JobSummary
+from trimast.model.value import Value
+
+_INSTANCES_PER_WEIGHT: Final = 1_000
+
+
+class PendingManifest(Value):
+    """A job at the moment at which it has finished, or was reopened.
+
+    Attributes:
+        revision: The log index of that moment. It also increases across a restore.
+        failed, cancelled: Little-endian bit sets of instances.
+    """
+
+    job: JobSummary
+    revision: int
+    store: str
+    is_default_store: bool
+    failed: bytes
+    cancelled: bytes
+    attempts: JobAttempts
+
+    @property
+    def weight(self) -> int:
+        """The number of small manifests that this one counts as."""
+        return 1 + self.job.count // _INSTANCES_PER_WEIGHT
+
+    def list_results(self, start: int, end: int) -> Iterator[InstanceResult]:
+        """Yield the result of each instance in a range."""
+        latest = dict(self.attempts.locations(start, end))
+        for number in range(start, end):
+            state = self._state_of(number)
+            where = latest.get(number)
+            if where is None or not where.has_output:
+                yield state, None, False
+            else:
+                yield state, where.attempt, where.is_stored
+
+    def _state_of(self, number: int) -> InstanceState:
+        position, bit = divmod(number, 8)
+        if self.failed[position] >> bit & 1:
+            return "failed"
+        if self.cancelled[position] >> bit & 1:
+            return "cancelled"
+        return "done"
+
+
+def describe_job(
+    job: JobRecord, state: JobState, attempts: JobAttempts, revision: int, at_ms: int
+) -> PendingManifest:
+    """Return the manifest of a job. That of an unfinished job only revokes the earlier ones."""
+    has_finished = job.ended_at_ms is not None
+    count = job.info.count if has_finished else 0
+    summary = JobSummary(
+        prefix=job.store_prefix,
+        owner=job.owner,
+        state=state.value if has_finished else UNFINISHED,
+        count=count,
+        at_ms=job.ended_at_ms or at_ms,
+    )
+    never_started = -1 << job.next
+    rows = JobAttempts(
+        job=attempts.job,
+        agents=attempts.agents,
+        texts=[],
+        earlier=(),
+        unstored=[],
+        pages=attempts.pages if has_finished else {},
+    )
+    return PendingManifest(
+        job=summary,
+        revision=revision,
+        store=job.info.run.store,
+        is_default_store=job.info.run.is_default_store,
+        failed=_pack_bits(job.failed, count),
+        cancelled=_pack_bits(job.again | job.withdrawn | never_started, count),
+        attempts=rows,
+    )
+
+
+def _pack_bits(bits: int, count: int) -> bytes:
+    mask = (1 << count) - 1
+    return (bits & mask).to_bytes(count // 8 + 1, "little")
+
+
+@dataclass(slots=True)
+class ManifestQueue:
+    """The newest unwritten manifest of each job.
+
+    Attributes:
+        pending: The manifests by the directory of their job, oldest first.
+        weight_of: The sum of their weights for each owner.
+    """
+
+    pending: dict[str, PendingManifest] = field(default_factory=dict)
+    weight_of: Counter[str] = field(default_factory=Counter)
+
+    def put(self, manifest: PendingManifest) -> None:
+        self.remove(manifest.job.prefix)
+        self.pending[manifest.job.prefix] = manifest
+        add(self.weight_of, manifest.job.owner, manifest.weight)
+
+    def remove(self, prefix: str) -> None:
+        manifest = self.pending.pop(prefix, None)
+        if manifest is not None:
+            add(self.weight_of, manifest.job.owner, -manifest.weight)

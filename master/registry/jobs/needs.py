@@ -1,0 +1,41 @@
+"""Decides whether the results of a job are still needed, so that it must not be evicted."""
+
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.pool_records import PoolMachine
+from trimast.master.registry.state import RegistryState
+from trimast.model.ids import JobName
+
+
+def keeps_machine(state: RegistryState, job: JobRecord, machine: PoolMachine, at_ms: int) -> bool:
+    """Return whether a pool must keep a machine that has the only copy of results of this job."""
+    if job.ended_at_ms is None or job.info.name in state.jobs.readers:
+        return True
+    return at_ms < job.ended_at_ms + state.pools[machine.pool].info.keep_results_ms
+
+
+def is_needed(state: RegistryState, job: JobRecord, at_ms: int) -> bool:
+    """Return whether an unfinished job reads this one, or a pool keeps a machine for it."""
+    name = job.info.name
+    if not state.has_rules_of_1_1 or job.info.policy.is_service:
+        return False
+    if name in state.jobs.readers:
+        return True
+    if not state.pool_machines:
+        return False
+    agents = state.jobs.attempts.unstored.get(name, ())
+    machines = filter(None, map(state.pool_machines.get, agents))
+    present = (machine for machine in machines if not machine.stage.is_leaving)
+    return any(keeps_machine(state, job, machine, at_ms) for machine in present)
+
+
+def find_reader(state: RegistryState, job: JobRecord) -> JobName | None:
+    """Return an unfinished job that would fail if a user removed this one, or None.
+
+    A cron job does not count, because each run reads the job that has the name at that time.
+    """
+    if not state.has_rules_of_1_1:
+        return None
+    readers = (state.jobs.records[name] for name in state.jobs.readers.get(job.info.name, ()))
+    dependents = (reader for reader in readers if reader.index >= job.index)
+    # A snapshot does not keep the order of the readers.
+    return min((reader.info.name for reader in dependents if reader.schedule is None), default=None)

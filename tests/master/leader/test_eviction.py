@@ -1,0 +1,226 @@
+"""Eviction spares the jobs that readers, dependent jobs and pools need, within bounds."""
+
+import gc
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.stored_jobs import StoreCluster, await_eviction, keep_few_jobs
+from tests.harness.registry.job_story import JOB, job_info
+from trimast.jobs import Job
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.events import CommandRequested
+from trimast.master.leader.jobs import eviction
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs import cron, limits
+from trimast.master.registry.jobs.dependencies import locate_input
+from trimast.master.registry.jobs.eviction import EvictJobs
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.pool_records import Stage
+from trimast.master.views.attempts import locate_outputs
+from trimast.model.ids import JobName
+from trimast.model.refusal import Refused
+
+STORE = "s3://bucket"
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> StoreCluster:
+    keep_few_jobs(monkeypatch)
+    cluster = StoreCluster()
+    cluster.connect("a1")
+    return cluster
+
+
+def request(cluster: StoreCluster, command: Command, user: str = "") -> str:
+    """Return why a command is refused, or ""."""
+    effects = cluster.feed(CommandRequested(1, command, user))
+    [outcome] = [effect.outcome for effect in effects if isinstance(effect, RespondToOperator)]
+    return outcome.detail if isinstance(outcome, Refused) else ""
+
+
+def flood(cluster: StoreCluster, count: int = 3, user: str = "") -> None:
+    """Finish jobs without results, and let the leader evict."""
+    for _ in range(count):
+        name = JobName(f"later-{cluster.index}")
+        assert not request(cluster, SubmitJob(job_info(name=name, cpus=99)), user)
+        cluster.decide(ControlJob(name, JobAction.CANCEL))
+    await_eviction(cluster)
+
+
+def run_job(cluster: StoreCluster, **fields: Any) -> None:
+    name = cluster.submit(**{"cpus": 0.01, "memory": 1, **fields})
+    end = cluster.end_stored if "results" in fields else cluster.end
+    while cluster.all_running:
+        end(*cluster.all_running)
+    assert cluster.state(name) == "done"
+
+
+def run_on_pool(cluster: StoreCluster, keep_results: str) -> None:
+    cluster.set_pool(keep_results=keep_results, idle="1s")
+    cluster.submit(cpus=4)
+    cluster.deliver()
+    cluster.end("job.0.0")
+
+
+def test_a_large_job_can_be_located_after_it_has_left_the_list(cluster: StoreCluster) -> None:
+    run_job(cluster, count=65)
+    flood(cluster, 1)
+    cluster.fail_over()
+    [location] = locate_outputs(cluster.registry, cluster.registry.jobs.past[JOB], 0, 65)
+    assert (location.state, location.agent_id, len(location.numbers)) == ("done", "a1", 65)
+
+
+@pytest.mark.parametrize("earlier_jobs", [0, 1])
+def test_a_job_stays_until_its_reader_has_finished(
+    cluster: StoreCluster, earlier_jobs: int
+) -> None:
+    run_job(cluster, results=STORE)
+    flood(cluster, earlier_jobs)
+    reader = cluster.submit(name="reader", input_from=[JOB], cpus=99)
+    cluster.fail_over()
+    flood(cluster)
+    jobs = cluster.registry.jobs
+    assert not locate_input(jobs, cluster.job(reader), JOB).error
+    assert jobs.is_producing(JOB, cluster.index)
+    if earlier_jobs:
+        assert "still needed" in request(cluster, SubmitJob(job_info()), "eve")
+    else:
+        assert "reader reads" in request(cluster, ControlJob(JOB, JobAction.FORGET))
+    cluster.order(reader, JobAction.CANCEL)
+    flood(cluster)
+    assert jobs.find(JOB) is None
+
+
+def test_an_outdated_eviction_changes_nothing(cluster: StoreCluster) -> None:
+    run_job(cluster, results=STORE)
+    cluster.decide(EvictJobs(((JOB, cluster.job().index - 1),), from_past=False))
+    cluster.submit(name="reader", input_from=[JOB])
+    records = cluster.registry.jobs.records
+    chosen = tuple((name, job.index) for name, job in records.items())
+    cluster.decide(EvictJobs(chosen, from_past=False))
+    assert list(records) == [JOB, "reader"]
+
+
+def test_a_pool_keeps_the_only_copy_for_as_long_as_it_has_promised(cluster: StoreCluster) -> None:
+    run_on_pool(cluster, "10s")
+    flood(cluster)
+    cluster.wait(7_000)
+    assert cluster.stages == [Stage.ACTIVE]
+    assert JOB in cluster.registry.jobs.records
+    cluster.wait(4_000)
+    assert cluster.stages == [Stage.RELEASING]
+    assert JOB not in cluster.registry.jobs.records
+
+
+def test_a_pool_keeps_the_only_copy_for_a_reader(cluster: StoreCluster) -> None:
+    run_on_pool(cluster, "1s")
+    info = job_info(name="reader", input_from=[JOB])
+    cluster.registry.jobs.put(JobRecord(info, cluster.index, 0, held="by a user"), 0)
+    cluster.wait(3_000)
+    assert cluster.stages == [Stage.ACTIVE]
+    cluster.order(info.name, JobAction.CANCEL)
+    cluster.wait(1_000)
+    assert cluster.stages == [Stage.RELEASING]
+
+
+def test_new_jobs_are_refused_before_needed_ones_are_lost(
+    cluster: StoreCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "KEPT_JOBS_MAX", 2)
+    run_on_pool(cluster, "1h")
+    assert "--keep-results" in request(cluster, SubmitJob(job_info(name="a")))
+    assert not request(cluster, SubmitJob(job_info(name="b", results=STORE)))
+    assert not request(cluster, SubmitJob(job_info(name="c", service=True)))
+    assert not request(cluster, SubmitJob(job_info(name="d")), "bob")
+    cluster.order(JOB, JobAction.FORGET)
+    assert not request(cluster, SubmitJob(job_info(name="a")))
+
+
+def test_a_needed_job_makes_no_room(cluster: StoreCluster) -> None:
+    run_on_pool(cluster, "1h")
+    budget = limits.JobBudget(user_jobs=9, user_bytes=1_000, jobs=9, bytes=1_000)
+    assert "needed" in str(limits.validate_budget(cluster.registry, "", budget, 1_000))
+    limits.make_room(cluster.registry, "", budget, 1_000)
+    assert JOB in cluster.registry.jobs.records
+
+
+def test_unstored_results_stay_longer_and_arrays_longest(
+    cluster: StoreCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keep_few_jobs(monkeypatch, listed=0, past=0, unstored=2)
+    run_job(cluster, name="array", count=2)
+    run_job(cluster, name="older")
+    run_job(cluster, name="newer")
+    run_job(cluster, name="stored", count=3, results=STORE)
+    flood(cluster)
+    assert list(cluster.registry.jobs.past) == ["array", "newer"]
+    monkeypatch.setattr(eviction, "PAST_BYTES_MAX", 4_000)
+    await_eviction(cluster)
+    assert list(cluster.registry.jobs.past) == ["array"]
+    monkeypatch.setattr(eviction, "UNSTORED_MS", 1)
+    await_eviction(cluster)
+    assert not cluster.registry.jobs.attempts.jobs
+
+
+def test_a_user_cannot_evict_the_jobs_of_another(
+    cluster: StoreCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keep_few_jobs(monkeypatch, listed=3)
+    monkeypatch.setattr(eviction, "STEPS_MAX", 4)
+    run_job(cluster)
+    flood(cluster, 6, "eve")
+    assert cluster.registry.jobs.finished_of == {"": 1, "eve": 2}
+
+
+def test_a_cron_job_keeps_a_run_that_is_read(
+    cluster: StoreCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cron, "RUNS_MAX", 1)
+    cluster.submit(cron="* * * * *", results=STORE)
+    due_ms = cluster.job().submitted_at_ms + 1
+    cluster.decide(cron.RunCronJob(JOB, due_ms))
+    cluster.wait(50)
+    cluster.end_stored(*cluster.all_running)
+    [run] = cluster.registry.jobs.finished
+    info = job_info(name="reader").with_policy(input_from=(run,))
+    assert not request(cluster, SubmitJob(info))
+    cluster.decide(cron.RunCronJob(JOB, due_ms + 60_000))
+    assert len(cluster.registry.jobs.records) == 4
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1_200)
+def test_memory_levels_off_and_the_first_of_100_000_jobs_is_readable(tmp_path: Path) -> None:
+    store = f"file://{tmp_path}"
+    cluster = StoreCluster()
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=100_000))
+    cluster.submit(results=store)
+    cluster.upload("job.0.0")
+    cluster.end_stored("job.0.0")
+    cluster.write_manifests()
+    template = job_info(results=store)
+    blocks: list[int] = []
+    for number in range(1, 100_001):
+        cluster.decide(SubmitJob(replace(template, name=JobName(f"job-{number}"))))
+        if number % 20:
+            continue
+        cluster.wait(30)
+        cluster.end_stored(*cluster.all_running)
+        cluster.respond()
+        for history in (cluster.log, cluster.started, cluster.sequences, cluster.confirmed):
+            history.clear()
+        if number % 10_000 == 0:
+            cluster.wait(20_000)
+            gc.collect()
+            blocks.append(sys.getallocatedblocks())
+    jobs = cluster.registry.jobs
+    assert (len(jobs.records), len(jobs.past), len(jobs.manifests.pending)) == (1_000, 10_000, 0)
+    assert blocks[-1] - blocks[2] < 7_000, "more than one object is left for ten jobs"
+    assert jobs.find(JOB) is None
+    assert Job(JOB, results=store).outputs() == {0: b"job.0.0"}
