@@ -166,7 +166,7 @@ test-notebook: setup
 # Not a part of test-long: PyTorch may take some gigabytes.
 test-torch: setup
 	$(PIP) install -q --disable-pip-version-check -e '.[torch]'
-	$(BIN)/pytest -q -m long tests/integration/test_torch.py
+	$(BIN)/pytest -q -m long tests/integration/test_torch.py tests/trimast/slurm/test_libraries.py
 
 # Finds tests that rely on timing, in minutes instead of in one run of fifty.
 test-with-pauses: setup .venv/pymesos/ready test-tools

@@ -65,18 +65,19 @@ MAY_IMPORT = {
     "replication/reconfiguration": _RECONFIGURATION,
     "replication/recovery": _RECONFIGURATION | {"trimast.replication.recovery"},
     "replication/node": _SHARED | {"trimast.replication"},
-    "trimast": _SHARED | {"trimast.jobs"},
+    "trimast": _SHARED | {"trimast.jobs", "trimast.slurm"},
+    "trimast/slurm": _MODEL | {"trimast.jobs", "trimast.slurm"},
     "trimast/model": _MODEL,
     "trimast/process": _MODEL | {"trimast.process"},
     "trimast/framework": _SHARED | {"trimast.framework"},
     "trimast/local": _SHARED | {"trimast.local"},
     "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},
-    "trimast/snakemake": {"trimast.jobs", "trimast.snakemake"},
+    "trimast/snakemake": {"trimast.jobs", "trimast.slurm", "trimast.snakemake"},
     "trimast/plugins": {"trimast.jobs", "trimast.snakemake", "trimast.submitit"},
-    "trimast/dask": {"trimast.dask", "trimast.jobs"},
+    "trimast/dask": {"trimast.dask", "trimast.jobs", "trimast.slurm"},
     "trimast/examples": _CLIENTS | {"trimast.examples"},
     "trimast/cli": _CLIENTS
-    | {"trimast.cli", "trimast.examples", "trimast.hooks", "trimast.monitoring"},
+    | {"trimast.cli", "trimast.examples", "trimast.hooks", "trimast.monitoring", "trimast.slurm"},
 }
 """The modules of this project that each directory may import. The longest matching path counts."""
 

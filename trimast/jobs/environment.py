@@ -56,7 +56,9 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
     # A variable from which a secret was set would store its value in the job.
     hidden = _names_in_secrets(fields)
     inherited = {
-        name: _escape(fields, value) for name, value in variables.items() if name not in hidden
+        name: escape_placeholders(fields, value)
+        for name, value in variables.items()
+        if name not in hidden
     }
     job = {**fields, "env": {**inherited, **(fields.get("env") or {})}}
     if stays_in_sandbox(fields):
@@ -88,7 +90,7 @@ def resolve_cwd(fields: Mapping[str, Any]) -> str:
     given: str = fields.get("cwd") or ""
     if os.path.isabs(given):
         return given
-    here = _escape(fields, os.getcwd())
+    here = escape_placeholders(fields, os.getcwd())
     if given in {"", "."}:
         return here
     return os.path.join(here, given)
@@ -99,11 +101,16 @@ def is_job_array(fields: Mapping[str, Any]) -> bool:
     return bool(fields.get("items") or fields.get("array")) or fields.get("count") not in (None, 1)
 
 
-def _escape(fields: Mapping[str, Any], text: str) -> str:
+def escape_placeholders(fields: Mapping[str, Any], text: str) -> str:
     """Protect a `{}` that the user has not written from being taken for a placeholder."""
     if is_job_array(fields):
         return text.replace("{}", "{{}}")
     return text
+
+
+def _describes_slurm_job(name: str) -> bool:
+    """Return whether a variable would make libraries take the task for a part of a Slurm job."""
+    return name.startswith(("SLURM_", "SLURMD_")) and not name.startswith("SLURM_CONF")
 
 
 def _environment() -> dict[str, str]:
@@ -114,6 +121,7 @@ def _environment() -> dict[str, str]:
         and name not in THREAD_VARIABLES  # They describe this shell, not the size of the job.
         and name != OPENMP_LIMIT
         and not name.startswith(_EXCLUDED_PREFIXES)
+        and not _describes_slurm_job(name)
         and not validate_utf8(name + value)
         and not validate_argument(f"{name}={value}")
     }

@@ -15,8 +15,8 @@ from tests.harness.conditions import eventually
 CONFIGURATION = """\
 ClusterName=test
 SlurmctldHost={host}(127.0.0.1)
-SlurmctldPort=26817
-SlurmdPort=26818
+SlurmctldPort={port}
+SlurmdPort={node_port}
 AuthType=auth/munge
 AuthInfo=socket={directory}/munge.socket
 SlurmUser=root
@@ -49,12 +49,19 @@ class Slurm:
 
 
 @contextmanager
-def start_slurm(directory: Path, *, tracking: str = "linuxproc") -> Iterator[Slurm]:
-    """Run Slurm, which finds the processes of a job by `tracking`: linuxproc or cgroup."""
+def start_slurm(
+    directory: Path, *, tracking: str = "linuxproc", port: int = 26817
+) -> Iterator[Slurm]:
+    """Run Slurm, which finds the processes of a job by `tracking`: linuxproc or cgroup.
+
+    It listens on `port` and the next one. Test files run in parallel, so each needs its own.
+    """
     for name in ("state", "spool"):
         (directory / name).mkdir(parents=True)
     slurm, host = Slurm(directory), socket.gethostname().partition(".")[0]
-    configuration = CONFIGURATION.format(host=host, directory=directory, tracking=tracking)
+    configuration = CONFIGURATION.format(
+        host=host, directory=directory, tracking=tracking, port=port, node_port=port + 1
+    )
     slurm.configuration.write_text(configuration)
     (directory / "cgroup.conf").write_text("CgroupPlugin=autodetect\n")
     (directory / "munge.key").touch(0o600)

@@ -1,24 +1,75 @@
-"""Runs a script of this machine as `sbatch` does, and reports its `#SBATCH` lines."""
+"""Runs a script of this machine as `sbatch` does."""
 
 import os
 import shlex
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
-from trimast.cli.job.spellings import NoEquivalent, translate
 from trimast.jobs.environment import (
     inherits_environment,
     is_job_array,
     resolve_cwd,
     stays_in_sandbox,
 )
+from trimast.slurm.batch import SUFFIXES, BatchJob, Script
+from trimast.slurm.request import Layout, Request
+from trimast.slurm.terms import Term, has_directives
 
 _HEAD_BYTES: Final = 256 * 1024
-_DIRECTIVE: Final = "#SBATCH"
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
 _ITEM_VARIABLES: Final = ("TRIMAST_ITEM", "TRIMAST_TASK_NUMBER")
-_SUFFIXES: Final = (".sh", ".sbatch", ".slurm")
+_SUFFIXES: Final = (".sh", *SUFFIXES)
 _SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
+
+
+class PreparedJob(NamedTuple):
+    """A job that is ready to be submitted.
+
+    Attributes:
+        warnings: A line for each request in Slurm's terms that has no effect.
+        output: The file that receives its stdout, or "".
+        waits: Its script asks to wait for it.
+    """
+
+    fields: dict[str, Any]
+    warnings: list[str]
+    output: str
+    waits: bool = False
+
+
+def prepare_job(
+    fields: Mapping[str, Any], terms: Sequence[Term], *, is_local: bool, is_interactive: bool
+) -> PreparedJob:
+    """Apply the options of Slurm, from the command line and the script, and make the script run.
+
+    Args:
+        fields: The job, with a name only if the user has chosen one.
+        is_interactive: The user reads the output, so that it needs no file.
+
+    Raises:
+        ValueError: The request is invalid, or cannot be honored.
+    """
+    command = fields["command"] or [""]
+    position = _find_script(command)
+    script = Script(command[position], _read_script(command[position]))
+    is_wrapped = any(term.option.name == "wrap" for term in terms)
+    reads_index = _ARRAY_INDEX in script.text and is_job_array(fields)
+    if not (script.is_for_sbatch or script.uses_slurm or is_wrapped or reads_index):
+        request = Request(terms, fields, Layout.SINGLE)
+        job = request.fields
+        if fields["command"]:
+            job = with_script(job, is_local=is_local)
+        return PreparedJob(job, request.warnings, job.get("output", ""))
+    batch = BatchJob(script, terms, fields, is_local=is_local)
+    if script.is_for_sbatch and not is_interactive:
+        batch.add_default_output()
+    if script.is_for_sbatch and script.can_be_copied:
+        interpreter = command[:position] or _choose_interpreter(script.path, script.text)
+        job = {**batch.fields, "command": [*interpreter, *command[position:]]}
+        job = batch.wrap(job, script_position=len(interpreter))
+    else:
+        job = batch.wrap(with_script(batch.fields, is_local=is_local), script_position=None)
+    return PreparedJob(job, batch.warnings, batch.fields.get("output", ""), batch.waits)
 
 
 def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
@@ -29,9 +80,9 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     program, *arguments = fields["command"]
     text = _read_script(program)
     job = dict(fields)
-    if _ARRAY_INDEX in _read_script(_script_of(fields["command"])) and is_job_array(fields):
-        job["env"] = {_ARRAY_INDEX: "{}", **fields.get("env", {})}
-    is_script = text.startswith("#!") or program.endswith((*_SUFFIXES, ".py")) or _DIRECTIVE in text
+    is_script = (
+        text.startswith("#!") or program.endswith((*_SUFFIXES, ".py")) or has_directives(text)
+    )
     if not text or not is_script or _is_on_path(program):
         return job
     in_cwd = os.path.join(fields.get("cwd", ""), program)
@@ -89,55 +140,16 @@ def mentions_item(fields: Mapping[str, Any]) -> bool:
     return "{}" in job or any(name in job + files for name in _ITEM_VARIABLES)
 
 
-def describe_directives(command: list[str], options: Mapping[str, bool]) -> str | None:
-    """Return a warning about the `#SBATCH` lines of a script, or None if it has none.
-
-    Args:
-        options: The options of `trimast submit`; see `list_options`.
-    """
-    script = _script_of(command)
-    equivalents = list[str]()
-    notes = list[str]()
-    for words in _directives_in(_read_script(script)):
-        try:
-            translated = list(translate(words, options))
-        except NoEquivalent as error:
-            notes.append(str(error))
-            continue
-        if all(word.partition("=")[0] in options for word in translated):
-            equivalents += translated
-        else:
-            notes.append(f"{shlex.join(words)} has no equivalent")
-    if not equivalents and not notes:
-        return None
-    if equivalents:
-        notes.insert(0, f"pass these options instead: {shlex.join(equivalents)}")
-    return "\n  ".join([f"warning: the {_DIRECTIVE} lines of {script} are ignored", *notes])
-
-
-def _directives_in(text: str) -> Iterator[list[str]]:
-    """Yield each option of the `#SBATCH` lines with its value."""
-    for line in text.splitlines():
-        if not line.startswith(_DIRECTIVE):
-            continue
-        try:
-            words = shlex.split(line.removeprefix(_DIRECTIVE), comments=True)
-        except ValueError:
-            words = line.split()[1:]
-        starts = [index for index, word in enumerate(words) if word.startswith("-") or not index]
-        for start, end in zip(starts, [*starts[1:], len(words)], strict=False):
-            name, *values = words[start:end]
-            # -e is --env on our command line, as in Docker.
-            if name.startswith("-e"):
-                yield [f"--error={name[2:] or ''.join(values)}"]
-            else:
-                yield [name, *values]
-
-
-def _script_of(command: list[str]) -> str:
-    """Return the program, or the script in a command such as `bash job.sh`."""
-    is_shell = len(command) > 1 and os.path.basename(command[0]) in _SHELLS
-    return command[is_shell]
+def _find_script(command: Sequence[str]) -> int:
+    """Return the position of the script in a command such as `bash -l job.sh`, and otherwise 0."""
+    if os.path.basename(command[0]) not in _SHELLS:
+        return 0
+    for position, word in enumerate(command[1:], 1):
+        if not word.startswith("-"):
+            return position
+        if "c" in word and not word.startswith("--"):
+            break
+    return 0
 
 
 def _read_script(path: str) -> str:
@@ -151,4 +163,4 @@ def _read_script(path: str) -> str:
         return ""
     if b"\0" in head:
         return ""
-    return head.decode(errors="replace")
+    return head.decode(errors="surrogateescape")

@@ -1,53 +1,41 @@
-"""Translates the options of Slurm and Docker to those of `trimast submit` and `trimast run`."""
+"""Lets `trimast submit` and `trimast run` accept the options of Slurm and Docker."""
 
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import click
 
+from trimast.slurm.options import Option, Treatment, match_options
+from trimast.slurm.terms import Precedence, Term
+
+SLURM_TERMS: Final = "slurm_terms"
+"""The parameter in which a `JobCommand` receives the options of Slurm."""
 _ALIASES: Final = {
-    "--name": ("--job-name", "-J"),
-    "--cpus": ("--cpus-per-task", "-c"),
-    "--memory": ("--mem", "-m"),
-    "--gpus": ("--gpu", "-G", "--gpus-per-task", "--gpus-per-node"),
-    "--array": ("-a",),
-    "--output": ("-o",),
-    "--cwd": ("--chdir", "-D", "--workdir"),
+    "--memory": ("-m",),
+    "--gpus": ("--gpu",),
+    "--cwd": ("--workdir",),
     "--env": ("-e",),
-    "--constraint": ("-C",),
     "--label": ("-l",),
     "--volume": ("-v",),
-    "--wait": ("-W",),
     "--tty": ("-it", "-ti", "--pty"),
+    "--help": ("-h",),
 }
 _OWN_NAMES: Final = {alias: name for name, aliases in _ALIASES.items() for alias in aliases}
 _DEFAULTS: Final = frozenset({"-i", "--interactive", "--rm", "--parsable", "--unbuffered"})
 """Flags that request what Trimast does anyway."""
-_CONVERTED: Final = frozenset({"--time", "-t", "--gres", "--dependency", "--wrap"})
-"""Options whose values differ from ours; see `_convert`."""
 _REMEDIES: Final = {
-    ("-n", "--ntasks", "--replicas"): "use --count N for N instances, with --gang for MPI",
-    ("-N", "--nodes"): "use --count N --max-per-agent 1, with --gang to start them together",
-    ("--ntasks-per-node",): "use --max-per-agent N",
-    ("--mem-per-cpu", "--mem-per-gpu"): "use --memory, which is per instance",
-    ("-p", "--partition"): "use --constraint ATTRIBUTE=VALUE to choose agents, or --publish PORT",
-    ("--port",): "use --publish [HOST:]CONTAINER, or --ports N for allocated ports in $PORT",
+    ("--replicas",): "use --count N for N instances",
+    ("-p", "--port"): "use --publish [HOST:]CONTAINER, or --ports N for allocated ports in $PORT",
     ("--entrypoint",): "put the program after --; to keep the entrypoint, use --arg ARGUMENT",
-    ("-A", "--account", "-q", "--qos"): "use --role ROLE",
-    ("-w", "--nodelist"): "use --constraint ATTRIBUTE=VALUE to choose agents, or --cwd DIRECTORY",
-    ("-x",): "use --constraint ATTRIBUTE!=VALUE",
+    ("-w",): "use --constraint ATTRIBUTE=VALUE to choose agents, or --cwd DIRECTORY",
     ("-d", "--detach"): "`trimast submit` does not wait; for dependencies, use --after JOB",
-    ("--export", "--env-file"): "use --env NAME[=VALUE] for each variable",
-    ("--restart", "--requeue"): "use --retries N, or `trimast submit --service`",
-    ("--signal", "--stop-signal", "--stop-timeout"): "use --kill-signal NAME and --kill-grace 2m",
+    ("--env-file",): "use --env NAME[=VALUE] for each variable",
+    ("--restart",): "use --retries N, or `trimast submit --service`",
+    ("--stop-signal", "--stop-timeout"): "use --kill-signal NAME and --kill-grace 2m",
     ("--memory-reservation",): "use --memory for the request, and --memory-limit for the limit",
-    ("--nice",): "use --priority N, where a higher number is scheduled first",
-    ("--begin",): "use `trimast submit --cron SCHEDULE`",
     ("--each-line",): "use `trimast submit --wait --each-line FILE`",
     ("--tty",): "use `trimast run --tty`",
 }
-_DEPENDENCY_SUFFIXES: Final = {"afterok": "", "afterany": ":any"}
 
 
 class NoEquivalent(ValueError):
@@ -58,24 +46,30 @@ class JobCommand(click.Command):
     """A command that accepts the spellings of Slurm and Docker, or names the option to use."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        terms: list[Term] = []
         if not ctx.resilient_parsing:
             try:
-                args = list(translate(args, list_options(self), ctx.allow_interspersed_args))
+                args, terms = translate(args, list_options(self), ctx.allow_interspersed_args)
             except NoEquivalent as error:
                 raise click.UsageError(str(error), ctx) from None
-        return super().parse_args(ctx, args)
+        remaining = super().parse_args(ctx, args)
+        ctx.params[SLURM_TERMS] = terms
+        return remaining
 
 
 def list_options(command: click.Command) -> dict[str, bool]:
     """Return the names of a command's options, each with whether it takes a value."""
     options = (parameter for parameter in command.params if isinstance(parameter, click.Option))
-    return {name: not option.is_flag for option in options for name in option.opts}
+    takes_value = {name: not option.is_flag for option in options for name in option.opts}
+    return {**takes_value, "--help": False}
 
 
 def translate(
     arguments: Sequence[str], options: Mapping[str, bool], is_interspersed: bool = False
-) -> Iterator[str]:
-    """Yield the arguments with our own options. Unknown options are left for click to report.
+) -> tuple[list[str], list[Term]]:
+    """Return the arguments with our own options, and the options that only Slurm has.
+
+    Unknown options are left for click to report.
 
     Args:
         options: See `list_options`.
@@ -85,36 +79,39 @@ def translate(
         NoEquivalent
     """
     left = list(arguments)
-    wrapped = list[str]()
+    translated = []
+    terms = []
     has_command = False
     while left and left[0] != "--" and (is_interspersed or left[0].startswith("-")):
         argument = left.pop(0)
         if not argument.startswith("-"):
             has_command = True
-            yield argument
+            translated.append(argument)
             continue
-        name, values = _split(argument)
-        is_known = name in options or name in _OWN_NAMES or name in _CONVERTED | _DEFAULTS
-        if has_command and not (name.startswith("--") and (is_known or name == "--help")):
+        spelling, values = _split(argument)
+        name = _disambiguate(spelling, "".join(values or left[:1]))
+        if has_command and not (spelling.startswith("--") and _may_follow_command(name, options)):
             raise NoEquivalent(f"{argument} follows the command: put -- before the command")
-        is_number = "".join(values or left[:1])[:1].isdecimal()
-        if name == "-t" and not is_number:
-            name = "--tty"
-        name = _OWN_NAMES.get(name, name)
-        if (options.get(name) or name in _CONVERTED) and not values and left:
-            values = [left.pop(0)]
-        if name == "--wrap" and values:
-            wrapped = ["--", "sh", "-c", values[0]]
-        elif name in _CONVERTED:
-            yield from _convert(name, "".join(values))
-        elif name in options and not (name == "-n" and is_number):
-            yield "=".join([name, *values])
-        elif name not in _DEFAULTS:
+        if name in _DEFAULTS:
+            continue
+        if name not in options:
             _check_remedies(name)
-            yield argument
-    if wrapped and (left or has_command):
-        raise NoEquivalent("--wrap cannot be combined with a command")
-    yield from wrapped or left
+            matches = match_options(name)
+            if len(matches) != 1:
+                translated.append(argument)
+                continue
+            name = matches[0].flag
+            if name not in options:
+                terms.append(_take_term(matches[0], values, left))
+                continue
+        if options[name] and not values and left:
+            values = [left.pop(0)]
+        translated.append("=".join([name, *values]))
+    if wrapped := [term.value for term in terms if term.option.name == "wrap"]:
+        if left or has_command:
+            raise NoEquivalent("--wrap cannot be combined with a command")
+        left = ["--", "sh", "-c", wrapped[-1]]
+    return [*translated, *left], terms
 
 
 def _split(argument: str) -> tuple[str, list[str]]:
@@ -127,33 +124,44 @@ def _split(argument: str) -> tuple[str, list[str]]:
     return argument[:2], [argument[2:].removeprefix("=")]
 
 
+def _disambiguate(name: str, value: str) -> str:
+    """Return the option that is meant, also where Slurm and Docker have the same letter."""
+    is_number = value[:1].isdecimal()
+    if name == "-t" and not is_number:
+        return "--tty"
+    if name == "-n" and is_number:
+        return "--ntasks"
+    if name == "-p" and value[:1].isalpha():
+        return "--partition"
+    if name == "-d" and value.startswith(("after", "singleton")):
+        return "--dependency"
+    return _OWN_NAMES.get(name, name)
+
+
+def _may_follow_command(name: str, options: Mapping[str, bool]) -> bool:
+    """Return False for options such as `--verbose`, which are probably meant for the command."""
+    if name in options or name in _DEFAULTS:
+        return True
+    return any(
+        name == f"--{option.name}" and (option.flag or option.treatment is Treatment.TRANSLATED)
+        for option in match_options(name)
+    )
+
+
 def _check_remedies(name: str) -> None:
     for names, remedy in _REMEDIES.items():
         if name in names:
             raise NoEquivalent(f"{name} is not an option here: {remedy}")
 
 
-def _convert(name: str, value: str) -> list[str]:
-    if not value:
+def _take_term(option: Option, values: list[str], left: list[str]) -> Term:
+    """Return the term for an option. If its value is not attached, remove that from `left`."""
+    name = f"--{option.name}"
+    if option.argument == ":" and not values and left:
+        values = [left.pop(0)]
+    value = "".join(values)
+    if option.argument == ":" and not value:
         raise NoEquivalent(f"{name} needs a value")
-    if name == "--gres":
-        if found := re.fullmatch("gpu(?::([0-9]+))?", value):
-            return [f"--gpus={found[1] or 1}"]
-        raise NoEquivalent(
-            f"--gres {value} is not supported: use --gpus N, with --constraint ATTRIBUTE=VALUE to "
-            "choose a model, or --resources NAME:N"
-        )
-    if name == "--dependency":
-        conditions = [condition.split(":") for condition in value.split(",")]
-        if not all(kind in _DEPENDENCY_SUFFIXES and jobs for kind, *jobs in conditions):
-            raise NoEquivalent(f"--dependency {value} is not supported: use --after JOB[:any]")
-        return [
-            f"--after={job}{_DEPENDENCY_SUFFIXES[kind]}"
-            for kind, *jobs in conditions
-            for job in jobs
-        ]
-    if value.lower() in {"0", "infinite", "unlimited"}:
-        return []
-    if value.isdecimal():
-        value += "m"  # Slurm counts minutes.
-    return [f"--time-limit={value}"]
+    if value and not option.argument:
+        raise NoEquivalent(f"{name} takes no value")
+    return Term(option, value, "=".join([name, *values]), Precedence.COMMAND_LINE)

@@ -14,8 +14,8 @@ from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
-from trimast.cli.job.scripts import describe_directives, mentions_item, with_script
-from trimast.cli.job.spellings import JobCommand, list_options
+from trimast.cli.job.scripts import PreparedJob, mentions_item, prepare_job
+from trimast.cli.job.spellings import SLURM_TERMS, JobCommand
 from trimast.cli.job.task_input import (
     StreamInput,
     TaskInput,
@@ -31,6 +31,8 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
 from trimast.net.responses import Submission
+from trimast.slurm.request import Layout, Request, format_warning
+from trimast.slurm.terms import Untranslatable
 
 _NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
 """Fields of services and cron jobs, which `trimast run` cannot wait for."""
@@ -106,7 +108,8 @@ def submit(
     The masters start the job when resources are available, and keep it running after this command
     exits. Instead of a command, you can pass a script such as job.sh, which is uploaded if
     necessary, or a job file such as job.toml; see docs/jobs.md. The usual options of sbatch and
-    docker run, such as --mem, --time and -e, are accepted too.
+    docker run, such as --mem, --time and -e, are accepted too, and override the #SBATCH lines of a
+    script.
     """
     is_job_file = len(command) == 1 and command[0].endswith(".toml")
     if is_job_file:
@@ -119,14 +122,17 @@ def submit(
     if waits and "cron" in fields:
         raise InvalidUsage("a cron job never finishes: submit it without --wait")
     masters = resolve_masters(target, waits=waits)
-    if not is_job_file:
-        fields = _prepare_script(fields, is_local=masters.is_local)
+    if is_job_file:
+        _note_sandboxed_output(fields, is_local=masters.is_local)
+    else:
+        job = _prepare(fields, options, is_local=masters.is_local, is_interactive=False)
+        fields = job.fields
+        waits |= job.waits and "cron" not in fields
         if each_line is not None and not mentions_item(fields):
             click.echo(
                 "trimast: warning: the command has no {}, so its line is only in $TRIMAST_ITEM",
                 err=True,
             )
-    _note_sandboxed_output(fields, is_local=masters.is_local)
     with cli_errors(), masters.jobs() as client:
         submission = _submit(client, fields)
         if not waits:
@@ -138,13 +144,28 @@ def submit(
         sys.exit(watch.wait())
 
 
-def _prepare_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
-    """Apply `with_script`, and warn about the `#SBATCH` lines of the script."""
-    if fields["command"] is None:
-        return dict(fields)
-    if warning := describe_directives(fields["command"], list_options(submit)):
-        click.echo(f"trimast: {printable_lines(warning)}", err=True)
-    return with_script(fields, is_local=is_local)
+def _prepare(
+    fields: Mapping[str, Any], options: Mapping[str, Any], *, is_local: bool, is_interactive: bool
+) -> PreparedJob:
+    """Apply `prepare_job`, and print its warnings."""
+    explicit = dict(fields)
+    if not options["name"]:
+        del explicit["name"]
+    try:
+        job = prepare_job(
+            explicit, options[SLURM_TERMS], is_local=is_local, is_interactive=is_interactive
+        )
+    except ValueError as error:
+        raise InvalidUsage(str(error)) from None
+    job.fields.setdefault("name", fields["name"])
+    _warn_about_slurm(job.warnings)
+    _note_sandboxed_output({**job.fields, "output": job.output}, is_local=is_local)
+    return job
+
+
+def _warn_about_slurm(warnings: Sequence[str]) -> None:
+    if warnings:
+        click.echo(f"trimast: warning: {printable_lines(format_warning(warnings))}", err=True)
 
 
 def _note_sandboxed_output(fields: Mapping[str, Any], *, is_local: bool) -> None:
@@ -210,7 +231,13 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
     except (OSError, ValueError) as error:
         raise InvalidUsage(f"{path} cannot be read: {error}") from None
     command = fields.get("command") or [path.stem]
-    overrides = build_job_fields([path.stem], options)
+    explicit = build_job_fields([path.stem], options)
+    try:
+        request = Request(options.get(SLURM_TERMS, ()), explicit, Layout.SINGLE)
+    except Untranslatable as error:
+        raise InvalidUsage(str(error)) from None
+    _warn_about_slurm(request.warnings)
+    overrides = request.fields
     overrides.pop("command")
     if not options.get("name"):
         if "name" in fields:
@@ -253,8 +280,7 @@ def run(
     """
     fields = build_job_fields(command, options)
     masters = resolve_masters(target, waits=True)
-    fields = _prepare_script(fields, is_local=masters.is_local)
-    _note_sandboxed_output(fields, is_local=masters.is_local)
+    fields = _prepare(fields, options, is_local=masters.is_local, is_interactive=True).fields
     task_input = _connect_input(fields, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
     # Agents of release 1.0 do not set this, and Python would hold back its output there.
     fields["env"] = {"PYTHONUNBUFFERED": "1", **fields.get("env", {})}

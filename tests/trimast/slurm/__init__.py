@@ -1,0 +1,1 @@
+"""The translation of requests for Slurm."""

@@ -1,0 +1,127 @@
+"""Each `#SBATCH` line is translated, refused, or named in a warning."""
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.harness.clients.submission import prepare_submission
+from trimast.cli.errors import InvalidUsage
+from trimast.cli.job.scripts import PreparedJob
+from trimast.jobs.environment import inherit_environment
+from trimast.slurm import guide
+
+
+def prepare(directive: str, options: str = "", *, is_local: bool = True) -> PreparedJob:
+    Path("job.sh").write_text(f"#!/bin/bash\n\n#SBATCH {directive}\n./program\n")
+    return prepare_submission(*options.split(), "job.sh", is_local=is_local)
+
+
+@pytest.mark.parametrize(
+    ("directive", "options", "fields"),
+    [
+        ("-c4 --mem 2G  # -H", "", {"cpus": 4, "memory": 2048}),
+        ("-N 1-4 -n3 --cpus-per-t=2 --mem-per-c=100", "", {"cpus": 6, "memory": 600}),
+        ("--gres=gpu:a100:2", "", {"gpus": 2, "constraints": ["gpu_type=a100"]}),
+        ("-G2 --cpus-per-gpu=3 --mem-per-gpu=1G", "", {"gpus": 2, "cpus": 6, "memory": 2048}),
+        ("--ntasks-per-node=2 --gpus-per-task=2", "", {"cpus": 2, "gpus": 4}),
+        ("-G2 --ntasks-per-gpu=2", "", {"cpus": 4, "gpus": 2}),
+        ("-n4 --ntasks-per-gpu=2", "", {"cpus": 4, "gpus": 2}),
+        ("--gres=gpu,fpga:2 --tmp=1G", "", {"gpus": 1, "resources": {"fpga": 2, "disk": 1024}}),
+        ("-t 5 -t 0:30", "", {"time_limit": "1m"}),
+        ("--time=00:00:00 --no-requeue --requeue", "", {}),
+        ("-Qa 1-9:2%3 -C 'a&b'", "", {"array": "1-9:2%3", "constraints": ["a", "b"]}),
+        ("--nice --no-requeue", "", {"priority": -100, "at_most_once": True}),
+        ("--comment='a #1' --uid=ada", "", {"labels": {"comment": "a #1"}, "user": "ada"}),
+        ("-D /data --mincpus=3", "", {"cwd": "/data", "cpus": 3}),
+        ("-n2 -c4 --mem-per-cpu=100", "-c1", {"cpus": 2, "memory": 200}),
+        ("-c4 --mem-per-cpu=100", "--cpus 2", {"cpus": 2, "memory": 200}),
+        ("--mem=0 -N2 -t5", "--mem-per-cpu=50 -N1 --time=0", {"memory": 50}),
+        ("--gres=gpu:a100:4,fpga", "--gpus 0", {"gpus": 0, "resources": {"fpga": 1}}),
+        ("-a 1-9 -d singleton", "-a 3 --after x", {"array": "3", "after": ["x"]}),
+        ("--tmp=5", "--resources fpga:1", {"resources": "disk:5;fpga:1"}),
+    ],
+)
+def test_directives_become_fields_unless_the_command_line_overrides_them(
+    directive: str, options: str, fields: dict[str, Any]
+) -> None:
+    job = prepare(directive, options).fields
+    for name in ("name", "command", "env"):
+        del job[name]
+    assert job == {"cpus": 1, **fields}
+
+
+@pytest.mark.parametrize(
+    ("directive", "reason"),
+    [
+        ("--nodes=2", "needs 2 nodes"),
+        ("-n8 --ntasks-per-node=4", "needs 2 nodes"),
+        ("--exclusive", "whole machine"),
+        ("--memory=4G", "not a known option"),
+        ("--cpus=2", "ambiguous"),
+        ("--mem", "needs a value"),
+        ("--mem=0", "all memory"),
+        ("--mem = 4G", "not an option"),
+        ("--mem-per-gpu=1G", "no GPU"),
+        ("--gres=scratch:10G", "NAME:COUNT"),
+        ("-c $CPUS", "number of CPUs"),
+        ("-C 'a|b'", "alternatives"),
+        ("-d afternotok:a", "only afterok"),
+        ("-a 1-2 -o %A.out", "overwrite"),
+        ("-a x", "list of indexes"),
+        ("--signal=NOPE", "valid signal"),
+        ("--wrap=ls", "cannot be combined"),
+        ("-J 'a", "no closing quotation"),
+        ("hetjob", "heterogeneous"),
+        ("-c1\r", "DOS"),
+    ],
+)
+def test_a_refusal_names_the_line(directive: str, reason: str) -> None:
+    with pytest.raises(InvalidUsage, match=rf"^job\.sh:3: .*{re.escape(reason)}"):
+        prepare(directive)
+
+
+def test_all_that_is_harmless_is_one_warning(capsys: pytest.CaptureFixture[str]) -> None:
+    prepare("--mail-type END\necho $SLURM_JOB_ID $SLURM_ODD ${SLURM_OTHER:-1}\n#SBATCH -N2")
+    assert capsys.readouterr().err.splitlines() == [
+        "trimast: warning: these parts of the request have no effect on Trimast:",
+        "  job.sh:5: is indented or follows a command, so sbatch ignores it too",
+        "  job.sh:3: --mail-type END: Trimast sends no mail",
+        "  $SLURM_ODD: is not set in this job",
+    ]
+
+
+def test_variables_rank_between_the_script_and_the_command_line(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("SBATCH_TIMELIMIT", "2")
+    monkeypatch.setenv("SBATCH_WAIT", "0")
+    assert prepare("-t1").fields["time_limit"] == "2m"
+    assert prepare("-t1", "-t3").fields["time_limit"] == "3m"
+    assert not prepare("-t1").waits
+    assert prepare_submission("true").fields.keys() == {"name", "command"}
+
+
+def test_a_script_can_be_submitted_twice() -> None:
+    assert prepare("-J fit").fields["name"] != prepare("-J fit").fields["name"]
+    assert prepare("-J fit", "--name x").fields == prepare("-J fit", "--name x").fields
+
+
+def test_export_chooses_the_variables(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SEED", "7")
+    exported = prepare("--export=ALL,RATE=2", is_local=False).fields["env"]
+    assert (exported["SEED"], exported["RATE"]) == ("7", "2")
+    clean = prepare("--export=NONE").fields
+    assert (clean["clean"], clean["cwd"]) == (True, str(Path.cwd()))
+    assert "--export=ALL" in prepare("-c1", is_local=False).warnings[0]
+
+
+def test_only_a_job_that_requests_tasks_has_their_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SLURM_NTASKS", "8")
+    assert "SLURM_NTASKS" not in inherit_environment(prepare("-c2").fields)["env"]
+    assert prepare("-n2").fields["env"]["SLURM_NTASKS"] == "2"
+
+
+def test_the_guide_is_current() -> None:
+    assert guide.render_page() == guide.PAGE.read_text(encoding="utf-8")

@@ -1,0 +1,94 @@
+"""A Slurm script finds the variables, files and commands that it expects."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.harness.clients.submission import prepare_submission, run_instance
+
+pytestmark = pytest.mark.heavy
+
+WAIT = "for i in $(seq 300); do sleep 0.1; done"
+
+
+def run(body: str, options: str = "") -> subprocess.CompletedProcess[str]:
+    Path("job.slurm").write_text(f"#!/bin/bash\n{body}\n")
+    return run_instance(prepare_submission(*options.split(), "job.slurm"), Path.cwd())
+
+
+def test_an_instance_runs_the_submitted_text_with_its_own_index_and_id(tmp_path: Path) -> None:
+    Path("job.slurm").write_text("echo BRACES={}{{}}; env")
+    job = prepare_submission("-a", "1-3", "-c2", "-o", "logs/%x-%j-%3a%%", "job.slurm")
+    Path("job.slurm").unlink()
+    output = run_instance(job, tmp_path, 1).stdout
+    variables = dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
+    assert variables["BRACES"] == "{}{{}}"
+    assert variables["SLURM_ARRAY_TASK_ID"] == variables["SLURM_CPUS_PER_TASK"] == "2"
+    assert variables["SLURM_SUBMIT_DIR"] == str(tmp_path)
+    assert int(variables["SLURM_JOB_ID"]) == int(variables["SLURM_ARRAY_JOB_ID"]) + 1
+    assert Path(f"logs/job.slurm-{variables['SLURM_JOB_ID']}-002%").read_text() == output
+    assert [path.name for path in tmp_path.iterdir()] == ["logs"]
+
+
+def test_each_task_of_srun_gets_its_rank_its_gpu_and_all_input() -> None:
+    task = "echo $SLURM_NTASKS $CUDA_VISIBLE_DEVICES $(cat); exit $((3 - SLURM_PROCID))"
+    options = "-n2 --gpus-per-task=1 -e CUDA_VISIBLE_DEVICES=4,7"
+    result = run(f"echo in | srun -l --cpu-bind=cores --hint x sh -c '{task}'", options)
+    assert sorted(result.stdout.splitlines()) == ["0: 2 4 in", "1: 2 7 in"]
+    assert result.returncode == 3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("command", "reason"),
+    [
+        ("module load absent", "no environment modules"),
+        ("srun -N2 true", "one node"),
+        ("srun -n3 true", "needs 3 CPUs"),
+        ("srun --gres=gpu:1 true", "needs 1 GPUs"),
+        ("srun --multi-prog x", "--multi-prog"),
+        ("srun --mpi=pmix true", "use mpiexec"),
+        ("sbatch next.slurm", "trimast submit"),
+        ("bash -lc 'scontrol requeue 1'", "--retries"),
+    ],
+)
+def test_a_refused_command_fails_a_script_that_ignores_errors(command: str, reason: str) -> None:
+    result = run(f"{command} 2>/dev/null\necho continued", "-n2")
+    assert (result.returncode, result.stdout) == (1, "")
+    assert reason in result.stderr.splitlines()[-1]
+
+
+@pytest.mark.long
+def test_steps_wait_for_free_cpus() -> None:
+    step = "srun --exclusive -n1 sh -c 'mkdir busy; sleep 0.1; rmdir busy; echo $SLURM_STEP_ID'"
+    assert run(f"for i in 1 2 3; do {step} & done; wait").stdout == "0\n1\n2\n"
+
+
+@pytest.mark.long
+def test_a_failed_task_can_stop_its_step() -> None:
+    assert run("srun -K sh -c '[ $SLURM_PROCID = 7 ] && exec sleep 100'", "-n8").returncode
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("signal", "prefix"), [("B:INT", "exec"), ("INT", "srun"), ("B:2", "exec srun")]
+)
+def test_the_signal_before_the_time_limit_reaches_its_target(signal: str, prefix: str) -> None:
+    body = f"{prefix} sh -c 'trap \"echo saved; exit 0\" INT; {WAIT}'"
+    result = run(body, f"-t1 --signal={signal}@58")
+    assert (result.returncode, result.stdout) == (0, "saved\n")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("srun", ["srun", "srun -l"])
+def test_a_stop_signals_each_task_once_and_keeps_its_last_output(srun: str) -> None:
+    task = "trap 'echo saving' TERM; kill -TERM 0; sleep 1; echo saved"
+    result = run(f'trap : TERM; {srun} sh -c "{task}"')
+    assert (result.returncode, result.stdout.replace("0: ", "")) == (0, "saving\nsaved\n")
+
+
+@pytest.mark.long
+def test_a_task_gets_the_functions_that_the_script_exports() -> None:
+    body = "run_task() { echo mine; }; export -f run_task; srun bash -c run_task"
+    assert run(body).stdout == "mine\n"

@@ -1,0 +1,314 @@
+"""Builds the job for a script that was written for Slurm. `runtime.sh` is its part on the agent."""
+
+import math
+import os
+import re
+import signal
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from trimast.jobs.description import new_name, validate_utf8
+from trimast.jobs.environment import (
+    escape_placeholders,
+    inherit_environment,
+    inherits_environment,
+    is_job_array,
+    stays_in_sandbox,
+)
+from trimast.model.jobs.arrays import parse_array
+from trimast.model.jobs.threads import OPENMP_VARIABLE
+from trimast.model.strings import validate_argument
+from trimast.model.units import duration_ms, parse_size_mib
+from trimast.slurm.options import OPTIONS, Treatment
+from trimast.slurm.request import Layout, Request
+from trimast.slurm.terms import (
+    Precedence,
+    Term,
+    Untranslatable,
+    has_directives,
+    read_directives,
+    read_variables,
+)
+
+SUFFIXES: Final = (".sbatch", ".slurm")
+_ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm-job")
+_SCRIPT_VARIABLE: Final = "TRIMAST_SLURM_SCRIPT"
+_SIGNAL_LEAD_S: Final = 60
+_ECHOED_OPTIONS: Final = {
+    "account": "SLURM_JOB_ACCOUNT",
+    "cpus-per-gpu": "SLURM_CPUS_PER_GPU",
+    "dependency": "SLURM_JOB_DEPENDENCY",
+    "ntasks-per-gpu": "SLURM_NTASKS_PER_GPU",
+    "partition": "SLURM_JOB_PARTITION",
+    "qos": "SLURM_JOB_QOS",
+}
+
+
+class Script(NamedTuple):
+    """A file that a job runs.
+
+    Attributes:
+        text: Its beginning, or "" if it is not a text file on this machine.
+    """
+
+    path: str
+    text: str
+
+    @property
+    def is_for_sbatch(self) -> bool:
+        return self.path.endswith(SUFFIXES) or has_directives(self.text)
+
+    @property
+    def uses_slurm(self) -> bool:
+        """Whether it is a shell script that relies on Slurm's variables, `srun` or `#SBATCH`."""
+        if self.path.endswith(".py"):
+            return False  # Its strings may contain scripts for other jobs.
+        return re.search(r"(?m)\$\{?SLURM_|^[ \t]{0,80}(srun |#SBATCH)", self.text) is not None
+
+    @property
+    def can_be_copied(self) -> bool:
+        """Whether the job can contain the text, so that later edits do not affect it."""
+        if not self.text or validate_utf8(self.text):
+            return False
+        escaped = self.text.replace("{}", "{{}}")
+        return validate_argument(f"{_SCRIPT_VARIABLE}={escaped}") is None
+
+
+class BatchJob:
+    """A job with the semantics of `sbatch`. Raises Untranslatable.
+
+    Args:
+        terms: The options of Slurm on the command line.
+        explicit: The fields that the other options set, with a `name` only if the user chose one.
+
+    Attributes:
+        fields: The job before `wrap`.
+        warnings: A line for each difference from Slurm; complete after `wrap`.
+    """
+
+    def __init__(
+        self, script: Script, terms: Iterable[Term], explicit: Mapping[str, Any], *, is_local: bool
+    ) -> None:
+        self._script = script
+        self._is_local = is_local
+        self.warnings: list[str] = []
+        directives = read_directives(script.text, script.path, self.warnings)
+        variables = read_variables(os.environ, self.warnings)
+        self._request = Request([*directives, *variables, *terms], explicit, Layout.SCRIPT)
+        self.warnings += self._request.warnings
+        self.fields = dict(self._request.fields)
+        self.waits = self._request.find("wait") is not None
+        self._check_script()
+        job_name = explicit.get("name") or self._request.parse("job-name", str)
+        self._job_name: str = job_name or os.path.basename(script.path)
+        self.fields.setdefault("name", new_name([self._job_name.lstrip("-") or "job"]))
+        indexes = self._request.parse("array", parse_array)
+        if indexes and not explicit.keys() & {"count", "items"}:
+            self.fields["array"] = self._request.parse("array", str)
+        for name in ("output", "error"):
+            if path := self._request.parse(name, str):
+                self.fields[name] = path
+        self._round_time_limit()
+        self._export_variables()
+
+    def add_default_output(self) -> None:
+        """Write the output to the file that `sbatch` would choose, unless the job names one."""
+        path = "slurm-%A_%a.out" if "array" in self.fields else "slurm-%j.out"
+        self.fields.setdefault("output", path)
+
+    def wrap(self, fields: Mapping[str, Any], script_position: int | None) -> dict[str, Any]:
+        """Return a job that runs the command of `fields` with Slurm's variables and commands.
+
+        Args:
+            script_position: The word of the command to replace with a copy of the script, if any.
+        """
+        job = dict(fields)
+        runtime = _load_runtime()
+        literal = {"TRIMAST_SLURM_RUNTIME": runtime, **self._describe_job()}
+        if script_position is not None:
+            literal[_SCRIPT_VARIABLE] = self._script.text
+            literal["TRIMAST_SLURM_SCRIPT_POSITION"] = str(script_position)
+        variables = {name: escape_placeholders(job, value) for name, value in literal.items()}
+        variables |= self._describe_resources()
+        variables |= self._describe_array()
+        variables |= self._describe_streams()
+        variables |= self._request.parse("signal", self._schedule_signal) or {}
+        job["env"] = variables | job.get("env", {})
+        job["command"] = [*_ENTRY, *job["command"]]
+        job.pop("output", None)
+        job.pop("error", None)
+        used = set(re.findall(r"\$\{?(SLURM_\w+)\b(?!:?[-=+])", self._script.text))
+        assigned = re.findall(r"\b(SLURM_\w+)=", runtime + self._script.text)
+        unset = sorted(used.difference(assigned, job["env"]))
+        self.warnings += [f"${name}: is not set in this job" for name in unset]
+        return job
+
+    def _check_script(self) -> None:
+        path = self._script.path
+        wrap = self._request.find("wrap")
+        if wrap is not None and wrap.precedence < Precedence.COMMAND_LINE:
+            raise Untranslatable(f"{wrap.origin}: cannot be combined with a script")
+        if self._script.is_for_sbatch and not self._script.text:
+            raise Untranslatable(
+                f"{path}: is not a script on this machine, so its #SBATCH lines cannot be read"
+            )
+        if self._request.find("ignore-pbs"):
+            return
+        for number, line in enumerate(self._script.text.split("\n"), 1):
+            if line.startswith(("#PBS", "#BSUB")):
+                raise Untranslatable(
+                    f"{path}:{number}: {line}: write it as an #SBATCH line, or pass --ignore-pbs"
+                )
+
+    def _round_time_limit(self) -> None:
+        """Round the limit of a script up to whole minutes, as Slurm does."""
+        term = self._request.find("time")
+        if term and term.precedence < Precedence.COMMAND_LINE and "time_limit" in self.fields:
+            minutes = math.ceil(duration_ms(self.fields["time_limit"]) / 60_000)
+            self.fields["time_limit"] = f"{minutes}m"
+
+    def _export_variables(self) -> None:
+        fields = self.fields
+        inherits = inherits_environment(fields, is_local=self._is_local)
+        entries = self._request.parse("export", _split_exports)
+        if entries is None:
+            if self._script.is_for_sbatch and not inherits and not fields.get("clean"):
+                self.warnings.append(
+                    "your environment: pass it on with --export=ALL, or --env NAME"
+                )
+            return
+        exported = {}
+        for entry in entries:
+            name, equals, value = entry.partition("=")
+            if equals:
+                exported[name] = escape_placeholders(fields, value)
+            elif name in os.environ:
+                exported[name] = escape_placeholders(fields, os.environ[name])
+        fields["env"] = exported | fields.get("env", {})
+        if "ALL" in map(str.upper, entries):
+            if not fields.get("clean"):
+                fields["env"] = inherit_environment(fields)["env"]
+        elif inherits:
+            fields["clean"] = True
+            if not stays_in_sandbox(fields):
+                fields.setdefault("cwd", os.getcwd())
+
+    def _shares_directory(self) -> bool:
+        """Return whether the job sees the current directory. Otherwise its sandbox stands in."""
+        fields = self.fields
+        if inherits_environment(fields, is_local=self._is_local):
+            return not stays_in_sandbox(fields)
+        return "cwd" in fields and not fields.keys() & {"files", "uris", "image"}
+
+    def _describe_job(self) -> dict[str, str]:
+        variables = {"SLURM_JOB_NAME": self._job_name, "SLURM_SUBMIT_HOST": os.uname().nodename}
+        variables["SLURM_SUBMIT_DIR"] = os.getcwd() if self._shares_directory() else ""
+        for name, variable in _ECHOED_OPTIONS.items():
+            if term := self._request.find(name):
+                variables[variable] = term.value
+        return variables
+
+    def _describe_resources(self) -> dict[str, str]:
+        request = self._request
+        tasks = request.tasks_per_node
+        cpus = max(tasks, int(self.fields["cpus"]))
+        gpus = self.fields.get("gpus", 0)
+        cpus_per_task = cpus // tasks
+        amounts = {
+            "SLURM_CPUS_ON_NODE": cpus,
+            "SLURM_JOB_CPUS_PER_NODE": cpus,
+            "SLURM_CPUS_PER_TASK": cpus_per_task,
+            "SLURM_TASKS_PER_NODE": tasks,
+            "SLURM_GPUS": gpus,
+            "SLURM_GPUS_ON_NODE": gpus,
+            "SLURM_GPUS_PER_NODE": gpus,
+            # The agent then omits the variables that would override a value that the script sets.
+            OPENMP_VARIABLE: cpus_per_task,
+        }
+        # Lightning starts no processes of its own if it finds SLURM_NTASKS.
+        if request.has_task_count:
+            amounts |= dict.fromkeys(
+                ("SLURM_NTASKS", "SLURM_NPROCS", "SLURM_NTASKS_PER_NODE"), tasks
+            )
+        if request.find("gpus-per-task"):
+            amounts["SLURM_GPUS_PER_TASK"] = gpus // tasks
+        if "memory" in self.fields:
+            memory_mib = int(parse_size_mib(str(self.fields["memory"])))
+            amounts["SLURM_MEM_PER_NODE"] = memory_mib
+            if request.find("mem-per-cpu"):
+                amounts["SLURM_MEM_PER_CPU"] = memory_mib // cpus
+            if gpus and request.find("mem-per-gpu"):
+                amounts["SLURM_MEM_PER_GPU"] = memory_mib // gpus
+        return {name: str(amount) for name, amount in amounts.items() if amount}
+
+    def _describe_array(self) -> dict[str, str]:
+        if not is_job_array(self.fields):
+            return {}
+        variables = {"SLURM_ARRAY_TASK_ID": "{}"}
+        if "items" in self.fields:
+            return variables | {"SLURM_ARRAY_TASK_COUNT": str(len(self.fields["items"]))}
+        indexes: list[int] | range = range(self.fields.get("count") or 1)
+        if "array" in self.fields:
+            indexes, _ = parse_array(self.fields["array"])
+        step = indexes[1] - indexes[0] if len(indexes) > 1 else 1
+        if indexes[0] + step * (len(indexes) - 1) != indexes[-1]:
+            step = 1
+        numbers = {"COUNT": len(indexes), "MIN": indexes[0], "MAX": indexes[-1], "STEP": step}
+        return variables | {f"SLURM_ARRAY_TASK_{key}": str(value) for key, value in numbers.items()}
+
+    def _describe_streams(self) -> dict[str, str]:
+        mode = self._request.parse("open-mode", _parse_open_mode)
+        settings = {"OPEN_MODE": mode, "INPUT": self._request.parse("input", str)}
+        can_collide = is_job_array(self.fields) and mode != "append"
+        for name in ("output", "error"):
+            path = self.fields.get(name, "")
+            settings[name.upper()] = path
+            if not can_collide or path in ("", os.devnull):
+                continue
+            is_shared = os.path.isabs(path) or self._shares_directory()
+            if is_shared and not re.search(r"%[0-9]{0,9}[ajJ]|\{\}", path.replace("%%", "")):
+                term = self._request.find(name)
+                origin = term.origin if term else f"--{name}={path}"
+                raise Untranslatable(
+                    f"{origin}: the instances would overwrite each other's file; put %a into the"
+                    " path, or pass --open-mode=append"
+                )
+        return {f"TRIMAST_SLURM_{name}": value for name, value in settings.items() if value}
+
+    def _schedule_signal(self, text: str) -> dict[str, str]:
+        found = re.fullmatch(r"(?:([RB]{1,2}):)?(?:SIG)?(\w+)(?:@([0-9]{1,5}))?", text.upper())
+        names = {str(number.value): number.name.removeprefix("SIG") for number in signal.Signals}
+        if found is None or found[2] not in (*names, *names.values()):
+            raise ValueError("is not a valid signal (examples: USR1@90, B:TERM)")
+        if "time_limit" not in self.fields:
+            self.warnings.append(f"--signal={text}: the job has no time limit")
+            return {}
+        limit_s = duration_ms(self.fields["time_limit"]) // 1000
+        delay_s = max(1, limit_s - int(found[3] or _SIGNAL_LEAD_S))
+        target = "script" if "B" in (found[1] or "") else "task"
+        return {"TRIMAST_SLURM_SIGNAL": f"{delay_s} {names.get(found[2], found[2])} {target}"}
+
+
+def _split_exports(text: str) -> list[str]:
+    """Split the value of `--export` at the commas that are not quoted."""
+    return re.findall(r"""(?:"[^"]*"|'[^']*'|[^,])+""", text)
+
+
+def _parse_open_mode(text: str) -> str:
+    if text not in ("append", "truncate"):
+        raise ValueError("must be append or truncate")
+    return text
+
+
+def _load_runtime() -> str:
+    """Return `runtime.sh` with the harmless options, and without comments: each task carries it."""
+    harmless = (
+        option.name + option.argument
+        for option in OPTIONS.values()
+        if option.treatment in (Treatment.HARMLESS, Treatment.IMPLIED)
+    )
+    source = Path(__file__).with_name("runtime.sh").read_text(encoding="utf-8")
+    lines = (line.strip() for line in source.splitlines())
+    code = (line for line in lines if line and not line.startswith("#"))
+    return "\n".join([f"_harmless_options={','.join(harmless)}", *code])

@@ -1,0 +1,326 @@
+"""Translates the terms of a request to the fields of a job."""
+
+import math
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from enum import Enum, auto
+from typing import Any, Final, TypeVar
+
+from trimast.model.units import duration_ms, parse_size_mib
+from trimast.slurm.options import Treatment
+from trimast.slurm.terms import Precedence, Term, Untranslatable
+
+_DEPENDENCY_SUFFIXES: Final = {"afterok": "", "afterany": ":any"}
+_NICE_MAX: Final = 100
+_TASK_OPTIONS: Final = ("ntasks", "ntasks-per-node", "tasks-per-node", "ntasks-per-gpu")
+_Value = TypeVar("_Value")
+
+
+class Layout(Enum):
+    """The way in which Slurm's nodes and tasks become instances."""
+
+    SINGLE = auto()
+    """There is only one task."""
+    NODE = auto()
+    """One instance has the resources of all tasks, and its program starts them."""
+    SCRIPT = auto()
+    """Like NODE, and the caller handles the options that only scripts have."""
+    GANG = auto()
+    """Each task is an instance."""
+
+
+class Request:
+    """The meaning of a list of terms. Raises Untranslatable.
+
+    Args:
+        explicit: Job fields that the user has set. They override the terms for the same purpose.
+
+    Attributes:
+        fields: The translated fields together with the explicit ones.
+        warnings: A line for each term that has no effect.
+    """
+
+    def __init__(self, terms: Iterable[Term], explicit: Mapping[str, Any], layout: Layout) -> None:
+        self._explicit = {name: value for name, value in explicit.items() if value is not None}
+        self._layout = layout
+        self._terms = [term for term in terms if not self._is_overridden(term)]
+        self._terms.sort(key=lambda term: term.precedence)
+        self.fields: dict[str, Any] = {}
+        self.warnings: list[str] = []
+        self._check_treatments()
+        self.nodes = self.parse("nodes", _parse_nodes) or 1
+        self.tasks_per_node = 1
+        self._count_tasks()
+        self._check_layout()
+        self._translate_resources()
+        self._translate_policy()
+        self._add_explicit_fields()
+
+    def find(self, *names: str) -> Term | None:
+        """Return the term that decides among these options: the last of the highest precedence."""
+        return next((term for term in reversed(self._terms) if term.option.name in names), None)
+
+    def parse(self, name: str, parser: Callable[[str], _Value]) -> _Value | None:
+        """Return the parsed value of an option, or None if the request lacks it."""
+        term = self.find(name)
+        if term is None:
+            return None
+        with term.parsing() as value:
+            return parser(value)
+
+    @property
+    def has_task_count(self) -> bool:
+        return self.find(*_TASK_OPTIONS) is not None
+
+    def _is_overridden(self, term: Term) -> bool:
+        return term.option.field in self._explicit and term.precedence < Precedence.COMMAND_LINE
+
+    def _check_treatments(self) -> None:
+        errors = []
+        for term in self._terms:
+            note = term.option.note.replace("`", "")
+            treatment = term.option.treatment
+            if treatment is Treatment.HARMLESS:
+                self.warnings.append(f"{term.origin}: {note}")
+            elif treatment is Treatment.REFUSED:
+                errors.append(f"{term.origin}: is not supported; {note}")
+            elif treatment is Treatment.SCRIPT and self._layout is not Layout.SCRIPT:
+                errors.append(f"{term.origin}: applies only to Slurm scripts ({note})")
+        if errors:
+            raise Untranslatable("\n".join(errors))
+
+    def _count_tasks(self) -> None:
+        total = self.parse("ntasks", parse_count)
+        per_node = None
+        if term := self.find("ntasks-per-node", "tasks-per-node"):
+            per_node = self.parse(term.option.name, parse_count)
+        if total is None:
+            per_gpu = self.parse("ntasks-per-gpu", parse_count) or 0
+            gpus, _ = self._count_gpus()
+            self.tasks_per_node = math.ceil(per_gpu * gpus) or per_node or 1
+            return
+        if per_node:  # Beside a total, this is a maximum.
+            self.nodes = max(self.nodes, math.ceil(total / per_node))
+        self.tasks_per_node = math.ceil(total / self.nodes)
+        if self._layout is Layout.GANG and total % self.nodes:
+            raise self._refuse(["ntasks"], f"must be a multiple of the {self.nodes} nodes")
+
+    def _check_layout(self) -> None:
+        if self.nodes > 1 and self._layout is not Layout.GANG:
+            raise self._refuse(
+                ["nodes", *_TASK_OPTIONS],
+                f"needs {self.nodes} nodes, but this job runs on one; request one node, or run a"
+                f" command on each with `trimast submit --count {self.nodes} --gang"
+                " --max-per-agent 1`",
+            )
+        if self.tasks_per_node > 1 and self._layout is Layout.SINGLE:
+            raise self._refuse(
+                _TASK_OPTIONS,
+                "only a Slurm script can start several tasks; use --count N for N instances, with"
+                " --gang for MPI",
+            )
+
+    def _refuse(self, names: Sequence[str], reason: str) -> Untranslatable:
+        origins = (term.origin for term in map(self.find, names) if term)
+        return Untranslatable(f"{', '.join(origins)}: {reason}")
+
+    def _count_gpus(self) -> tuple[float, str]:
+        """Return the number of GPUs of a node, and their type or ""."""
+        if "gpus" in self._explicit:
+            return self._explicit["gpus"], ""
+        candidates = [(Precedence.DEFAULT, 0.0, "")]
+        for term in filter(
+            None, map(self.find, ("gpus", "gpus-per-node", "gpus-per-task", "gres"))
+        ):
+            name = term.option.name
+            with term.parsing() as value:
+                resources = _parse_gres(value if name == "gres" else f"gpu:{value}")
+                if name != "gres" and len(resources) > 1:
+                    raise ValueError("a job can have only one type of GPU")
+            if "gpu" not in resources:
+                continue
+            count, gpu_type = resources["gpu"]
+            per_node = {"gpus": count / self.nodes, "gpus-per-task": count * self.tasks_per_node}
+            candidates.append((term.precedence, per_node.get(name, count), gpu_type))
+        precedence, gpus, _ = max(candidates)
+        return gpus, max(gpu_type for rank, _, gpu_type in candidates if rank == precedence)
+
+    def _choose_amount(self, factors: Mapping[str, float], parser: Callable[[str], float]) -> float:
+        """Return the amount of a node, given the factor of each option that can set it, or 0.
+
+        Among the terms of the highest precedence, the largest amount satisfies all.
+        """
+        terms = list(filter(None, map(self.find, factors)))
+        precedence = max((term.precedence for term in terms), default=None)
+        amount = 0.0
+        for term in terms:
+            if term.precedence != precedence:
+                continue
+            with term.parsing() as value:
+                factor = factors[term.option.name]
+                if not factor:
+                    raise ValueError("the job requests no GPU; add --gpus")
+                amount = max(amount, factor * parser(value))
+        return amount
+
+    def _translate_resources(self) -> None:
+        tasks = self.tasks_per_node
+        instances = tasks if self._layout is Layout.GANG else 1
+        gpus, gpu_type = self._count_gpus()
+        if per_gpu := self.parse("ntasks-per-gpu", parse_count):
+            gpus = gpus or math.ceil(tasks / per_gpu)
+        if gpus % instances:
+            raise self._refuse(
+                ["gpus", "gpus-per-node", "gres", "ntasks-per-gpu"],
+                f"the GPUs of a node must be a multiple of its tasks ({tasks})",
+            )
+        cpus = self._choose_amount({"cpus-per-task": tasks, "cpus-per-gpu": gpus}, _parse_cpus)
+        if not cpus and self._layout is not Layout.SINGLE:
+            cpus = tasks
+        cpus = max(cpus, self.parse("mincpus", parse_count) or 0)
+        cpus = self._explicit.get("cpus", cpus)
+        memory_factors = {"mem": 1, "mem-per-cpu": cpus or 1, "mem-per-gpu": gpus}
+        memory_mib = self._choose_amount(memory_factors, _parse_memory)
+        others = self.parse("gres", _parse_gres) or {}
+        resources = {name: count / instances for name, (count, _) in others.items() if count}
+        resources.pop("gpu", None)
+        if disk_mib := self.parse("tmp", parse_size_mib):
+            resources["disk"] = math.ceil(disk_mib / instances)
+        constraints = self.parse("constraint", _parse_features) or []
+        if gpus and gpu_type:
+            constraints.append(f"gpu_type={gpu_type}")
+        self._set(
+            cpus=round(cpus / instances, 3),
+            memory=math.ceil(memory_mib / instances),
+            gpus=int(gpus // instances),
+            resources=resources,
+            constraints=constraints,
+        )
+        if self.nodes * instances > 1:
+            self._set(gang=True, max_per_agent=instances)
+
+    def _translate_policy(self) -> None:
+        requeue = self.find("requeue", "no-requeue")
+        is_at_most_once = requeue is not None and requeue.option.name == "no-requeue"
+        if is_at_most_once and self.fields.get("gang"):
+            raise self._refuse(["no-requeue"], "a gang that loses a machine always starts again")
+        self._set(
+            time_limit=self.parse("time", _parse_time),
+            after=self._list_dependencies(),
+            cwd=self.parse("chdir", str),
+            priority=self.parse("nice", _nice_to_priority),
+            at_most_once=is_at_most_once,
+            labels=self.parse("comment", lambda comment: {"comment": comment}),
+            user=self.parse("uid", str),
+        )
+
+    def _list_dependencies(self) -> list[str]:
+        """Return `after`. Like `--after`, the option can be repeated within one source."""
+        terms = [term for term in self._terms if term.option.name == "dependency"]
+        after = []
+        for term in terms:
+            if term.precedence == terms[-1].precedence:
+                with term.parsing() as value:
+                    after += _parse_dependencies(value)
+        return after
+
+    def _set(self, **fields: Any) -> None:
+        self.fields |= {name: value for name, value in fields.items() if value}
+
+    def _add_explicit_fields(self) -> None:
+        for name, value in self._explicit.items():
+            translated = self.fields.get(name)
+            if isinstance(translated, list):
+                self.fields[name] = [*translated, *value]
+            elif isinstance(translated, dict) and isinstance(value, str):
+                self.fields[name] = _join_resources(translated, value)
+            elif isinstance(translated, dict):
+                self.fields[name] = {**translated, **value}
+            else:
+                self.fields[name] = value
+
+
+def format_warning(lines: Iterable[str]) -> str:
+    """Return one warning for all that differs from Slurm."""
+    return "\n  ".join(["these parts of the request have no effect on Trimast:", *lines])
+
+
+def parse_count(text: str) -> int:
+    if not re.fullmatch("[0-9]{1,9}", text) or not int(text):
+        raise ValueError("must be a whole number, and at least 1")
+    return int(text)
+
+
+def _join_resources(translated: Mapping[str, float], explicit: str) -> str:
+    names = {part.partition(":")[0].strip() for part in explicit.split(";")}
+    parts = [f"{name}:{amount}" for name, amount in translated.items() if name not in names]
+    return ";".join([*parts, explicit])
+
+
+def _parse_nodes(text: str) -> int:
+    """Return the minimum of `N` or `MIN-MAX`."""
+    return min(map(parse_count, text.split("-", 1)))
+
+
+def _parse_cpus(text: str) -> float:
+    if not re.fullmatch(r"[0-9]{0,9}\.?[0-9]{1,20}", text) or float(text) < 0.001:
+        raise ValueError("must be a number of CPUs, and at least 0.001")
+    return float(text)
+
+
+def _parse_memory(text: str) -> float:
+    if text.upper().rstrip("KMGTB") == "0":
+        raise ValueError("all memory of a node cannot be requested; give a size such as 64G")
+    return parse_size_mib(text)
+
+
+def _parse_gres(text: str) -> dict[str, tuple[int, str]]:
+    """Return the count and the type of each resource in a list such as `gpu:a100:2,fpga`."""
+    resources: dict[str, tuple[int, str]] = {}
+    if text.lower() in ("", "none"):
+        return resources
+    for entry in text.split(","):
+        name, *parts = entry.removeprefix("gres:").removeprefix("gres/").split(":")
+        count = 1
+        if parts and parts[-1].isdecimal():
+            count = int(parts.pop())
+        resource_type = ":".join(parts)
+        is_gpu_type = name == "gpu" and re.fullmatch(r"\w[\w.-]*", resource_type)
+        if not name.isidentifier() or name in resources or (parts and not is_gpu_type):
+            raise ValueError("must name each resource once, as NAME:COUNT or gpu:TYPE:COUNT")
+        resources[name] = (count, resource_type)
+    return resources
+
+
+def _parse_features(text: str) -> list[str]:
+    if set(text) & set("|*[]()"):
+        raise ValueError("alternatives and counts are not supported; choose one feature")
+    return text.replace("&", " ").replace(",", " ").split()
+
+
+def _parse_time(text: str) -> str | None:
+    """Return a duration, or None for no limit."""
+    if text.lower() in ("-1", "infinite", "unlimited"):
+        return None
+    if text.replace(".", "", 1).isdecimal():
+        text += "m"
+    if not duration_ms(text):
+        return None
+    return text
+
+
+def _parse_dependencies(text: str) -> list[str]:
+    after = []
+    for condition in text.split(","):
+        kind, *names = condition.split(":")
+        if kind not in _DEPENDENCY_SUFFIXES or not names or not all(names) or "?" in condition:
+            raise ValueError("only afterok:JOB and afterany:JOB are supported, as with --after")
+        after += [name + _DEPENDENCY_SUFFIXES[kind] for name in names]
+    return after
+
+
+def _nice_to_priority(text: str) -> int:
+    if not re.fullmatch("([+-]?[0-9]{1,10})?", text):
+        raise ValueError("must be a whole number")
+    nice = int(text or _NICE_MAX)
+    return -max(-_NICE_MAX, min(nice, _NICE_MAX))
