@@ -13,6 +13,7 @@ import stat
 import sys
 import time
 import traceback
+import warnings
 import zlib
 from collections.abc import Callable
 from pathlib import Path
@@ -22,9 +23,15 @@ from typing import Any, Final
 import psutil
 
 from trimast import jobs
+from trimast.jobs.environment import escape_placeholders
+from trimast.model.units import duration_ms
+from trimast.slurm.engines import translate_submitit, with_setup
+from trimast.slurm.request import Request, format_warning
 
 try:
+    from submitit.auto import auto
     from submitit.core import core, job_environment, submission, utils
+    from submitit.slurm.slurm import SlurmExecutor
 except ImportError as error:
     raise ImportError("the executor needs an extra: pip install 'trimast[submitit]'") from error
 
@@ -132,27 +139,47 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
 
     @classmethod
     def affinity(cls) -> int:
-        if jobs.has_cluster():
-            return 2
-        return -1
+        if not jobs.has_cluster():
+            return -1
+        if "TRIMAST_SLURM_STATE" in os.environ:
+            return 3  # The `srun` that makes submitit prefer Slurm is only a stand-in.
+        return 2
 
     @classmethod
     def _valid_parameters(cls) -> set[str]:
-        return {*core.EquivalenceDict.__annotations__, "stderr_to_stdout", "python", *_JOB_FIELDS}
+        return {
+            *core.EquivalenceDict.__annotations__,
+            "stderr_to_stdout",
+            "python",
+            "slurm",
+            *_JOB_FIELDS,
+        }
 
     def _internal_update_parameters(self, **parameters: Any) -> None:
         valid = self._valid_parameters()
         if unknown := parameters.keys() - valid:
             raise ValueError(f"unknown parameters {sorted(unknown)}; choose from {sorted(valid)}")
-        self.parameters.update(parameters)
+        slurm = dict(self.parameters.get("slurm", {}))
+        # As on Slurm, a new `timeout_min` replaces an earlier `slurm_time`.
+        for name, slurm_name in SlurmExecutor._equivalence_dict().items():
+            if name in parameters:
+                slurm.pop(slurm_name, None)
+        self.parameters.update(parameters, slurm=slurm | parameters.get("slurm", {}))
 
     def _internal_process_submissions(self, calls: list[Any]) -> list[TrimastJob]:
         given = {name: value for name, value in self.parameters.items() if value is not None}
-        tasks = given.get("nodes", 1) * given.get("tasks_per_node", 1)
+        explicit = {name: given[name] for name in _JOB_FIELDS & given.keys()}
+        request = translate_submitit(given, explicit)
+        tasks = request.nodes * request.fields.get("max_per_agent", 1)
         if tasks > 1 and len(calls) > 1:  # There are no arrays of gangs.
             return [job for call in calls for job in self._internal_process_submissions([call])]
-        fields = _to_job_fields(given)
-        stem = re.sub("[^A-Za-z0-9]+", "-", given.get("name", "")).strip("-")[:40] or "submitit"
+        fields = _to_job_fields(request)
+        command = _build_command(given, tasks * len(calls))
+        timeout_min = given.get("timeout_min", 0)
+        if request.find("time"):
+            timeout_min = duration_ms(fields.get("time_limit", "0s")) / 60_000
+        title = given.get("slurm", {}).get("job_name") or given.get("name", "")
+        stem = re.sub("[^A-Za-z0-9]+", "-", title).strip("-")[:40] or "submitit"
         name = f"{stem}-{os.urandom(5).hex()}"
         is_array = len(calls) > 1
         ids = [name]
@@ -161,7 +188,7 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
         for job_id, call in zip(ids, calls, strict=True):
             paths = utils.JobPaths(self.folder, job_id)
             _make_directory(paths.folder)
-            call.set_timeout(given.get("timeout_min", 0), self.max_num_timeout)
+            call.set_timeout(timeout_min, self.max_num_timeout)
             call.dump(paths.submitted_pickle)
         fields["env"] = {
             **given.get("env", {}),
@@ -171,9 +198,9 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
             "SUBMITIT_IS_ARRAY": "1" if is_array else "",
             "SUBMITIT_STDERR_TO_STDOUT": "1" if given.get("stderr_to_stdout") else "",
         }
-        if any(hasattr(call.function, "checkpoint") for call in calls):
+        can_resume = any(hasattr(call.function, "checkpoint") for call in calls)
+        if can_resume and not fields.get("at_most_once"):
             fields["retries"] = self.max_num_timeout
-        command = [given.get("python", sys.executable), "-u", "-m", "trimast.submitit"]
         jobs.submit(command, name=name, count=tasks * len(calls), **fields)
         return [TrimastJob(self.folder, job_id, range(tasks)) for job_id in ids]
 
@@ -192,21 +219,67 @@ def _make_directory(path: Path) -> None:
             )
 
 
-def _to_job_fields(given: dict[str, Any]) -> dict[str, Any]:
-    """Translate submitit's parameters. Each task is an instance, with its share of a node."""
-    per_node = given.get("tasks_per_node", 1)
-    gpus, rest = divmod(given.get("gpus_per_node", 0), per_node)
-    if rest:
-        raise ValueError(f"gpus_per_node: must be a multiple of tasks_per_node ({per_node})")
-    fields = {"cpus": given.get("cpus_per_task", 1), "gpus": gpus, "cwd": "."}
-    fields["kill_signal"] = f"SIG{TrimastJobEnvironment.USR_SIG}"
-    if given.get("mem_gb"):
-        fields["memory"] = math.ceil(given["mem_gb"] * 1024 / per_node)
-    if given.get("timeout_min"):
-        fields["time_limit"] = f"{math.ceil(given['timeout_min'] * 60)}s"
-    if given.get("nodes", 1) * per_node > 1:
-        fields |= {"gang": True, "max_per_agent": per_node}
-    return fields | {name: given[name] for name in _JOB_FIELDS & given.keys()}
+def _to_job_fields(request: Request) -> dict[str, Any]:
+    """Return the fields of the job, and warn about the parameters that have no effect."""
+    if request.warnings:
+        warnings.warn(format_warning(request.warnings), stacklevel=1)
+    return {"cwd": ".", "kill_signal": f"SIG{TrimastJobEnvironment.USR_SIG}", **request.fields}
+
+
+def _build_command(given: dict[str, Any], count: int) -> list[str]:
+    slurm = given.get("slurm", {})
+    python = [given.get("python", sys.executable)]
+    if "python" in slurm and "python" not in given:
+        python = ["/bin/bash", "-c", f'exec env {slurm["python"]} "$@"', "python"]
+    command = [*python, "-u", "-m", "trimast.submitit"]
+    command = with_setup(command, slurm.get("setup", ()), slurm.get("teardown", ()))
+    return [escape_placeholders({"count": count}, word) for word in command]
+
+
+def _forward_slurm_parameters() -> None:
+    """Make `AutoExecutor` pass `slurm_*` parameters to a `TrimastExecutor`.
+
+    It drops the parameters of all executors but the chosen one, and has no hook to prevent that.
+    Other executors are not affected.
+    """
+    create = auto.flexible_init
+    update = auto.AutoExecutor._internal_update_parameters
+
+    def create_executor(executor_class: Any, folder: Any, **arguments: Any) -> Any:
+        if executor_class is not TrimastExecutor:
+            return create(executor_class, folder, **arguments)
+        if "slurm_max_num_timeout" in arguments:
+            arguments.setdefault("trimast_max_num_timeout", arguments["slurm_max_num_timeout"])
+        executor = create(executor_class, folder, **arguments)
+        if python := arguments.get("slurm_python"):
+            executor.update_parameters(slurm={"python": python})
+        return executor
+
+    def update_parameters(self: Any, **parameters: Any) -> None:
+        if isinstance(self._executor, TrimastExecutor):
+            parameters = _redirect_slurm_parameters(parameters)
+        update(self, **parameters)
+
+    auto.flexible_init = create_executor
+    auto.AutoExecutor._internal_update_parameters = update_parameters
+
+
+def _redirect_slurm_parameters(parameters: dict[str, Any]) -> dict[str, Any]:
+    """Return the parameters of `AutoExecutor`, with a copy for Trimast of those for Slurm."""
+    redirected = {name: value for name, value in parameters.items() if value is not None}
+    slurm = {}
+    for name, value in list(redirected.items()):
+        bare_name = name.removeprefix("slurm_")  # The prefix used to be optional.
+        if bare_name in auto.AutoExecutor._valid_parameters():
+            if bare_name != name:
+                redirected.setdefault(f"trimast_{bare_name}", value)
+        elif bare_name in SlurmExecutor._valid_parameters():
+            slurm[bare_name] = value
+    redirected["trimast_slurm"] = slurm | redirected.get("trimast_slurm", {})
+    return redirected
+
+
+_forward_slurm_parameters()
 
 
 class TrimastJobEnvironment(job_environment.JobEnvironment):  # type: ignore[misc]

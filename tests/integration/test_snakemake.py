@@ -92,7 +92,7 @@ workdir: "inner"
 envvars: "GREETING"
 SHOW = "echo {threads} $TRIMAST_CPUS ${{TRIMAST_MEMORY_LIMIT_MIB:-none}} $GREETING > {output}"
 rule all:
-    input: "large", "tiny", "plain"
+    input: "large", "tiny", "plain", "slurm"
 rule large:
     output: "large"
     threads: 2
@@ -102,6 +102,10 @@ rule tiny:
     output: "tiny"
     resources: mem_mb=1
     shell: SHOW
+rule slurm:
+    output: "slurm"
+    resources: cpus_per_task=3, mem_mb_per_cpu=200, gres="gpu:1", slurm_partition="short"
+    shell: "echo $TRIMAST_CPUS $TRIMAST_MEMORY_LIMIT_MIB $TRIMAST_GPUS > {output}"
 rule plain:
     output: "plain"
     shell: SHOW
@@ -116,6 +120,7 @@ def test_steps_get_their_resources_and_need_not_name_memory(
     with snakemake(variables, work, SIZES, "--trimast-role", "flows") as run:
         run.finish()
     assert (work / "inner/large").read_text() == "2 2 954 it's\n"
+    assert (work / "inner/slurm").read_text() == "3 600 0\n"
     assert (work / "inner/tiny").read_text() == "1 1 256 it's\n"
     assert (work / "inner/plain").read_text() == "1 1 none it's\n"
 

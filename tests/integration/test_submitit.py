@@ -61,6 +61,33 @@ executor.update_parameters(tasks_per_node=2)
 gang = executor.submit(lambda: (submitit.JobEnvironment().global_rank, os.environ["TRIMAST_CPUS"]))
 assert gang.results() == [(0, "1"), (1, "1")]
 """
+SHOW_SIZE = """
+import os
+
+def show_size(*_):
+    assert not any(name.startswith("SLURM_") for name in os.environ)
+    return [os.environ[name] for name in ("TRIMAST_GPUS", "TRIMAST_MEMORY_MIB", "GREETING")]
+"""
+SLURM_PARAMETERS = """
+executor.update_parameters(slurm_gres="gpu:1", slurm_mem="300M", slurm_setup=["export GREETING={}"])
+assert [call.result() for call in executor.map_array(show_size, "ab")] == [["0", "300", "{}"]] * 2
+executor.update_parameters(slurm_exclusive=True)
+try:
+    executor.submit(show_size)
+except ValueError as error:
+    assert "slurm_exclusive=True: is not supported" in str(error)
+else:
+    sys.exit("slurm_exclusive was ignored")
+"""
+SLURM_SWEEP = """
+import hydra
+
+@hydra.main(version_base=None)
+def main(config):
+    assert show_size() == ["0", "400", "hello"]
+
+main()
+"""
 CHECKPOINTS = """
 class Counter(submitit.helpers.Checkpointable):
     starts = 0
@@ -155,6 +182,16 @@ def test_calls_return_their_results_or_the_reason_why_they_have_none(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
     assert start(start_cluster(masters=1), tmp_path, PRELUDE + CALLS).wait() == 0
+
+
+def test_parameters_for_slurm_are_translated_or_refused(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=1, resources="cpus:4;mem:2048;gpus:1")
+    assert start(cluster, tmp_path, PRELUDE + SHOW_SIZE + SLURM_PARAMETERS).wait() == 0
+    settings = ("gres=gpu:1", "mem_per_gpu=400M", "setup=['export GREETING=hello']")
+    options = ["hydra/launcher=trimast", *(f"hydra.launcher.{setting}" for setting in settings)]
+    assert start(cluster, tmp_path, SHOW_SIZE + SLURM_SWEEP, "--multirun", *options).wait() == 0
 
 
 def test_calls_resume_from_checkpoints_after_a_drain_and_a_time_limit(

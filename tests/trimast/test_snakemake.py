@@ -10,16 +10,22 @@ from typing import Any
 import pytest
 
 from trimast.snakemake.claims import EarlierClaims, record_claim
-from trimast.snakemake.steps import step_to_fields, write_script
+from trimast.snakemake.steps import translate_step, write_script
 
 PLUGIN = Path(__file__).parents[2] / "trimast/plugins/snakemake_executor_plugin_trimast"
-SETTINGS = SimpleNamespace(role=None, constraints=None, priority=None, user=None)
+SETTINGS = SimpleNamespace(
+    role=None, constraints=None, priority=None, user=None, ignore_resources=None
+)
 
 
 def step(*members: Any, threads: int = 1, **resources: Any) -> Any:
     return SimpleNamespace(
         threads=threads, resources=resources, jobs=members, is_group=lambda: bool(members)
     )
+
+
+def step_to_fields(step: Any, settings: Any) -> dict[str, Any]:
+    return translate_step(step, settings).fields
 
 
 def test_the_plugin_names_its_extra(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -36,8 +42,42 @@ def test_resources_except_the_disk_become_fields() -> None:
     assert step_to_fields(step(mem_mb=1), SETTINGS) == {"cpus": 1, "memory": 256}
 
 
+@pytest.mark.parametrize(
+    ("resources", "fields"),
+    [
+        (
+            {"cpus_per_task": 3, "mem_mb_per_cpu": 2000, "gres": "gpu:1", "mem_mb": 9000},
+            {"cpus": 3, "memory": 6000, "gpus": 1},
+        ),
+        ({"slurm_extra": "'--gres=gpu:2 -t 5'"}, {"cpus": 1, "gpus": 2, "time_limit": "5m"}),
+        ({"gpu": 1, "gpu_model": "t4"}, {"cpus": 1, "gpus": 1, "constraints": ["gpu_type=t4"]}),
+        ({"tasks": 4, "mpi": "mpiexec", "slurm_partition": "short", "_cores": 1}, {"cpus": 4}),
+    ],
+)
+def test_resources_for_slurm_are_translated(
+    resources: dict[str, Any], fields: dict[str, Any]
+) -> None:
+    assert step_to_fields(step(**resources), SETTINGS) == fields
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("mem_gb", 4), ("nodes", 2), ("mpi", "srun"), ("slurm_extra", "-H"), ("trimast_rol", "a")],
+)
+def test_a_resource_that_cannot_be_honored_is_refused(name: str, value: Any) -> None:
+    with pytest.raises(ValueError, match=f"^{name}"):
+        translate_step(step(**{name: value}), SETTINGS)
+
+
+def test_a_workflow_can_have_resources_of_its_own() -> None:
+    settings = SimpleNamespace(**vars(SETTINGS) | {"ignore_resources": "heap"})
+    assert translate_step(step(heap="4g", calls=1), settings, {"calls"}).fields == {"cpus": 1}
+
+
 def test_a_rule_overrides_the_settings() -> None:
-    settings = SimpleNamespace(role="flows", constraints="old", priority=5, user="ada")
+    settings = SimpleNamespace(
+        role="flows", constraints="old", priority=5, user="ada", ignore_resources=""
+    )
     own = step(trimast_constraints="rack=r1 ssd", trimast_priority=0)
     fields = {"cpus": 1, "role": "flows", "constraints": ["rack=r1", "ssd"], "user": "ada"}
     assert step_to_fields(own, settings) == fields

@@ -7,6 +7,7 @@ import os
 import re
 import sys
 import time
+import warnings
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -20,6 +21,8 @@ from trimast import jobs
 from trimast.dask.job import JobTemplate, WorkerJob, find_error
 from trimast.dask.scheduler import JobScheduler, RestoringScheduler
 from trimast.jobs.watchdog import Watchdog
+from trimast.slurm.engines import translate_dask
+from trimast.slurm.request import format_warning
 
 RETRY_S: Final = 10
 _log: Final = logging.getLogger(__name__)
@@ -39,6 +42,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         dashboard_address: Serve the dashboard here, without authentication.
         scheduler_options, worker_options: Further arguments of Dask's `Scheduler` and `Worker`.
         fields: Further fields of each job, such as `gpus`, `env` or `role`; see docs/jobs.md.
+            The arguments of dask-jobqueue, such as `cores` and `walltime`, are translated.
     """
 
     def __init__(
@@ -61,12 +65,17 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
     ) -> None:
         if isinstance(memory, str) and not memory.isdigit():  # All units are powers of 1024.
             memory = parse_bytes(re.sub(r"(?i)([kmgt])i?b?$", r"\1iB", memory)) // 2**20
+        request = translate_dask(fields, cpus, int(memory))
+        if request.warnings:
+            warnings.warn(format_warning(request.warnings), stacklevel=2)
+        cores = fields.get("cores") or request.fields["cpus"]
+        fields = request.fields
         self._masters = masters if isinstance(masters, str) else ",".join(masters)
         name = f"{name}-{os.urandom(4).hex()}"
         jobs.list_jobs(name=name, masters=masters)  # Fail now if there is no cluster.
         security = Security.temporary()
-        worker_options = {"nthreads": max(1, int(cpus)), **(worker_options or {})}
-        fields |= {"cpus": cpus, "memory": int(memory), "masters": masters}
+        worker_options = {"nthreads": max(1, int(cores)), **(worker_options or {})}
+        fields["masters"] = masters
         self.template = JobTemplate(python, security, worker_options, **fields)
         self._numbers = itertools.count()
         self._error: Exception | None = None
@@ -83,7 +92,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
             "dashboard_address": dashboard_address or "127.0.0.1:0",
             **(scheduler_options or {}),
         }
-        size = {"nthreads": worker_options["nthreads"], "memory": int(memory) * 2**20}
+        size = {"nthreads": worker_options["nthreads"], "memory": fields["memory"] * 2**20}
         scheduler_class = RestoringScheduler if keep_scattered else JobScheduler
         super().__init__(
             scheduler={"cls": scheduler_class, "options": options},

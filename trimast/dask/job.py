@@ -14,6 +14,7 @@ from distributed import Security, Status
 from distributed.deploy.spec import ProcessInterface
 
 from trimast import jobs
+from trimast.slurm.engines import with_setup
 
 UPLOAD_REUSE_S: Final = 10
 _START: Final = (
@@ -34,7 +35,7 @@ class JobTemplate:
     ) -> None:
         if reserved := sorted(fields.keys() & _RESERVED):
             raise ValueError(f"{reserved[0]}: does not apply to Dask workers; leave it out")
-        self._command = [python, "-c", _START]
+        self._command = with_setup([python, "-c", _START], fields.pop("job_script_prologue", ()))
         self._fields = {**fields, "env": {**_ENV, **(fields.get("env") or {})}}
         tls = {key: getattr(security, key) for key in Security.__slots__}
         tls = {key: value for key, value in tls.items() if isinstance(value, str | bool)}

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from trimast import jobs
 from trimast.jobs.watchdog import Watchdog
+from trimast.slurm.request import format_warning
 from trimast.snakemake import steps
 from trimast.snakemake.claims import EarlierClaims, record_claim
 
@@ -44,6 +45,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             raise WorkflowError("on Trimast, Snakemake must keep running; omit --immediate-submit")
         self._run = f"snakemake-{os.urandom(4).hex()}"
         self._unfinished: set[str] = set()
+        self._warned: set[str] = set()
         try:
             other_steps = jobs.list_jobs(name="snakemake-*")
         except jobs.ClusterError as error:
@@ -65,10 +67,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
     def run_job(self, job: Any) -> None:
         rule = re.sub(r"\W+", "_", job.name, flags=re.ASCII)[:80]
         name = f"{self._run}-{rule}-{os.urandom(4).hex()}"
-        try:
-            fields = steps.step_to_fields(job, self.executor_settings)
-        except ValueError as error:
-            raise WorkflowError(f"a resource of {job.name} must be an integer: {error}") from None
+        fields = self._translate(job)
         files = [*job.get_wait_for_files(), self.snakefile]
         patience_s = self.workflow.execution_settings.latency_wait
         script = Path(self.tmpdir, f"{name}.sh")
@@ -128,6 +127,18 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
                 f"steps of an earlier run may still use the files of this run: {error}. "
                 f"Try again when they have stopped: trimast cancel {names}"
             ) from None
+
+    def _translate(self, job: Any) -> dict[str, Any]:
+        """Return the fields for a step, and warn once about each resource that has no effect."""
+        limited = set(self.workflow.global_resources.keys())
+        try:
+            request = steps.translate_step(job, self.executor_settings, limited)
+        except ValueError as error:
+            raise WorkflowError(f"the resources of {job.name}: {error}") from None
+        if warnings := [line for line in request.warnings if line not in self._warned]:
+            self._warned.update(warnings)
+            self.logger.warning(f"{job.name}: {format_warning(warnings)}")
+        return request.fields
 
     def _submit(self, step: Any) -> str | None:
         """Submit the job of a step, and return the reason if the cluster refuses it."""

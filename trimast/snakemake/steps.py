@@ -2,11 +2,34 @@
 
 import math
 import os
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from shlex import join, quote
 from typing import Any, Final
 
+from trimast.slurm.engines import read_snakemake_resource
+from trimast.slurm.request import Layout, Request
+from trimast.slurm.terms import Precedence, Term, Untranslatable, read_keyword
+
+_SETTINGS: Final = ("role", "constraints", "priority", "user")
+_IGNORED_RESOURCES: Final = (
+    "mem",
+    "mem_mib",
+    "disk",
+    "disk_mb",
+    "disk_mib",
+    "tmpdir",
+    "shell_exec",
+)
+"""Other units of `mem_mb`, the space in the shared directory, and what Snakemake itself applies."""
+_PER_STEP_RESOURCES: Final = {
+    "trimast_priority",
+    "mem_mb_per_cpu",
+    "cpus_per_gpu",
+    "nodes",
+    "tasks",
+}
+"""A group has the maximum of these resources, for which Snakemake's sum makes no sense."""
 MEMORY_MIN_MIB: Final = 256
 """Each step runs within another Snakemake process, or two, which need memory of their own."""
 
@@ -48,30 +71,47 @@ def choose_source_cache(shared: str) -> str:
     return f'--runtime-source-cache-path "$({choice})"'
 
 
-def step_to_fields(step: Any, settings: Any) -> dict[str, Any]:
-    """Return the fields of the job for a step or a group of steps.
+def translate_step(step: Any, settings: Any, limited: Collection[str] = ()) -> Request:
+    """Return the request of a step or a group of steps.
 
-    `disk_mb` is left out: steps write to the shared directory, not to their sandbox.
+    Args:
+        limited: The resources of `--resources`, which Snakemake itself enforces.
+
+    Raises:
+        ValueError: A resource is unknown or invalid, or cannot be honored.
     """
-    resources = dict(step.resources.items())
+    members = step.jobs if step.is_group() else [step]
+    ignored = {*_IGNORED_RESOURCES, *(settings.ignore_resources or "").split()}
+    resources = {name: value for name, value in step.resources.items() if name not in ignored}
+    for name in _PER_STEP_RESOURCES & resources.keys():
+        values = (member.resources.get(name) for member in members)
+        resources[name] = max((int(value) for value in values if value is not None), default=None)
+    chosen = {name: resources.pop(f"trimast_{name}", getattr(settings, name)) for name in _SETTINGS}
+    chosen["constraints"] = (chosen["constraints"] or "").split()
+    explicit = {name: value for name, value in chosen.items() if value}
+    terms = read_keyword("cpus-per-task", step.threads or 0.1, "threads", Precedence.DEFAULT)
+    request = Request([*terms, *_read_resources(resources, limited)], explicit, Layout.NODE)
+    if "memory" in request.fields:
+        request.fields["memory"] = max(request.fields["memory"], MEMORY_MIN_MIB)
+    return request
 
-    def choose(name: str) -> Any:
-        # The resources of a group are sums, which makes no sense for a priority.
-        members = step.jobs if step.is_group() else [step]
-        given = [member.resources.get(f"trimast_{name}") for member in members]
-        order = int if name == "priority" else str
-        return max((order(v) for v in given if v is not None), default=getattr(settings, name))
 
-    def count(*names: str) -> int:
-        return next((int(resources[name]) for name in names if resources.get(name)), 0)
-
-    memory_mib = math.ceil(count("mem_mb") * 1e6 / 2**20)
-    fields = {
-        "cpus": step.threads,
-        "memory": memory_mib and max(memory_mib, MEMORY_MIN_MIB),
-        "time_limit": count("runtime") and f"{count('runtime')}m",
-        "gpus": count("gpu", "gpus", "nvidia_gpu"),
-        "constraints": (choose("constraints") or "").split(),
-        **{name: choose(name) for name in ("role", "priority", "user")},
-    }
-    return {name: value for name, value in fields.items() if value}
+def _read_resources(resources: dict[str, Any], limited: Collection[str]) -> Iterator[Term]:
+    if memory_mb := int(resources.pop("mem_mb", None) or 0):
+        memory_mib = math.ceil(memory_mb * 1e6 / 2**20)
+        yield from read_keyword("mem", memory_mib, "mem_mb", Precedence.DEFAULT)
+    if "srun" in str(resources.pop("mpi", "")):
+        raise Untranslatable("mpi: steps have no srun; use mpi='mpiexec'")
+    model = resources.pop("gpu_model", None)
+    for name, value in resources.items():
+        if value is None or name.startswith("_"):
+            continue
+        if model and name in ("gpu", "gpus", "nvidia_gpu"):
+            value = f"{model}:{value}"
+        terms = read_snakemake_resource(name, value)
+        if terms is None and name not in limited:
+            raise Untranslatable(
+                f"{name}={value!r}: is not a known resource; if it requests nothing from the"
+                f" cluster, pass --trimast-ignore-resources {name}"
+            )
+        yield from terms or ()

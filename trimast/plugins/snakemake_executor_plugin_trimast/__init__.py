@@ -35,3 +35,4 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     constraints: str = _option("Constraints on agents, separated by spaces: 'rack=r1 ssd'.")
     priority: int = _option("Priority of the steps within their role, from -100 to 100.")
     user: str = _option("Unix user that runs the steps. The agents must allow this user.")
+    ignore_resources: str = _option("Resources that request nothing, separated by spaces.")

@@ -37,6 +37,22 @@ class TrimastLauncherConf:
     max_num_timeout: int = 0
     python: str | None = None
 
+    partition: str | None = None
+    qos: str | None = None
+    account: str | None = None
+    comment: str | None = None
+    constraint: str | None = None
+    exclude: str | None = None
+    gres: str | None = None
+    cpus_per_gpu: int | None = None
+    gpus_per_task: int | None = None
+    mem_per_gpu: str | None = None
+    mem_per_cpu: str | None = None
+    signal_delay_s: int | None = None
+    array_parallelism: int | None = None
+    setup: list[str] | None = None
+    additional_parameters: dict[str, Any] = field(default_factory=dict)
+
     max_parallel: int | None = None
     priority: int | None = None
     role: str | None = None
@@ -54,10 +70,15 @@ class TrimastLauncher(Launcher):  # type: ignore[misc]
     def __init__(self, **settings: Any) -> None:
         try:
             from hydra_plugins.hydra_submitit_launcher import submitit_launcher
+            from submitit import AutoExecutor, SlurmExecutor
         except ImportError as error:
             raise ImportError(_MISSING_EXTRA) from error
         self._launcher = submitit_launcher.BaseSubmititLauncher(**settings)
         self._launcher._EXECUTOR = "trimast"
+        parameters = self._launcher.params
+        slurm_names = SlurmExecutor._valid_parameters() - AutoExecutor._valid_parameters()
+        slurm = {name: parameters.pop(name, None) for name in sorted(slurm_names)}
+        parameters["slurm"] = {name: value for name, value in slurm.items() if value is not None}
         # The submitit launcher does not reveal its jobs, so they are found by this label.
         self._label = {"hydra-sweep": os.urandom(8).hex()}
         self._launcher.params["labels"] |= self._label
