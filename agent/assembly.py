@@ -238,6 +238,7 @@ class RunningAgent:
             lambda sha256: read_content(
                 lambda: {address: finder.channel(address) for address in finder.addresses}, sha256
             ),
+            identity=self._access.identity,
         )
         reserve_inodes = FREE_INODES_MIN if config.disk_reserve_bytes else 0
         reserve = Size(config.disk_reserve_bytes, reserve_inodes)
@@ -350,6 +351,7 @@ class RunningAgent:
             self._state,
             config,
             access=self._access,
+            authorize_input=self._link.authorize_input,
             work_dir=self._work_dir.path,
             masters=lambda: finder.addresses,
             leader_host=lambda: self._link.leader_host,

@@ -27,8 +27,10 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskKey
 from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.http_server import json_error
+from trimast.output.protocol import PEER_PREFIX
 
 if TYPE_CHECKING:  # Agents without a certificate save 4 MiB if they do not import `cryptography`.
+    from trimast.auth.identification import Identifier
     from trimast.auth.own_identity import OwnIdentity
 
 
@@ -40,6 +42,7 @@ class AgentAccess:
 
     Attributes:
         identity: The agent's certificate, or None if callers are identified as local users.
+        identifier: Authenticates certificates, once `guard` was called with an identity.
 
     Raises:
         TlsFilesRefused: The identity cannot be loaded.
@@ -48,6 +51,7 @@ class AgentAccess:
     def __init__(self, config: AgentConfig, directory: Path) -> None:
         self._allow_users = config.allow_users
         self.identity = None if config.identity is None else _load_identity(config.identity)
+        self.identifier: Identifier | None = None
         self._rules = RulesFile(directory)
         self._access_log = AccessLog(directory)
         self._ordered = OrderedLaunches()
@@ -73,9 +77,9 @@ class AgentAccess:
         from trimast.auth.identification import Identifier
 
         cluster = self.identity.identity.cluster
-        identifier = Identifier(cluster, self._rules, now=lambda: datetime.now(UTC))
+        self.identifier = Identifier(cluster, self._rules, now=lambda: datetime.now(UTC))
         self._http = HttpAccess(
-            identifier,
+            self.identifier,
             AGENT_ROUTES,
             owner_of=owners.owner_of_request,
             is_missing=owners.is_missing,
@@ -121,6 +125,7 @@ def _load_identity(directory: Path) -> "OwnIdentity":
 AGENT_ROUTES: Final = Routes(
     [
         ("/(health|ready|version)(/.*)?", "", None),
+        (f"{PEER_PREFIX}/jobs/[^/]+/files", "GET HEAD", None),  # `PeerRoute` checks the caller.
         ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
         ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),
         ("/(exec|attach|stdin)/.*", "", Verb.EXEC),

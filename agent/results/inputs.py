@@ -1,20 +1,27 @@
 """Downloads objects and the results of dependencies into a sandbox. The calls block."""
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag
-from trimast.model.jobs.results import INPUTS_DIRECTORY, JobInput
+from trimast.model.jobs.results import INPUTS_DIRECTORY, InputSource, JobInput
+from trimast.net.http_peer import HasContext, HttpPeer
+from trimast.output.agent_client import AgentClient, StreamedResponse
+from trimast.output.errors import ReadError
+from trimast.output.protocol import PEER_PREFIX, Attempts, Entry, FileQuery
+from trimast.output.reader import Reader
 from trimast.stores.confined_store import open_confined
 from trimast.stores.errors import ObjectLost, StoreError
 from trimast.stores.result_store import FILE_SCHEME, StoredFile, read_manifest, read_verified
 
 _THREADS: Final = 8
+_AGENT_TIMEOUT_S: Final = 30.0
 
 
 def classify_store_error(error: StoreError) -> FetchFailed:
@@ -44,6 +51,7 @@ class InputDownload:
     Attributes:
         bytes_max: The limit for each file.
         copied: The size of each instance that is complete. A later try skips these instances.
+        identity: The certificate of this agent, if it has one.
     """
 
     wanted: JobInput
@@ -51,16 +59,20 @@ class InputDownload:
     stop: StopFlag
     bytes_max: int
     copied: dict[int, int] = field(default_factory=dict)
+    identity: HasContext | None = None
 
     def run(self) -> None:
         """Make one try. Raises FetchFailed, OSError, Stopped."""
         wanted = self.wanted
+        if wanted.is_pending:
+            raise Unavailable(wanted.error)
         if wanted.error:
             raise FetchFailed(wanted.error)
         self.tree.directory(f"{INPUTS_DIRECTORY}/{wanted.job}")
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="input")
         try:
             list(pool.map(self._copy_from_store, self._select_missing(range(len(wanted.attempts)))))
+            list(pool.map(self._copy_from_agent, wanted.sources))
         finally:
             pool.shutdown(cancel_futures=True)
 
@@ -93,19 +105,58 @@ class InputDownload:
         self.copied[number] = sum(file.size for file in files)
 
     def _check_mounted(self) -> None:
-        """Raise Unavailable if a store lacks the owner's directory, like a bare mount point."""
+        """Raise Unavailable if a store has no job of the owner, like a bare mount point."""
         store = self.wanted.store
         if not store.startswith(FILE_SCHEME):
             return
         owner_directory = self.wanted.prefix.partition("/")[0]
         path = f"{store.removeprefix(FILE_SCHEME)}/{owner_directory}"
         try:
-            os.lstat(path)
+            with os.scandir(path) as entries:
+                # The probe of a store creates the owner's directory, and hidden files in it.
+                has_jobs = any(not entry.name.startswith(".") for entry in entries)
         except FileNotFoundError:
-            message = f"{path} does not exist on this machine; mount it, or {self._remedy}"
-            raise Unavailable(message) from None
+            has_jobs = False
         except OSError:
-            pass  # The error of the store says more.
+            return  # The error of the store says more.
+        if not has_jobs:
+            raise Unavailable(f"{path} is missing or empty here; mount it, or {self._remedy}")
+
+    def _copy_from_agent(self, source: InputSource) -> None:
+        self.stop.check()
+        numbers = self._select_missing(source.numbers)
+        if not numbers:
+            return
+        sizes = dict.fromkeys(numbers, 0)
+
+        def write(entry: Entry, chunks: Iterator[bytes]) -> None:
+            mode = 0o755 if entry.is_executable else 0o644
+            file = StoredFile(entry.path, mode=mode, dropped=entry.dropped, link=entry.link)
+            self._write(entry.number, file, chunks)
+            sizes[entry.number] += entry.size
+
+        client_type = AgentClient if self.identity is None else _PeerClient
+        peer = HttpPeer(source.address, self.identity, key=source.key)
+        reader = Reader(
+            agent=client_type(peer, timeout_s=_AGENT_TIMEOUT_S),
+            agent_id=source.agent_id,
+            attempts=Attempts(self.wanted.job, self.wanted.index, numbers, source.attempt),
+            has_output=True,
+        )
+        errors = reader.read_files(FileQuery("*"), write)
+        for number in sizes.keys() - errors.keys():
+            self.tree.directory(self._directory_of(number))
+            self.copied[number] = sizes[number]
+        if errors:
+            number = min(errors)
+            raise self._classify_read_error(source, errors[number]).within(f"instance {number}")
+
+    def _classify_read_error(self, source: InputSource, error: ReadError) -> FetchFailed:
+        if error.is_transient:
+            return Unavailable(f"{error}; if {source.agent_id} is gone for good, {self._remedy}")
+        if error.is_lost:
+            return FetchFailed(f"{error}; {self._remedy}")
+        return FetchFailed(f"cannot read from {source.agent_id}: {error}")
 
     def _write(self, number: int, file: StoredFile, chunks: Iterable[bytes]) -> None:
         self.stop.check()
@@ -129,3 +180,18 @@ class InputDownload:
                 writer.write(chunk)
         finally:
             os.close(descriptor)
+
+
+class _PeerClient(AgentClient):
+    """The client of an agent whose certificate is accepted only by the route for peers."""
+
+    @contextmanager
+    def open(self, path: str, /, **query: object) -> Iterator[StreamedResponse]:
+        try:
+            with super().open(PEER_PREFIX + path, **query) as response:
+                yield response
+        except ReadError as error:
+            if error.status != 404:
+                raise
+            message = f"the agent at {self.peer} runs release 1.0; upgrade it"
+            raise ReadError(message, 503, is_transient=True) from None

@@ -273,6 +273,8 @@ class LaunchFetcher:
         # masters that it has taken over the resources of its predecessor.
         if order.key.framework_id != JOBS or order.predecessor is not None:
             return NO_WAIT
+        if any(wanted.is_pending for wanted in order.inputs):
+            return NO_WAIT  # The job that it waits for may need its resources.
 
         def report(reason: str) -> None:
             self._on_postponed(ev.StartPostponed(order.key, order.fence, _describe_wait(reason)))

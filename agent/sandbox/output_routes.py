@@ -23,11 +23,18 @@ from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.jobs.patterns import unescape_pattern, validate_pattern
 from trimast.net.http_server import json_error
-from trimast.output.protocol import DELETED_HEADER, STREAMS, WHOLE, FileQuery, FileRange
+from trimast.output.protocol import (
+    DELETED_HEADER,
+    PEER_PREFIX,
+    STREAMS,
+    WHOLE,
+    FileQuery,
+    FileRange,
+)
 
 NO_SANDBOX: Final = "this agent has no sandbox for this task"
 RECOVERY_WAIT_S: Final = 20.0
-_SANDBOX_PATHS: Final = ("/jobs/", "/sandbox/", "/files/")
+_SANDBOX_PATHS: Final = ("/jobs/", "/sandbox/", "/files/", PEER_PREFIX)
 CHANGES_WAIT_S: Final = 5.0
 CHANGES_POLL_S: Final = 0.02
 
@@ -102,6 +109,34 @@ class OutputRoutes:
         if current_principal().kind is not None:  # Without certificates, no owner is known.
             for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
                 record_read(what, owner)
+        return await self._send_runs(request, job, since, found, query)
+
+    async def send_results(
+        self, request: web.Request, since: int, owner: str
+    ) -> web.StreamResponse:
+        """Serve only the results of a job, to a caller that may read those of this owner."""
+        try:
+            numbers = _parse_numbers(request) or ()
+            attempt = query_number(request, "attempt") or 0
+        except BadQuery as error:
+            return json_error(400, str(error))
+
+        def validate_owner(sandbox: Path) -> str | None:
+            if owner_of(sandbox) != owner:
+                return "a sandbox belongs to another user"
+            return None
+
+        job = JobName(request.match_info["name"])
+        found, denial = find_runs(
+            self._sandboxes, job, since, numbers, attempt, validate=validate_owner
+        )
+        if denial:
+            return json_error(403, denial)
+        return await self._send_runs(request, job, since, found, FileQuery("*"))
+
+    async def _send_runs(
+        self, request: web.Request, job: JobName, since: int, found: _Found, query: FileQuery
+    ) -> web.StreamResponse:
         explanation = self._explain_deletion(job, since)
         if damaged := await asyncio.to_thread(self._find_damaged, found, query):
             found = {number: run for number, run in found.items() if number not in damaged}
@@ -249,14 +284,20 @@ def find_launch(sandboxes: Sandboxes, request: web.Request) -> Run | None:
 
 
 def find_runs(
-    sandboxes: Sandboxes, job: JobName, since: int, numbers: Collection[int], attempt: int
+    sandboxes: Sandboxes,
+    job: JobName,
+    since: int,
+    numbers: Collection[int],
+    attempt: int,
+    *,
+    validate: Callable[[Path], str | None] = validate_read_access,
 ) -> tuple[dict[int, Run], str]:
     """Return one attempt of each instance, like `newest_runs`."""
     found: dict[int, Run] = {}
     for number in sorted(numbers):
         key = TaskKey(JOBS, task_id_of(job, number, attempt))
         if (path := sandboxes.find_first(key, since)) is not None:
-            if denial := validate_read_access(path):
+            if denial := validate(path):
                 return {}, denial
             found[number] = Run(key, attempt, int(path.name), path)
     return found, ""

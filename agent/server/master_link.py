@@ -4,10 +4,10 @@ import asyncio
 import secrets
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 from random import Random
-from typing import Final
+from typing import Final, TypeVar
 
 import grpc.aio
 import structlog
@@ -30,6 +30,7 @@ from trimast.model.agent_link import (
 )
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import JobName
+from trimast.model.jobs.results import InputRead
 from trimast.net.failover import Heartbeats
 from trimast.net.leader_finder import QUERY_TIMEOUT_S, LeaderFinder, NoLeader
 from trimast.net.messages import BadMessage
@@ -39,6 +40,7 @@ from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 
 log = structlog.get_logger()
 
+ReplyT = TypeVar("ReplyT")
 LinkEvent = LinkOpened | LinkClosed | OrderReceived
 
 OUTBOX_REPORTS_MAX: Final = 100_000
@@ -176,19 +178,29 @@ class MasterLink:
         for job, fence in launches:
             request.launches.add(job=job, fence=fence)
         stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
-        try:
-            reply = await stub.FindRunning(request, timeout=REQUEST_TIMEOUT_S)
-        except grpc.aio.AioRpcError as error:
-            log.debug("running_jobs_unknown", error=error.code().name)
-            return None
-        except asyncio.CancelledError:
-            task = asyncio.current_task()
-            if task is not None and task.cancelling():
-                raise
-            return None  # gRPC cancels the call when the link's channel is closed.
-        if len(reply.is_running) == len(launches):
+        reply = await _await_reply(stub.FindRunning(request, timeout=REQUEST_TIMEOUT_S))
+        if reply is not None and len(reply.is_running) == len(launches):
             return list(reply.is_running)
         return None
+
+    async def authorize_input(self, read: InputRead) -> str | None:
+        """Return the owner of a job if the leader allows this read, and otherwise None.
+
+        Raises:
+            ConnectionError: No leader has responded.
+        """
+        reply = None
+        if self._invitation is not None:
+            request = agent_link_pb2.AuthorizeInputRequest(
+                agent_id=read.agent_id, key=read.key, job=read.job, index=read.index
+            )
+            stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
+            reply = await _await_reply(stub.AuthorizeInput(request, timeout=REQUEST_TIMEOUT_S))
+        if reply is None:
+            raise ConnectionError("it cannot reach the leader, which must allow the read")
+        if not reply.is_allowed:
+            return None
+        return reply.owner
 
     async def say_goodbye(self) -> None:
         """Tell the leader that the tasks keep running, and wait until it has closed the link."""
@@ -352,6 +364,20 @@ class MasterLink:
         except grpc.aio.AioRpcError as error:
             return f"{error.code().name}: {error.details()}", is_registered
         return "the master closed the link", is_registered
+
+
+async def _await_reply(call: Awaitable[ReplyT]) -> ReplyT | None:
+    """Return the reply of the leader, or None if the call has failed."""
+    try:
+        return await call
+    except grpc.aio.AioRpcError as error:
+        log.debug("leader_query_failed", error=error.code().name)
+        return None
+    except asyncio.CancelledError:
+        task = asyncio.current_task()
+        if task is not None and task.cancelling():
+            raise
+        return None  # gRPC cancels the call when the link's channel is closed.
 
 
 def _record_next_heartbeat(message: agent_link_pb2.MasterMessage, heartbeats: Heartbeats) -> None:

@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from trimast.agent.auth.guard import AgentAccess
 from trimast.agent.auth.owners import RequestOwners
+from trimast.agent.auth.peers import AuthorizeInput, PeerRoute
 from trimast.agent.config import ALWAYS, ONLY_ON_LOOPBACK, AgentConfig
 from trimast.agent.core.events import AgentEvent
 from trimast.agent.core.executors.executor import Executor
@@ -59,6 +60,7 @@ def add_routes(
     config: AgentConfig,
     *,
     access: AgentAccess,
+    authorize_input: AuthorizeInput,
     work_dir: Path,
     masters: Callable[[], tuple[str, ...]],
     leader_host: Callable[[], str],
@@ -91,9 +93,12 @@ def add_routes(
     add_health_routes(app, state)
     paths = PathLookup(sandboxes, work_dir)
     access.guard(app, registry, RequestOwners(sandboxes, paths))
-    OutputRoutes(
+    outputs = OutputRoutes(
         sandboxes, logs.lock, hold=logs.hold, explain_deletion=explain_deletion, verify=verify
-    ).mount(app)
+    )
+    outputs.mount(app)
+    if access.identifier is not None:
+        PeerRoute(access.identifier, authorize_input, outputs).mount(app)
 
     def is_intact(sandbox: Path) -> bool:
         return not sandboxes.is_of_job(sandbox) or verify(sandbox) is Integrity.INTACT

@@ -97,7 +97,11 @@ _FRAMEWORKS: Final = "/trimast.v1.SchedulerLink/"
 FOR_ALL: Final = frozenset({_CLUSTER + "GetLeader", _CLUSTER + "WatchLeader"})
 """Methods that everybody may call, including agents, which have no permissions."""
 FOR_AGENTS: Final = frozenset(
-    {"/trimast.v1.AgentLink/Connect", "/trimast.v1.RunningJobs/FindRunning"}
+    {
+        "/trimast.v1.AgentLink/Connect",
+        "/trimast.v1.RunningJobs/FindRunning",
+        "/trimast.v1.RunningJobs/AuthorizeInput",
+    }
 )
 _CONTENT: Final = "/trimast.v1.Content/"
 FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})

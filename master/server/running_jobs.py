@@ -1,12 +1,14 @@
-"""The gRPC service that tells agents which jobs are unfinished, so that they spare the results."""
+"""The gRPC service that tells agents which results are still needed, and by whom."""
 
 from typing import Any, Final
 
 import grpc.aio
 
+from trimast.master.leader.jobs.inputs import find_readable_input
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.ids import JobName
+from trimast.model.jobs.results import InputRead
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.protos.trimast.v1 import agent_link_pb2_grpc
 
@@ -31,3 +33,15 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
             jobs.is_producing(JobName(launch.job), launch.fence) for launch in request.launches
         ]
         return pb.FindRunningReply(is_running=states)
+
+    async def AuthorizeInput(  # noqa: N802 - gRPC's name
+        self, request: pb.AuthorizeInputRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.AuthorizeInputReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        if not await self._leader_check.is_confirmed():  # A deposed leader may miss a revocation.
+            await self._leader_check.redirect(context)
+        read = InputRead(request.agent_id, request.key, request.job, request.index)
+        job = find_readable_input(leader.state.registry, read)
+        if job is None:
+            return pb.AuthorizeInputReply(is_allowed=False)
+        return pb.AuthorizeInputReply(is_allowed=True, owner=job.owner)

@@ -32,7 +32,7 @@ from trimast.master.leader.jobs.starts import avoids_until_ms
 from trimast.master.leader.jobs.stops import number_to_restart
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.dependencies import pending_dependencies
+from trimast.master.registry.jobs.dependencies import pending_dependencies, pending_inputs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.reports import is_awaited
 from trimast.master.registry.jobs.targets import split_by_version
@@ -219,7 +219,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
     return Queue(
         jobs_ahead=sum(count > 0 for count in waiting_ahead),
         instances_ahead=sum(waiting_ahead),
-        waits_for=tuple(pending_dependencies(jobs, job)),
+        waits_for=tuple(pending_dependencies(jobs, job) or pending_inputs(jobs, job)),
         reserved=reserved_agents,
         next_try_ms=wake_at_ms,
         update_waits=job.info.name in state.jobs.rollouts.without_room,

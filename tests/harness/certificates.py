@@ -3,12 +3,15 @@
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import cache
+from pathlib import Path
 
 from cryptography import x509
 
 from trimast.auth.authority import Authority, Issued
 from trimast.auth.certificates import key_digest
-from trimast.model.access import Grant
+from trimast.auth.identity_directory import write_identity
+from trimast.auth.own_identity import OwnIdentity
+from trimast.model.access import Grant, Level
 from trimast.model.identity import Identity, IdentityKind
 
 NOW = datetime.now(UTC)
@@ -48,3 +51,16 @@ class Known:
 
     def grant_of(self, client: str) -> Grant | None:
         return self.grants.get(client)
+
+
+def identity_of(
+    directory: Path, known: Known, kind: IdentityKind, name: str, level: Level | None = None
+) -> OwnIdentity:
+    issued = known.add(kind, name, None if level is None else Grant(level))
+    write_identity(
+        directory / name,
+        authorities_pem=authority("blue").certificate_pem,
+        certificate_pem=issued.certificate_pem,
+        key_pem=issued.key_pem,
+    )
+    return OwnIdentity(directory / name)

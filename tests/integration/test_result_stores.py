@@ -158,7 +158,6 @@ def test_a_missing_output_fails_the_attempt(cluster: JoinedCluster) -> None:
     )
     assert "no file in its sandbox matches the output 'model.pt'" in message
     assert "output_missing" in cluster.run("job", "attempts", "lazy")
-    assert "has no result store" in run(cluster, "--input-from lazy", ":", code=2)
 
 
 @needs_small_disks

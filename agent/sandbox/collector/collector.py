@@ -284,14 +284,25 @@ class Collector:
         return True
 
     async def _choose(self, choose: Callable[[], Victims]) -> Victims:
-        """Choose victims, and make sure that no job of theirs was retried since it finished."""
+        """Choose victims, and make sure that no retry or dependent job needs them again."""
         finished = self._finished
+        oldest_valid_ms = self._now_ms() - ASK_AGAIN_MS
         await self._ask_leader([group for group in finished.groups.values() if group.is_running])
         while True:
             victims = choose()
             groups = {finished.group_of[sandbox] for sandbox in victims}
             if not await self._ask_leader(group for group in groups if not group.is_running):
-                return victims
+                break
+        # Without a leader, only a lack of space justifies acting on an old statement.
+        unconfirmed = {
+            group for group in groups if group.key.job and group.asked_ms <= oldest_valid_ms
+        }
+        return {
+            sandbox: reason
+            for sandbox, reason in victims.items()
+            if reason in (Reason.DISK, Reason.DISK_FULL)
+            or finished.group_of[sandbox] not in unconfirmed
+        }
 
     async def _ask_leader(self, groups: Iterable[Group]) -> bool:
         """Update which jobs are running, and return whether that has changed.

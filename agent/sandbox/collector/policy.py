@@ -61,7 +61,7 @@ class Group:
         sandboxes: An ordered set, oldest first.
         size: The total size of those that were measured.
         fence: The highest fence among them.
-        is_running: Whether the job is unfinished, as far as the agent knows.
+        is_running: Whether the job or one that reads it is unfinished, as far as the agent knows.
         asked_ms: When the leader last said whether it is.
         seen_running_ms: When the leader last said that it is.
     """

@@ -33,6 +33,7 @@ from trimast.agent.sandbox.fetcher.transfer import (
 from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
+from trimast.net.http_peer import HasContext
 from trimast.process.fair_slots import FairSlots
 from trimast.process.user_paths import open_below_root
 from trimast.stores.errors import StoreError
@@ -71,6 +72,7 @@ class Fetcher:
     Args:
         directory: The directory for the cache and temporary files; emptied by `open`.
         content: Reads a file that the masters store, by its name. Raises ContentMissing.
+        identity: The certificate with which this agent reads from others, if it has one.
     """
 
     def __init__(
@@ -79,7 +81,10 @@ class Fetcher:
         rules: FetchRules,
         metrics: FetchMetrics,
         content: Callable[[str], AsyncIterator[bytes]],
+        *,
+        identity: HasContext | None = None,
     ) -> None:
+        self._identity = identity
         self._content = content
         self._rules = rules
         self._metrics = metrics
@@ -154,7 +159,9 @@ class Fetcher:
         stop = StopFlag()
         tree = SandboxTree(fetch.sandbox, fetch.owner)
         copied = fetch.copied.setdefault(wanted.job, {})
-        download = InputDownload(wanted, tree, stop, self._rules.bytes_max, copied=copied)
+        download = InputDownload(
+            wanted, tree, stop, self._rules.bytes_max, copied=copied, identity=self._identity
+        )
         context = f"cannot fetch the results of {wanted.job}"
         try:
             async with asyncio.timeout(self._rules.timeout_ms / 1000):

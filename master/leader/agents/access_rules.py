@@ -35,7 +35,7 @@ def on_access_decided(
 
 def _concerns_agents(command: AccessCommand) -> bool:
     if isinstance(command, EnrollIdentity):
-        return command.identity.kind is not IdentityKind.AGENT  # Agents do not call each other.
+        return command.identity.kind is not IdentityKind.AGENT  # The rules list no agents.
     if isinstance(command, SESSION_COMMANDS):
         return False
     return not isinstance(command, CreateToken | DeleteToken | RecordAction)

@@ -1,14 +1,11 @@
 """Builds the order that tells an agent to run a task."""
 
 from collections.abc import Callable
-from typing import Final
 
 from msgspec.structs import replace
 
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.collections import keep_newest
-from trimast.master.registry.jobs.dependencies import locate_input
 from trimast.master.registry.jobs.images import pin_image, pin_local_image
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.volumes import volumes_of_task
@@ -19,7 +16,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.ids import JobName, TaskKey
+from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import (
     JOBS,
     JobInfo,
@@ -30,10 +27,8 @@ from trimast.model.jobs.info import (
     task_id_of,
 )
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
-from trimast.model.jobs.results import JobInput, ResultPlan
+from trimast.model.jobs.results import ResultPlan
 from trimast.model.task import TaskInfo, has_image
-
-_INPUTS_CACHED: Final = 200
 
 
 def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
@@ -111,7 +106,10 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
         owner=job.owner,
         predecessor=task.behind,
         results=_plan_results(job, version, number, instance_id.attempt),
-        inputs=tuple(_locate_input(state, job, name) for name in job.info.policy.input_from),
+        inputs=tuple(
+            state.jobs.inputs.locate(state.registry, job, name, task.fence)
+            for name in job.info.policy.input_from
+        ),
         secrets=_select_secrets(state.registry, job, version, task.info),
         options=_with_volumes(state.registry, task, options),
     )
@@ -175,18 +173,6 @@ def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> R
     return ResultPlan(
         outputs, info.run.store, prefix, info.run.is_default_store, has_image(info.run.template)
     )
-
-
-def _locate_input(state: LeaderState, job: JobRecord, name: JobName) -> JobInput:
-    """Return an input of a job. The result is cached while the dependency does not change."""
-    jobs = state.registry.jobs
-    cache = state.jobs.inputs
-    key = (job.index, name)
-    other = jobs.find(name)
-    if key not in cache or cache[key][0] is not other:
-        cache[key] = other, locate_input(jobs, job, name)
-        keep_newest(cache, _INPUTS_CACHED)
-    return cache[key][1]
 
 
 def peers_of(

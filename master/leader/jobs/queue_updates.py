@@ -19,7 +19,11 @@ from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog
 from trimast.master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.dependencies import is_blocked, validate_dependencies
+from trimast.master.registry.jobs.dependencies import (
+    is_blocked,
+    pending_inputs,
+    validate_dependencies,
+)
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
@@ -105,7 +109,7 @@ def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
     scheduler = state.jobs
     jobs = state.registry.jobs
     name = job.info.name
-    if is_blocked(jobs, job):
+    if is_blocked(jobs, job) or pending_inputs(jobs, job):
         if validate_dependencies(jobs, job) is not None and not job.cancelled:
             scheduler.backlog.doomed[name] = None
             state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from itertools import islice, takewhile
 from typing import Final
 
+from trimast.master.leader.jobs.inputs import InputLocator
 from trimast.master.leader.jobs.memory.agent_index import AgentIndex
 from trimast.master.leader.jobs.memory.cron import CronTimes
 from trimast.master.leader.jobs.memory.failing_agents import FailingAgents
@@ -29,7 +30,6 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.targets import next_version
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
-from trimast.model.jobs.results import JobInput
 from trimast.model.ports import PortPicker
 
 WAITING_CHECKED: Final = 1_000
@@ -50,7 +50,7 @@ class JobScheduler:
         uncompared: A stack of the jobs that the current pass has not compared with open offers.
         scaling: The services with `scale`, in the order of their next examination.
         peers: The fence and the addresses of the most recently started gang.
-        inputs: The inputs of recently started jobs, with the dependency's record at that time.
+        inputs: The inputs of recently started jobs.
     """
 
     jobs: JobsState
@@ -89,9 +89,7 @@ class JobScheduler:
 
     # Caches for the orders that agents get.
     peers: tuple[int, tuple[str, ...]] = (0, ())
-    inputs: dict[tuple[int, JobName], tuple[JobRecord | None, JobInput]] = field(
-        default_factory=dict
-    )
+    inputs: InputLocator = field(default_factory=InputLocator)
 
     @property
     def has_waiting(self) -> bool:

@@ -5,10 +5,11 @@ from typing import Final
 
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import JobsState
-from trimast.model.ids import JobName
+from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
-from trimast.model.jobs.results import INPUT_INSTANCES_MAX, JobInput
+from trimast.model.jobs.results import INPUT_INSTANCES_MAX, InputSource, JobInput
 
+_FORGOTTEN: Final = "the masters no longer know its attempts; submit it again"
 _OUTCOMES: Final = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}
 
 
@@ -29,7 +30,9 @@ def validate_dependencies(jobs: JobsState, job: JobRecord) -> str | None:
     return None
 
 
-def validate_inputs(jobs: JobsState, info: JobInfo, owner: str) -> str | None:
+def validate_inputs(
+    jobs: JobsState, info: JobInfo, owner: str, *, needs_store: bool = False
+) -> str | None:
     """Return why a new job cannot get the results of the jobs in its `input_from`, or None."""
     instances = 0
     for name in info.policy.input_from:
@@ -40,7 +43,7 @@ def validate_inputs(jobs: JobsState, info: JobInfo, owner: str) -> str | None:
             return f"{name} belongs to another user"
         if other.info.policy.is_service or other.schedule is not None:
             return f"{name} is a service or cron job, which never finishes"
-        if not other.info.run.store:
+        if needs_store and not other.info.run.store:
             return f"{name} has no result store; submit it with --results URL"
         if name not in jobs.records and name not in jobs.attempts.pages:
             return f"{name} was evicted from the list of jobs; submit it again"
@@ -50,21 +53,55 @@ def validate_inputs(jobs: JobsState, info: JobInfo, owner: str) -> str | None:
     return None
 
 
-def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:
-    """Return the deciding attempts of a job in `input_from`, if all of them are stored."""
+def find_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobRecord | None:
+    """Return the job of this name whose results `job` takes, or None if there is none."""
     other = jobs.find(name)
-    if other is None or other.index > job.index or other.owner != job.owner:
+    if other is None or name not in job.info.policy.input_from:
+        return None
+    if other.index > job.index or other.owner != job.owner:
+        return None
+    return other
+
+
+def pending_inputs(jobs: JobsState, job: JobRecord) -> list[JobName]:
+    """Return the unfinished jobs in `input_from`. Even a job that has started waits for them."""
+    found = (find_input(jobs, job, dependency.job) for dependency in job.info.policy.after)
+    return [other.info.name for other in found if other and other.ended_at_ms is None]
+
+
+def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:
+    """Return the deciding attempts of a job in `input_from`, without the addresses of agents."""
+    other = find_input(jobs, job, name)
+    if other is None:
         return JobInput(name, error="the job was removed")
+    if other.ended_at_ms is None:
+        return JobInput(name, error="not all of its instances are done yet", is_pending=True)
     count = other.info.count
     if jobs.state_of(other) is not JobState.DONE or other.done != count:
         return JobInput(name, error="not all of its instances are done; retry both jobs")
     if count > INPUT_INSTANCES_MAX:
         return JobInput(name, error=f"it has more than {INPUT_INSTANCES_MAX} instances")
+    if not other.info.run.store:
+        return _locate_on_agents(jobs, other)
     located = jobs.attempts.of(name).locations(0, count)
     attempts = tuple(where.attempt or 0 for _, where in located if where.is_stored)
     if len(attempts) != count:
-        return JobInput(name, error="the masters no longer know its attempts; submit it again")
+        return JobInput(name, error=_FORGOTTEN)
     return JobInput(name, other.info.run.store, other.store_prefix, attempts)
+
+
+def _locate_on_agents(jobs: JobsState, job: JobRecord) -> JobInput:
+    name = job.info.name
+    groups: dict[tuple[AgentId, int], list[int]] = {}
+    for number, where in jobs.attempts.of(name).locations(0, job.info.count):
+        groups.setdefault((where.agent_id, where.attempt or 0), []).append(number)
+    if sum(map(len, groups.values())) != job.info.count:
+        return JobInput(name, error=_FORGOTTEN)
+    sources = tuple(
+        InputSource(agent_id, attempt, tuple(numbers))
+        for (agent_id, attempt), numbers in groups.items()
+    )
+    return JobInput(name, index=job.index, sources=sources)
 
 
 def is_blocked(jobs: JobsState, job: JobRecord) -> bool:

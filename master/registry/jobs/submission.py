@@ -122,7 +122,8 @@ class SubmitJob(JobCommand):
         if evicted is not None and is_needed(state, evicted, commit.at_ms):
             detail = f"the results of an earlier job {name} are still needed; choose another name"
             return refused(RefusalReason.JOB_EXISTS, detail)
-        if error := validate_inputs(state.jobs, self.info, commit.by):
+        needs_store = not state.has_rules_of_1_1
+        if error := validate_inputs(state.jobs, self.info, commit.by, needs_store=needs_store):
             return refused(RefusalReason.INVALID, f"input_from: {error}")
         met: list[JobName] = []
         for dependency in self.info.policy.after:

@@ -31,6 +31,59 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
+class AuthorizeInputRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    JOB_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    """The reader, and the SHA-256 of the public key in its certificate."""
+    key: _builtins.bytes
+    job: _builtins.str
+    """The name and the log index of the job."""
+    index: _builtins.int
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        key: _builtins.bytes = ...,
+        job: _builtins.str = ...,
+        index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "index", b"index", "job", b"job", "key", b"key"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AuthorizeInputRequest: _TypeAlias = AuthorizeInputRequest  # noqa: Y015
+
+@_typing.final
+class AuthorizeInputReply(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    IS_ALLOWED_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    is_allowed: _builtins.bool
+    owner: _builtins.str
+    """The owner of the job, if the read is allowed."""
+    def __init__(
+        self,
+        *,
+        is_allowed: _builtins.bool = ...,
+        owner: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_allowed", b"is_allowed", "owner", b"owner"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AuthorizeInputReply: _TypeAlias = AuthorizeInputReply  # noqa: Y015
+
+@_typing.final
 class FindRunningRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -80,7 +133,9 @@ class FindRunningReply(_message.Message):
     IS_RUNNING_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def is_running(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
-        """One for each launch. A service has no results, and so never counts as running."""
+        """One for each launch. A service has no results, and so never counts as running. A finished job
+        counts as running while an unfinished one takes its results as input.
+        """
 
     def __init__(
         self,
@@ -929,12 +984,19 @@ class JobInput(_message.Message):
     PREFIX_FIELD_NUMBER: _builtins.int
     ATTEMPTS_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
+    IS_PENDING_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    SOURCES_FIELD_NUMBER: _builtins.int
     job: _builtins.str
     store: _builtins.str
     prefix: _builtins.str
     error: _builtins.str
+    is_pending: _builtins.bool
+    index: _builtins.int
     @_builtins.property
     def attempts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def sources(self) -> _containers.RepeatedCompositeFieldContainer[Global___InputSource]: ...
     def __init__(
         self,
         *,
@@ -943,14 +1005,53 @@ class JobInput(_message.Message):
         prefix: _builtins.str = ...,
         attempts: _abc.Iterable[_builtins.int] | None = ...,
         error: _builtins.str = ...,
+        is_pending: _builtins.bool = ...,
+        index: _builtins.int = ...,
+        sources: _abc.Iterable[Global___InputSource] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "error", b"error", "job", b"job", "prefix", b"prefix", "store", b"store"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "error", b"error", "index", b"index", "is_pending", b"is_pending", "job", b"job", "prefix", b"prefix", "sources", b"sources", "store", b"store"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___JobInput: _TypeAlias = JobInput  # noqa: Y015
+
+@_typing.final
+class InputSource(_message.Message):
+    """Results that are on an agent; see trimast/model/jobs/results.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    ATTEMPT_FIELD_NUMBER: _builtins.int
+    NUMBERS_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    attempt: _builtins.int
+    address: _builtins.str
+    key: _builtins.str
+    @_builtins.property
+    def numbers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        attempt: _builtins.int = ...,
+        numbers: _abc.Iterable[_builtins.int] | None = ...,
+        address: _builtins.str = ...,
+        key: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "address", b"address", "agent_id", b"agent_id", "attempt", b"attempt", "key", b"key", "numbers", b"numbers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
+    _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+
+Global___InputSource: _TypeAlias = InputSource  # noqa: Y015
 
 @_typing.final
 class AccessRules(_message.Message):

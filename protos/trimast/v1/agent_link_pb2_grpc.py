@@ -112,6 +112,11 @@ class RunningJobsStub(object):
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.FromString,
                 _registered_method=True)
+        self.AuthorizeInput = channel.unary_unary(
+                '/trimast.v1.RunningJobs/AuthorizeInput',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputReply.FromString,
+                _registered_method=True)
 
 
 class RunningJobsServicer(object):
@@ -124,6 +129,13 @@ class RunningJobsServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AuthorizeInput(self, request, context):
+        """Whether another agent may read the results of a job, because one of its tasks needs them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RunningJobsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -131,6 +143,11 @@ def add_RunningJobsServicer_to_server(servicer, server):
                     servicer.FindRunning,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.SerializeToString,
+            ),
+            'AuthorizeInput': grpc.unary_unary_rpc_method_handler(
+                    servicer.AuthorizeInput,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -160,6 +177,33 @@ class RunningJobs(object):
             '/trimast.v1.RunningJobs/FindRunning',
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AuthorizeInput(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.RunningJobs/AuthorizeInput',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputReply.FromString,
             options,
             channel_credentials,
             insecure,

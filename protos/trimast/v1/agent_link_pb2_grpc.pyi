@@ -38,6 +38,8 @@ class RunningJobsStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
     FindRunning: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.FindRunningRequest, _agent_link_pb2.FindRunningReply]
     """Which jobs are unfinished, so that an agent spares their results. Only the leader responds."""
+    AuthorizeInput: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.AuthorizeInputRequest, _agent_link_pb2.AuthorizeInputReply]
+    """Whether another agent may read the results of a job, because one of its tasks needs them."""
 
 class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -47,5 +49,13 @@ class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_agent_link_pb2.FindRunningRequest, _abc.Awaitable[_agent_link_pb2.FindRunningReply]],
     ) -> _abc.Awaitable[_agent_link_pb2.FindRunningReply]:
         """Which jobs are unfinished, so that an agent spares their results. Only the leader responds."""
+
+    @_abc_1.abstractmethod
+    def AuthorizeInput(
+        self,
+        request: _agent_link_pb2.AuthorizeInputRequest,
+        context: _aio.ServicerContext[_agent_link_pb2.AuthorizeInputRequest, _abc.Awaitable[_agent_link_pb2.AuthorizeInputReply]],
+    ) -> _abc.Awaitable[_agent_link_pb2.AuthorizeInputReply]:
+        """Whether another agent may read the results of a job, because one of its tasks needs them."""
 
 def add_RunningJobsServicer_to_server(servicer: RunningJobsServicer, server: _aio.Server) -> None: ...

@@ -89,6 +89,9 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Cluster/WatchLeader": lambda _: cluster_pb2.WatchLeaderRequest(),
     "Cluster/Teardown": lambda _: cluster_pb2.TeardownRequest(framework_id="none"),
     "Cluster/Backup": lambda _: cluster_pb2.BackupRequest(any_master=True),
+    "RunningJobs/AuthorizeInput": lambda _: agent_link_pb2.AuthorizeInputRequest(
+        agent_id="a1", key=bytes(32), job="lasting", index=1
+    ),
     "RunningJobs/FindRunning": lambda _: agent_link_pb2.FindRunningRequest(
         launches=[agent_link_pb2.FindRunningRequest.Launch(job="job", fence=1)]
     ),

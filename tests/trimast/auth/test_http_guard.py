@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from tests.harness.certificates import NOW, Known, authority
+from tests.harness.certificates import NOW, Known, authority, identity_of
 from tests.harness.other_user import run_as_nobody
 from trimast.auth.access_log import NAME, AccessLog
 from trimast.auth.client_context import context_trusting
@@ -27,9 +27,7 @@ from trimast.auth.http_guard import (
     restrict_to_local_users,
 )
 from trimast.auth.identification import Identifier
-from trimast.auth.identity_directory import write_identity
 from trimast.auth.local_users import LocalUsers
-from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.identity import MASTER_HOST, IdentityKind
@@ -46,19 +44,6 @@ ROUTES = Routes(
 )
 Get = Callable[..., Awaitable[tuple[int, str]]]
 Story = Callable[[Get, Known, HttpAccess], Awaitable[None]]
-
-
-def identity_of(
-    directory: Path, known: Known, kind: IdentityKind, name: str, level: Level | None = None
-) -> OwnIdentity:
-    issued = known.add(kind, name, None if level is None else Grant(level))
-    write_identity(
-        directory / name,
-        authorities_pem=authority("blue").certificate_pem,
-        certificate_pem=issued.certificate_pem,
-        key_pem=issued.key_pem,
-    )
-    return OwnIdentity(directory / name)
 
 
 def viewer(directory: Path, known: Known, name: str) -> ssl.SSLContext:

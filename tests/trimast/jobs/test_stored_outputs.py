@@ -143,7 +143,6 @@ def test_a_dependent_job_gets_the_deciding_attempts_or_does_not_start(
     assert "not all" in locate_input(jobs, jobs.records[name], NAME).error
     info = jobs.records[name].info
     assert validate_inputs(jobs, info, "bob") == "job belongs to another user"
-    assert "no result store" in str(validate_inputs(jobs, info.with_policy(input_from=(name,)), ""))
 
 
 def test_an_input_waits_for_a_store_that_is_not_mounted(
@@ -153,7 +152,7 @@ def test_an_input_waits_for_a_store_that_is_not_mounted(
     [wanted] = served.core.started[-1].inputs
     with closing(SandboxTree(tmp_path, None)) as tree:
         download = InputDownload(wanted, tree, StopFlag(), 100)
-        for directory in stored.parents[:2]:
+        for directory in (stored, *stored.parents[:2]):
             away = directory.rename(tmp_path / "away")
             with pytest.raises(Unavailable, match="mount it"):
                 download.run()

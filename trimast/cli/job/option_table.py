@@ -115,7 +115,7 @@ JOB_OPTIONS: Final = (
         "--input-from",
         "input_from",
         "Jobs whose results are downloaded to inputs/JOB/NUMBER/ in each sandbox. They must be "
-        "yours and have a result store, and they become dependencies. Can be repeated.",
+        "yours, and they become dependencies. Can be repeated.",
         kind="list",
         metavar="JOB",
     ),

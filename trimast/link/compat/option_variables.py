@@ -30,10 +30,13 @@ def downgrade_order(order: RunTask) -> RunTask:
     variables = _variables_from_options(options)
     if options_from_variables(variables) != options:
         raise ValueError("the job uses a field that release 1.0 lacks; upgrade the agent")
+    if any(wanted.sources for wanted in order.inputs):
+        raise ValueError("release 1.0 takes input only from a result store; upgrade the agent")
+    inputs = tuple(replace(wanted, is_pending=False) for wanted in order.inputs)
     command = order.task.command
     command = replace(command, environment=(*command.environment, *variables.items()))
     task = replace(order.task, command=command, container=_downgrade_pull(order.task.container))
-    return replace(order, task=task, options=DEFAULT_OPTIONS)
+    return replace(order, task=task, inputs=inputs, options=DEFAULT_OPTIONS)
 
 
 def _downgrade_pull(container: ContainerInfo | None) -> ContainerInfo | None:

@@ -47,13 +47,30 @@ class ResultPlan(Value):
         return self.prefix.partition("/")[0]
 
 
+class InputSource(Value):
+    """The instances of a dependency whose results one agent has, under one attempt number.
+
+    Attributes:
+        address: The `host:port` of the agent.
+        key: The key of its certificate; see `AgentRow.key`.
+    """
+
+    agent_id: str
+    attempt: int
+    numbers: tuple[int, ...]
+    address: str = ""
+    key: str | None = None
+
+
 class JobInput(Value):
     """The results of a dependency, which an agent downloads before it starts a task.
 
     Attributes:
         store, prefix: The directory of that job.
-        attempts: The deciding attempt of each of its instances.
+        attempts: The deciding attempt of each of its instances, if it has a store.
         error: Why its results are incomplete, so that the launch fails; or "".
+        is_pending: Whether the job runs again, so that the task returns to the queue instead.
+        index, sources: The log index of a job without a store, and where its results are.
     """
 
     job: str
@@ -61,6 +78,23 @@ class JobInput(Value):
     prefix: str = ""
     attempts: tuple[int, ...] = ()
     error: str = ""
+    is_pending: bool = False
+    index: int = 0
+    sources: tuple[InputSource, ...] = ()
+
+
+class InputRead(Value):
+    """The request of an agent for the results of a job that are on another agent.
+
+    Attributes:
+        agent_id, key: The reader, and the SHA-256 of the public key in its certificate.
+        job, index: The name and the log index of the job.
+    """
+
+    agent_id: str
+    key: bytes
+    job: str
+    index: int
 
 
 def is_in_store(location: str) -> bool:

@@ -375,7 +375,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         Dependencies,
         doc(
             "Jobs whose results are downloaded to `inputs/JOB/NUMBER/` in each sandbox. They must"
-            " be yours and have a result store, and they become dependencies.",
+            " be yours, and they become dependencies.",
             metavar="JOB",
         ),
     ] = []

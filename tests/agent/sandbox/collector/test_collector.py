@@ -247,7 +247,9 @@ def test_a_job_counts_as_running_without_a_leader_and_after_a_retry(rig: Rig) ->
     assert kept(*boxes) == "xx"
     rig.running, rig.ahead_ms = set(), 0
     rig.collect()
-    rig.running, rig.ahead_ms = {"job"}, 2 * 10**9
+    rig.running, rig.ahead_ms = None, 2 * 10**9
+    rig.collect()
+    rig.running = {"job"}
     rig.collect()
     assert kept(*boxes) == "xx"
 

@@ -1,0 +1,83 @@
+"""Lets another agent read the results that one of its tasks takes as input, and nothing else."""
+
+import time
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final
+
+from aiohttp import web
+
+from trimast.agent.sandbox.file_routes import BadQuery
+from trimast.agent.sandbox.output_routes import OutputRoutes, query_number
+from trimast.auth.access_log import record_read, record_refused
+from trimast.auth.http_guard import certificate_of
+from trimast.auth.principal import Unidentified, acting_for, working_for
+from trimast.model.identity import IdentityKind
+from trimast.model.jobs.results import InputRead
+from trimast.net.http_server import json_error
+from trimast.output.protocol import PEER_PREFIX
+
+if TYPE_CHECKING:  # See `guard.py`.
+    from trimast.auth.identification import Identifier
+
+PERMIT_S: Final = 10.0
+"""How long a permission of the leader is reused, since all tasks of a job array read the same."""
+
+AuthorizeInput = Callable[[InputRead], Awaitable[str | None]]
+"""See `MasterLink.authorize_input`."""
+
+
+class PeerRoute:
+    """The route for other agents. They have no permissions, so it checks its callers itself."""
+
+    def __init__(
+        self, identifier: "Identifier", authorize: AuthorizeInput, outputs: OutputRoutes
+    ) -> None:
+        self._identifier = identifier
+        self._authorize = authorize
+        self._outputs = outputs
+        self._permits: dict[InputRead, str] = {}
+        self._permits_expire_s = 0.0
+
+    def mount(self, app: web.Application) -> None:
+        app.router.add_get(PEER_PREFIX + "/jobs/{name}/files", self._read)
+
+    async def _read(self, request: web.Request) -> web.StreamResponse:
+        certificate = certificate_of(request)
+        if certificate is None:
+            return json_error(401, "this route needs the certificate of an agent")
+        parsed = self._identifier.parse(certificate)
+        try:
+            principal = self._identifier.authenticate(parsed)
+            index = query_number(request, "since") or 0
+        except Unidentified as reason:
+            return json_error(401, str(reason))
+        except BadQuery as error:
+            return json_error(400, str(error))
+        read = InputRead(principal.name, parsed.key, request.match_info["name"], index)
+        owner = None
+        if principal.kind is IdentityKind.AGENT:
+            try:
+                owner = await self._find_permit(read)
+            except ConnectionError as error:
+                return json_error(503, str(error))
+        what = f"the results of job {read.job}"
+        with acting_for(principal):
+            if owner is None:
+                refusal = f"{principal.by} has no task that takes this job as input"
+                record_refused(f"read {what}", refusal)
+                return json_error(403, refusal)
+            record_read(what, owner)
+        with working_for(owner):
+            return await self._outputs.send_results(request, index, owner)
+
+    async def _find_permit(self, read: InputRead) -> str | None:
+        """Return the owner of the job if the read is allowed. Raises ConnectionError."""
+        if time.monotonic() >= self._permits_expire_s:
+            self._permits.clear()
+            self._permits_expire_s = time.monotonic() + PERMIT_S
+        if read in self._permits:
+            return self._permits[read]
+        owner = await self._authorize(read)
+        if owner is not None:
+            self._permits[read] = owner
+        return owner
