@@ -50,7 +50,7 @@ REVIEWED: Final = {
     """,
     "It runs as the user of the task.": "launcher/relay",
     "It opens a stream, not a path.": """
-        mesos/executor_api:_stream server/effects:perform
+        mesos/executor_api:_stream results/inputs:open server/effects:perform
         sandbox/fetcher/archives:_unpack_tar sandbox/fetcher/archives:_unpack_zip
     """,
 }
