@@ -109,6 +109,14 @@ _export_job_variables() {
     [[ -z $SLURM_GPUS ]] || export SLURM_JOB_GPUS=$TRIMAST_GPUS
     # The mpiexec of MPICH and of Intel MPI would otherwise ask Slurm to start its processes.
     export HYDRA_LAUNCHER=fork I_MPI_HYDRA_BOOTSTRAP=fork
+    # Open MPI would bind the ranks of all jobs on a machine to its first cores.
+    export OMPI_MCA_hwloc_base_binding_policy=${OMPI_MCA_hwloc_base_binding_policy:-none}
+    export PRTE_MCA_hwloc_default_binding_policy=${PRTE_MCA_hwloc_default_binding_policy:-none}
+    # An exported TMPDIR may exist only on the submitter's machine. Slurm replaces it, too.
+    if [[ $TMPDIR && ! -w $TMPDIR ]] && ! mkdir -m 700 -- "$TMPDIR"; then
+        echo "trimast: TMPDIR is /tmp instead" >&2
+        TMPDIR=/tmp
+    fi
 }
 
 _install_commands() {
@@ -130,16 +138,25 @@ _install_commands() {
     {
         [[ ! -r $BASH_ENV ]] || printf 'source %q\n' "$BASH_ENV"
         echo '[[ $PATH == *"$TRIMAST_SLURM_STATE/bin"* ]] || PATH=$TRIMAST_SLURM_STATE/bin:$PATH'
-        echo 'command_not_found_handle() { PATH=$TRIMAST_SLURM_STATE/bin:$PATH; exec "$@"; }'
+        echo 'command_not_found_handle() {'
+        echo '    [[ ! -x $TRIMAST_SLURM_STATE/bin/$1 ]] || exec "$TRIMAST_SLURM_STATE/bin/$@"'
+        echo '    echo "$0: line ${BASH_LINENO:-1}: $1: command not found" >&2'
+        echo '    return 127'
+        echo '}'
     } >"$_state/bash_env"
     export BASH_ENV=$_state/bash_env
+}
+
+# Prints the file $1 without its first $2 bytes, as it grows, until the process $3 has exited.
+_follow() {
+    trap '' "${_stop_signals[@]}"
+    exec tail -c "+$(($2 + 1))" -f -s 0.2 --pid="$3" -- "$1" 2>/dev/null
 }
 
 # Copies what the script appends to the file $1, which had $2 bytes, to stdout. That is for `trimast logs`.
 _mirror() {
     [[ -f $1 && ! $1 -ef /dev/stdout && ! $1 -ef /dev/stderr ]] || return
-    trap '' "${_stop_signals[@]}"
-    exec tail -c "+$(($2 + 1))" -f -s 0.2 --pid="$_script" -- "$1" 2>/dev/null
+    _follow "$1" "$2" "$_script"
 }
 
 # Sends the signal $2 to the processes $3 after $1 seconds, unless the script exits first.
@@ -194,11 +211,19 @@ _run_job() {
 
 # srun
 
+# Applies a list such as `ALL,RATE=2`.
+_export_step_variables() {
+    local _entries
+    IFS=, read -ra _entries <<<"$1"
+    [[ ${_entries^^} == ALL && $1 != *[\"\'$'\n']* ]] || _refuse "--export=$1 is not supported; use env"
+    ((${#_entries[@]} == 1)) || export -- "${_entries[@]:1}" || _refuse "--export=$1 is not valid"
+}
+
 _parse_step_options() {
     local _short=+A:c:D:e:G:i:J:K::lm:N:n:Oo:p:Qq:suvw: _long=$_harmless_options _words _option _value
     _long+=,chdir:,cpus-per-task:,error:,export:,gpus:,gpus-per-node:,gpus-per-task:,gres:,input:,job-name:
     _long+=,kill-on-bad-exit::,label,mpi:,nodelist:,nodes:,ntasks:,ntasks-per-node:,open-mode:,output:,overlap,time:
-    _long+=,cpu-bind:,cpu_bind:,exact,exclusive,mem:,mem-per-cpu:,mem-per-gpu:,unbuffered,wait:
+    _long+=,cpu-bind:,cpu_bind:,exact,exclusive,mem:,mem-per-cpu:,mem-per-gpu:,unbuffered,wait:,jobid:
     _words=$(getopt -n option -o $_short -l "$_long" -- "$@" 2>&1) ||
         _refuse "${_words%%$'\n'*}; see docs/migrating-from-slurm.md for the supported options"
     eval "set -- $_words"
@@ -229,7 +254,8 @@ _parse_step_options() {
         -K | --kill-on-bad-exit) _kills_on_failure=${_value:-1} ;;
         -O | --overcommit | -s | --oversubscribe | --overlap) _overlaps=1 ;;
         --mpi) _mpi=$_value ;;
-        --export) [[ ${_value^^} == ALL ]] || _refuse "--export=$_value is not supported; use env" ;;
+        --jobid) [[ $_value == "$SLURM_JOB_ID" ]] || _refuse "$_value is not the id of this job" ;;
+        --export) _export_step_variables "$_value" ;;
         --time | --wait) _refuse "$_option is not supported; use timeout, or --kill-on-bad-exit" ;;
         esac
     done
@@ -303,6 +329,7 @@ _run_task() {
         _select_gpus "${_slots[@]}"
     fi
     _redirect_streams
+    if [[ $_collector ]]; then exec < <(_follow "$_state/stdin.$$" 0 "$_collector"); fi
     if ((_has_labels)); then
         {
             trap : "${_stop_signals[@]}"
@@ -324,11 +351,13 @@ _forward_signal() {
 }
 
 _run_step() {
-    local _command _tasks _cpus_per_task=$SRUN_CPUS_PER_TASK _gpus _gpus_per_task _mpi _has_labels _kills_on_failure
+    local _command _tasks _cpus_per_task=$SRUN_CPUS_PER_TASK _gpus _gpus_per_task _mpi=$SLURM_MPI_TYPE _collector
+    local _has_labels=${SLURM_LABELIO:+1} _kills_on_failure=$SLURM_KILL_BAD_EXIT
     local _input _output _error _open_mode=$TRIMAST_SLURM_OPEN_MODE _slots _id=0 _rank _last_rank _signal
     local _children=() _child _code _worst_code=0
     # A step within a step would wait for its parent forever.
     local _overlaps=${SLURM_STEP_ID:+1}
+    [[ -z $SLURM_OVERLAP$SLURM_OVERCOMMIT ]] || _overlaps=1
     _parse_step_options "$@"
     _size_step
     trap 'rm -f "$_state/step.$$" "$_state/stdin.$$"' EXIT
@@ -359,15 +388,16 @@ _run_step() {
     [[ $_input != none ]] || _input=/dev/null
     [[ $_output != none ]] || _output=/dev/null
     [[ $_error != none ]] || _error=/dev/null
-    if ((_tasks > 1)) && [[ -z $_input && ! -c /dev/stdin ]]; then
-        # Each task gets all of the input.
-        _input=$_state/stdin.$$
-        cat >"$_input" || _refuse "cannot store the input of the step"
-    fi
     # As in Slurm, a program in the current directory needs no ./
     if [[ -z $(type -P -- "$_command") && -x $_command ]]; then _command[0]=./$_command; fi
 
     for _rank in $(seq 0 $_last_rank); do SLURM_PROCID=$_rank _create_output_files; done
+    if ((_tasks > 1)) && [[ -z $_input && ! -c /dev/stdin ]]; then
+        # Each task gets all of the input, which may never end. With pipes, a task that reads none would block the rest.
+        : >"$_state/stdin.$$"
+        (trap '' "${_stop_signals[@]}" && exec cat >>"$_state/stdin.$$") <&0 &
+        _collector=$!
+    fi
     for _signal in "${_stop_signals[@]}"; do trap "_forward_signal $_signal" "$_signal"; done
     for _rank in $(seq 0 $_last_rank); do
         (_run_task "$_rank") <&0 &
@@ -378,12 +408,25 @@ _run_step() {
         _code=$?
         ((_code <= _worst_code)) || _worst_code=$_code
     done
+    if [[ $_collector ]]; then
+        { kill -KILL "$_collector"; wait "$_collector"; } 2>/dev/null
+        (($? != 1)) || _refuse "cannot store the input of the step"
+    fi
     exit $_worst_code
 }
 
+# A job that a script has submitted may have inherited its PATH.
+if [[ ${0##*/} != slurm-job && -z $_state ]]; then
+    echo "trimast: ${0##*/}: is only available with the environment of a Slurm script" >&2
+    exit 1
+fi
+
 case "${0##*/} $*" in
 slurm-job*) _run_job "$@" ;;
+# Programs probe for Slurm in this way, and work without it. The mpirun of Open MPI 5 is one of them.
+"${0##*/} --version" | "${0##*/} -V" | "${0##*/} --help") exit 1 ;;
 srun*) _run_step "$@" ;;
+"scontrol show hostname"*\[*) _refuse "$*: ranges are not supported; the job has one node" ;;
 "scontrol show hostname"*) tr , '\n' <<<"${3:-$SLURM_NODELIST}" ;;
 "scontrol show"*)
     echo "trimast: scontrol $*: is not available; use trimast job show $TRIMAST_JOB" >&2

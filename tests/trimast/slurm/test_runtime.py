@@ -49,6 +49,9 @@ def test_each_task_of_srun_gets_its_rank_its_gpu_and_all_input() -> None:
         ("srun --gres=gpu:1 true", "needs 1 GPUs"),
         ("srun --multi-prog x", "--multi-prog"),
         ("srun --mpi=pmix true", "use mpiexec"),
+        ("SLURM_MPI_TYPE=pmix srun true", "use mpiexec"),
+        ("srun --export=NONE true", "use env"),
+        ("scontrol show hostnames 'n[1-2]'", "one node"),
         ("sbatch next.slurm", "trimast submit"),
         ("bash -lc 'scontrol requeue 1'", "--retries"),
     ],
@@ -57,6 +60,29 @@ def test_a_refused_command_fails_a_script_that_ignores_errors(command: str, reas
     result = run(f"{command} 2>/dev/null\necho continued", "-n2")
     assert (result.returncode, result.stdout) == (1, "")
     assert reason in result.stderr.splitlines()[-1]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("body", "output"),
+    [
+        ("srun --version || echo no Slurm", "no Slurm"),
+        ("mkfifo open; echo a >open & srun head -n1 <>open", "a\na"),
+        ("seq 100000 | srun wc -l", "100000\n100000"),
+        ("srun -n1 --jobid $SLURM_JOB_ID --export=ALL,RATE=2 printenv RATE", "2"),
+        ("export SLURM_OVERLAP=1 SLURM_LABELIO=1; srun -n1 -c3 echo a", "0: a"),
+        ("absent 2>&1 | cut -d: -f2-", " line 2: absent: command not found"),
+        ("(PATH=/absent; ml purge) && echo found", "found"),
+    ],
+)
+def test_the_idioms_of_scripts_work(body: str, output: str) -> None:
+    result = run(body, "-n2")
+    assert (result.returncode, result.stdout) == (0, f"{output}\n")
+
+
+@pytest.mark.long
+def test_a_temporary_directory_of_another_machine_is_replaced() -> None:
+    assert run("echo $TMPDIR", "--env=TMPDIR=/absent/tmp").stdout == "/tmp\n"
 
 
 @pytest.mark.long
