@@ -101,6 +101,8 @@ class BatchJob:
         self.waits = self._request.find("wait") is not None
         self._check_script()
         job_name = explicit.get("name") or self._request.parse("job-name", str)
+        if not job_name and self._request.find("wrap"):
+            job_name = "wrap"
         self._job_name: str = job_name or os.path.basename(script.path)
         self.fields.setdefault("name", new_name([self._job_name.lstrip("-") or "job"]))
         indexes = self._request.parse("array", parse_array)
@@ -131,7 +133,7 @@ class BatchJob:
             literal["TRIMAST_SLURM_SCRIPT_POSITION"] = str(script_position)
         variables = {name: escape_placeholders(job, value) for name, value in literal.items()}
         variables |= self._describe_resources()
-        variables |= self._describe_array()
+        variables |= describe_array(self.fields)
         variables |= self._describe_streams()
         variables |= self._request.parse("signal", self._schedule_signal) or {}
         job["env"] = variables | job.get("env", {})
@@ -242,21 +244,6 @@ class BatchJob:
                 amounts["SLURM_MEM_PER_GPU"] = memory_mib // gpus
         return {name: str(amount) for name, amount in amounts.items() if amount}
 
-    def _describe_array(self) -> dict[str, str]:
-        if not is_job_array(self.fields):
-            return {}
-        variables = {"SLURM_ARRAY_TASK_ID": "{}"}
-        if "items" in self.fields:
-            return variables | {"SLURM_ARRAY_TASK_COUNT": str(len(self.fields["items"]))}
-        indexes: list[int] | range = range(self.fields.get("count") or 1)
-        if "array" in self.fields:
-            indexes, _ = parse_array(self.fields["array"])
-        step = indexes[1] - indexes[0] if len(indexes) > 1 else 1
-        if indexes[0] + step * (len(indexes) - 1) != indexes[-1]:
-            step = 1
-        numbers = {"COUNT": len(indexes), "MIN": indexes[0], "MAX": indexes[-1], "STEP": step}
-        return variables | {f"SLURM_ARRAY_TASK_{key}": str(value) for key, value in numbers.items()}
-
     def _describe_streams(self) -> dict[str, str]:
         mode = self._request.parse("open-mode", _parse_open_mode)
         settings = {"OPEN_MODE": mode, "INPUT": self._request.parse("input", str)}
@@ -288,6 +275,23 @@ class BatchJob:
         delay_s = max(1, limit_s - int(found[3] or _SIGNAL_LEAD_S))
         target = "script" if "B" in (found[1] or "") else "task"
         return {"TRIMAST_SLURM_SIGNAL": f"{delay_s} {names.get(found[2], found[2])} {target}"}
+
+
+def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:
+    """Return Slurm's variables for a job array. Raises ValueError if `array` is invalid."""
+    if not is_job_array(fields):
+        return {}
+    variables = {"SLURM_ARRAY_TASK_ID": "{}"}
+    if "items" in fields:
+        return variables | {"SLURM_ARRAY_TASK_COUNT": str(len(fields["items"]))}
+    indexes: list[int] | range = range(fields.get("count") or 1)
+    if "array" in fields:
+        indexes, _ = parse_array(fields["array"])
+    step = indexes[1] - indexes[0] if len(indexes) > 1 else 1
+    if indexes[0] + step * (len(indexes) - 1) != indexes[-1]:
+        step = 1
+    numbers = {"COUNT": len(indexes), "MIN": indexes[0], "MAX": indexes[-1], "STEP": step}
+    return variables | {f"SLURM_ARRAY_TASK_{key}": str(value) for key, value in numbers.items()}
 
 
 def _split_exports(text: str) -> list[str]:

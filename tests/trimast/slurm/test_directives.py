@@ -123,5 +123,17 @@ def test_only_a_job_that_requests_tasks_has_their_number(monkeypatch: pytest.Mon
     assert prepare("-n2").fields["env"]["SLURM_NTASKS"] == "2"
 
 
+def test_a_script_in_the_directory_of_the_job_is_obeyed() -> None:
+    Path("work").mkdir()
+    Path("work/job.sh").write_text("#!/bin/sh\n#SBATCH -c3\n")
+    assert prepare_submission("--cwd=work", "./job.sh").fields["cpus"] == 3
+
+
+def test_any_command_gets_the_index_of_its_array() -> None:
+    variables = prepare_submission("--array=1-3", "Rscript", "fit.R").fields["env"]
+    assert variables["SLURM_ARRAY_TASK_ID"] == "{}"
+    assert all(name.startswith("SLURM_ARRAY_TASK_") for name in variables)
+
+
 def test_the_guide_is_current() -> None:
     assert guide.render_page() == guide.PAGE.read_text(encoding="utf-8")

@@ -11,7 +11,7 @@ from trimast.jobs.environment import (
     resolve_cwd,
     stays_in_sandbox,
 )
-from trimast.slurm.batch import SUFFIXES, BatchJob, Script
+from trimast.slurm.batch import SUFFIXES, BatchJob, Script, describe_array
 from trimast.slurm.request import Layout, Request
 from trimast.slurm.terms import Term, has_directives
 
@@ -51,12 +51,19 @@ def prepare_job(
     """
     command = fields["command"] or [""]
     position = _find_script(command)
-    script = Script(command[position], _read_script(command[position]))
+    path = command[position]
+    # Like sbatch, look here first. Otherwise the task would find the script in its own directory.
+    text = _read_script(path) or _read_script(os.path.join(fields.get("cwd", ""), path))
+    script = Script(path, text)
     is_wrapped = any(term.option.name == "wrap" for term in terms)
     reads_index = _ARRAY_INDEX in script.text and is_job_array(fields)
     if not (script.is_for_sbatch or script.uses_slurm or is_wrapped or reads_index):
         request = Request(terms, fields, Layout.SINGLE)
         job = request.fields
+        if "array" in job:
+            # Only a program that the command starts may read the index. These variables alone
+            # make no library believe that it runs under Slurm.
+            job["env"] = describe_array(job) | job.get("env", {})
         if fields["command"]:
             job = with_script(job, is_local=is_local)
         return PreparedJob(job, request.warnings, job.get("output", ""))
