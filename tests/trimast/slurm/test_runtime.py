@@ -109,9 +109,11 @@ def test_the_signal_before_the_time_limit_reaches_its_target(signal: str, prefix
 @pytest.mark.long
 @pytest.mark.parametrize("srun", ["srun", "srun -l"])
 def test_a_stop_signals_each_task_once_and_keeps_its_last_output(srun: str) -> None:
-    task = "trap 'echo saving' TERM; kill -TERM 0; sleep 1; echo saved"
+    # The processes that add the labels are ready when both streams have passed a line.
+    start = "echo up; echo up >&2; until grep -c up *.out | grep -q 2; do sleep 0.1; done"
+    task = f"{start}; trap 'echo saving' TERM; kill -TERM 0; sleep 1; echo saved"
     result = run(f'trap : TERM; {srun} sh -c "{task}"')
-    assert (result.returncode, result.stdout.replace("0: ", "")) == (0, "saving\nsaved\n")
+    assert (result.returncode, result.stdout.replace("0: ", "")) == (0, "up\nup\nsaving\nsaved\n")
 
 
 @pytest.mark.long
