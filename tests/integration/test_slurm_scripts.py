@@ -52,6 +52,8 @@ def read_files(directory: Path) -> dict[str, str]:
 def run_under_slurm(slurm: Slurm, directory: Path) -> None:
     command = ["sbatch", "--wait", "job.slurm"]
     subprocess.run(command, env=slurm.environment, cwd=directory, check=True, timeout=200)
+    for path in directory.glob("*.out"):  # Slurm complains if a process exits while it signals.
+        path.write_text(re.sub(r"(?m)^slurmstepd.*No such process\n", "", path.read_text()))
 
 
 def submit(
