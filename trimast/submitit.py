@@ -24,6 +24,7 @@ import psutil
 
 from trimast import jobs
 from trimast.jobs.environment import escape_placeholders
+from trimast.model.jobs.info import SLURM_IDS
 from trimast.model.units import duration_ms
 from trimast.slurm.engines import translate_submitit, with_setup
 from trimast.slurm.request import Request, format_warning
@@ -198,6 +199,8 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
             "SUBMITIT_IS_ARRAY": "1" if is_array else "",
             "SUBMITIT_STDERR_TO_STDOUT": "1" if given.get("stderr_to_stdout") else "",
         }
+        if tasks > 1:
+            fields["env"][SLURM_IDS] = ""
         can_resume = any(hasattr(call.function, "checkpoint") for call in calls)
         if can_resume and not fields.get("at_most_once"):
             fields["retries"] = self.max_num_timeout
@@ -354,7 +357,9 @@ def _describe_gang(task: TrimastJobEnvironment) -> dict[str, str]:
     PyTorch, such as RANK, are left out: `TorchDistributedEnvironment` refuses to replace them.
     """
     hosts = ",".join(task.hostnames)
-    job_number = zlib.crc32(task.raw_job_id.encode())  # Both libraries compute a port from it.
+    # Both libraries compute a port from the id. Masters of release 1.0 assign none.
+    assigned_id, _, _ = os.environ.get(SLURM_IDS, "").partition(" ")
+    job_number = assigned_id or zlib.crc32(task.raw_job_id.encode()) % 2**31
     variables = {
         **dict.fromkeys(("SLURM_JOB_ID", "SLURM_JOBID"), job_number),
         **dict.fromkeys(("SLURM_NODELIST", "SLURM_JOB_NODELIST", "SLURM_STEP_NODELIST"), hosts),

@@ -21,6 +21,7 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     """
     command = entry.command
     version = state.command_version
+    slurm_ids = state.slurm_ids
     # Raft may still commit the proposal of a deposed leader, which was decided on an old state.
     if entry.epoch != state.epoch and not isinstance(command, BeginEpoch):
         return stale_epoch(state, entry.epoch)
@@ -42,4 +43,5 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
         state.changes.rollback()
         # The undo log covers only dicts.
         state.command_version = version
+        state.slurm_ids = slurm_ids
         raise

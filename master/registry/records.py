@@ -420,6 +420,18 @@ class BackupRecord(Value):
     error: str = ""
 
 
+class IdCounter(Value):
+    """The source of ids for Slurm scripts; see `jobs/slurm_ids.py`.
+
+    Attributes:
+        next: The first number that no job has taken.
+        at_ms: The wall clock time of the last change.
+    """
+
+    next: int = 0
+    at_ms: int = 0
+
+
 class RestoreRecord(Value):
     """The last restore of the cluster. The defaults describe a cluster that was never restored.
 

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from trimast.master.registry.backups import HELD_BY_RESTORE
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.records import BackupRecord, TaskRecord
+from trimast.master.registry.jobs.slurm_ids import skip_unknown_ids
+from trimast.master.registry.records import BackupRecord, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.model.task_lifecycle import TaskState
 
@@ -26,11 +27,15 @@ ATTEMPT_MS: Final = 1_000
 def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnapshot:
     """Return the snapshot advanced to an epoch and to attempt numbers that nobody has seen."""
     first_attempt = max(kept.restore.first_attempt + 1, now_ms // ATTEMPT_MS)
+    slurm_ids = kept.slurm_ids
+    if slurm_ids != IdCounter():  # An unused counter begins at the clock anyway.
+        slurm_ids = skip_unknown_ids(slurm_ids, now_ms)
     return dataclasses.replace(
         kept,
         epoch=max(kept.epoch + 1, now_ms // EPOCH_MS),
         leader_id=None,
         survivors=[],
+        slurm_ids=slurm_ids,
         # A task may have written to a volume since, so none may be created again.
         job_volumes=[replace(volume, has_data=True) for volume in kept.job_volumes],
         tasks=[_restore_task(task) for task in kept.tasks],

@@ -11,6 +11,7 @@ from trimast.master.registry.records import (
     AgentRecord,
     BackupRecord,
     FrameworkRecord,
+    IdCounter,
     JobVolume,
     MachineRecord,
     OperationRecord,
@@ -51,6 +52,7 @@ class RegistrySnapshot:
     machines: list[MachineRecord] = field(default_factory=list)
     backups: BackupRecord = field(default_factory=BackupRecord)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
+    slurm_ids: IdCounter = field(default_factory=IdCounter)
     attempts: list[JobAttempts] = field(default_factory=list)
     manifests: list[PendingManifest] = field(default_factory=list)
     unused_attempts: list[tuple[JobName, int]] = field(default_factory=list)
@@ -87,6 +89,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         machines=list(state.machines.values()),
         backups=state.backups,
         restore=state.restore,
+        slurm_ids=state.slurm_ids,
         attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
         manifests=list(state.jobs.manifests.pending.values()),
         unused_attempts=list(state.jobs.unused_attempts.items()),

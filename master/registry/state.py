@@ -25,6 +25,7 @@ from trimast.master.registry.records import (
     AgentState,
     BackupRecord,
     FrameworkRecord,
+    IdCounter,
     JobVolume,
     MachineId,
     MachineRecord,
@@ -117,6 +118,7 @@ class RegistryState:
     access: AccessState = field(default_factory=AccessState)
     backups: BackupRecord = field(default_factory=BackupRecord)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
+    slurm_ids: IdCounter = field(default_factory=IdCounter)
     next_of: dict[TaskId, TaskId] = field(default_factory=dict)
     command_version: int = 1
     rules_version: int = 1

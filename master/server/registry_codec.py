@@ -26,6 +26,7 @@ from trimast.master.registry.records import (
     AgentRecord,
     BackupRecord,
     FrameworkRecord,
+    IdCounter,
     JobVolume,
     MachineRecord,
     OperationRecord,
@@ -176,6 +177,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "instances": list[tuple[JobName, int, Instance]],
     "past_jobs": list[_StoredJob],
     "unused_attempts": list[tuple[JobName, int]],
+    "slurm_ids": list[IdCounter],
     "survivors": list[tuple[AgentId, tuple[Survivor, ...]]],
     "attempts": list[JobAttempts],
     "attempt_pages": list[tuple[JobName, int, bytes]],
@@ -253,6 +255,8 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         ),
         "past_jobs": map(_StoredJob.from_record, snapshot.past_jobs),
         "unused_attempts": snapshot.unused_attempts,
+        # Release 1.0 does not know this section, so an unused counter is left out.
+        "slurm_ids": {snapshot.slurm_ids} - {IdCounter()},
         "survivors": snapshot.survivors,
         "attempts": (replace(attempts, pages={}) for attempts in snapshot.attempts),
         "attempt_pages": (
@@ -329,7 +333,7 @@ class SnapshotDecoder:
                 access.authorities = record.authorities
                 access.revoked_masters = record.revoked_masters
                 access.retired_masters = record.retired_masters
-            case "backups" | "restore":
+            case "backups" | "restore" | "slurm_ids":
                 setattr(state, section, record)
             case "instances":
                 state.jobs.set_instance(*record)

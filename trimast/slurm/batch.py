@@ -17,6 +17,7 @@ from trimast.jobs.environment import (
     stays_in_sandbox,
 )
 from trimast.model.jobs.arrays import parse_array
+from trimast.model.jobs.info import SLURM_IDS
 from trimast.model.jobs.threads import OPENMP_VARIABLE
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib
@@ -136,7 +137,7 @@ class BatchJob:
         variables |= describe_array(self.fields)
         variables |= self._describe_streams()
         variables |= self._request.parse("signal", self._schedule_signal) or {}
-        job["env"] = variables | job.get("env", {})
+        job["env"] = variables | job.get("env", {}) | {SLURM_IDS: ""}
         job["command"] = [*_ENTRY, *job["command"]]
         job.pop("output", None)
         job.pop("error", None)

@@ -79,6 +79,8 @@ _create_output_files() {
         _path=$(_expand_path "$_pattern")
         mkdir -p -- "$(dirname -- "$_path")"
         true >>"$_path" || _refuse "cannot write the output file $_path"
+        # A file with the default name may be from another cluster, whose job had the same id.
+        [[ -z $_open_mode && $_pattern =~ ^slurm-(%j|%A_%a)\.out$ ]] && continue
         [[ $_open_mode == append ]] || true >"$_path"
     done
 }
@@ -93,12 +95,15 @@ _redirect_streams() {
 # The job
 
 _export_job_variables() {
-    # Programs derive ports and seeds from the id, so it is a number below 2^31. Every attempt has the same one.
-    local _checksum _id _node=${HOSTNAME%%.*}
-    _checksum=$(cksum <<<"$TRIMAST_JOB")
-    _id=$((100000000 + ${_checksum%% *} % 2000000000))
-    [[ -z $SLURM_ARRAY_TASK_ID ]] || export SLURM_ARRAY_JOB_ID=$_id
-    _id=$((_id + TRIMAST_TASK_NUMBER))
+    local _checksum _first_id _id _node=${HOSTNAME%%.*}
+    read -r _first_id _id <<<"$TRIMAST_SLURM_IDS"
+    if [[ -z $_id ]]; then
+        # Masters of release 1.0 assign no ids. A hash is also below 2^31, and the same in every attempt.
+        _checksum=$(cksum <<<"$TRIMAST_JOB")
+        _first_id=$((100000000 + ${_checksum%% *} % 2000000000))
+        _id=$((_first_id + TRIMAST_TASK_NUMBER))
+    fi
+    [[ -z $SLURM_ARRAY_TASK_ID ]] || export SLURM_ARRAY_JOB_ID=$_first_id
     export SLURM_JOB_ID=$_id SLURM_JOBID=$_id SLURMD_NODENAME=$_node SLURM_CLUSTER_NAME=trimast
     # Tasks connect to the first node of the list.
     getent ahosts "$_node" &>/dev/null || _node=localhost
@@ -180,7 +185,7 @@ _run_job() {
         chmod +x "$_state/slurm_script"
         _command[TRIMAST_SLURM_SCRIPT_POSITION]=$_state/slurm_script
     fi
-    unset TRIMAST_SLURM_RUNTIME TRIMAST_SLURM_SCRIPT
+    unset TRIMAST_SLURM_IDS TRIMAST_SLURM_RUNTIME TRIMAST_SLURM_SCRIPT
 
     _create_output_files
     _stdout=$(_expand_path "$_output")

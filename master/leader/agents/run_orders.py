@@ -8,6 +8,7 @@ from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.images import pin_image, pin_local_image
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.slurm_ids import with_slurm_ids
 from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.master.registry.retention import truncate_framework_info
@@ -95,6 +96,7 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
     peers = _peers(state, job, task)
     pinned = pin_image(state.registry, job, task)
     task_info = run_info(version, number, instance_id.attempt, pinned, peers)
+    task_info = with_slurm_ids(task_info, job, number)
     options = options_of(version, number, task_info, peers)
     options = pin_local_image(state.registry, job, task, options)
     return RunTask(

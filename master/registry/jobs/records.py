@@ -197,6 +197,13 @@ class ImagePin(Value):
     is_from_rollback: bool = False
 
 
+class IdBlock(Value):
+    """Consecutive numbers that a job has taken from the `IdCounter`."""
+
+    first: int
+    size: int
+
+
 class JobRecord(Value):
     """A job and its progress.
 
@@ -240,6 +247,7 @@ class JobRecord(Value):
             current update began.
         history: The recent versions of a service, oldest first.
         image_pins: The images of the recent versions that name a tag.
+        slurm_ids: The numbers for its instances, in their order; see `slurm_ids.py`.
     """
 
     info: JobInfo
@@ -276,6 +284,7 @@ class JobRecord(Value):
     superseded: tuple[StableVersion, ...] = ()
     history: tuple[VersionRecord, ...] = ()
     image_pins: tuple[ImagePin, ...] = ()
+    slurm_ids: tuple[IdBlock, ...] = ()
 
     @property
     def earlier_versions(self) -> tuple[StableVersion, ...]:

@@ -12,6 +12,7 @@ from trimast.master.registry.jobs.command import JobCommand, format_numbers, wei
 from trimast.master.registry.jobs.dependencies import is_blocked
 from trimast.master.registry.jobs.lifecycle import is_whole_gang
 from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.slurm_ids import assign_slurm_ids
 from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.jobs.volumes import can_claim, claim_volumes
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
@@ -219,6 +220,7 @@ def open_instances(
         numbers: Instance numbers in ascending order, because new instances open sequentially.
     """
     name = job.info.name
+    job = assign_slurm_ids(state, job)
     waiting: dict[int, Instance] = {}
     for number in numbers:
         instance = state.jobs.instance(name, number)

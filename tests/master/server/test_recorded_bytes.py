@@ -33,6 +33,7 @@ from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.manifests import describe_job
 from trimast.master.registry.jobs.records import (
+    IdBlock,
     ImagePin,
     JobRecord,
     JobState,
@@ -52,6 +53,7 @@ from trimast.master.registry.pools import RequestMachines, SetPool
 from trimast.master.registry.records import (
     AgentCopy,
     Drain,
+    IdCounter,
     JobVolume,
     MachineId,
     MachineRecord,
@@ -316,6 +318,8 @@ def a_full_registry() -> RegistryState:
     failure = Attempt(70, 1, AGENT, EndReason.EXITED, 2, exit_code=3, message="why")
     failed = JobRecord(replace(jobs[0], name=JobName("past")), 4, 5, failed=1 << 70)
     failed = replace(failed, history=(VersionRecord(1, jobs[0], 5, failures=(failure,)),))
+    failed = replace(failed, slurm_ids=(IdBlock(3, 71),))
+    state.slurm_ids = IdCounter(74, 5)
     state.jobs.unused_attempts[JobName("past")] = 2
     state.jobs.set_survivors(AGENT, (Survivor(JobName("web"), 0, 1, AGENT, (31_000,)),))
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.clients.submission import prepare_submission, run_instance
+from trimast.model.jobs.info import SLURM_IDS
 
 pytestmark = pytest.mark.heavy
 
@@ -29,6 +30,16 @@ def test_an_instance_runs_the_submitted_text_with_its_own_index_and_id(tmp_path:
     assert int(variables["SLURM_JOB_ID"]) == int(variables["SLURM_ARRAY_JOB_ID"]) + 1
     assert Path(f"logs/job.slurm-{variables['SLURM_JOB_ID']}-002%").read_text() == output
     assert [path.name for path in tmp_path.iterdir()] == ["logs"]
+
+
+def test_a_script_gets_the_assigned_ids_and_keeps_an_earlier_output_file(tmp_path: Path) -> None:
+    Path("job.slurm").write_text("echo $SLURM_ARRAY_JOB_ID $SLURM_JOB_ID")
+    Path("slurm-7_1.out").write_text("earlier\n")
+    job = prepare_submission("-a", "0-1", "job.slurm")
+    assert job.fields["env"][SLURM_IDS] == ""
+    job.fields["env"][SLURM_IDS] = "7 20"
+    assert run_instance(job, tmp_path, 1).stdout == "7 20\n"
+    assert Path("slurm-7_1.out").read_text() == "earlier\n7 20\n"
 
 
 def test_each_task_of_srun_gets_its_rank_its_gpu_and_all_input() -> None:
