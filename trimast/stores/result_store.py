@@ -17,6 +17,7 @@ from datetime import timedelta
 from functools import lru_cache
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, Protocol
+from urllib.parse import unquote
 
 from trimast.stores.bucket_errors import (
     is_library_error,
@@ -270,14 +271,14 @@ class Bucket:
         """Return the objects directly below the path of the store. Raises StoreError."""
         with self._translate_errors(""):
             listing = self._store.list_with_delimiter(self._name("").rstrip("/") or None)
-        return [entry["path"].rpartition("/")[2] for entry in listing["objects"]]
+        return [_decode_name(entry["path"]) for entry in listing["objects"]]
 
     def list_names(self, key: str) -> list[str]:
         """Return the objects and directories directly below a key. Raises StoreError."""
         with self._translate_errors(""):
             listing = self._store.list_with_delimiter(self._name(key).rstrip("/") or None)
         paths = [*listing["common_prefixes"], *(entry["path"] for entry in listing["objects"])]
-        return [path.rpartition("/")[2] for path in paths]
+        return [_decode_name(path) for path in paths]
 
     def delete(self, key: str) -> None:
         """Delete an object. Raises StoreError."""
@@ -341,6 +342,11 @@ class Bucket:
             if not is_library_error(error):
                 raise
             raise translate_request_error(error, self._settings.origin, _name_of(key)) from None
+
+
+def _decode_name(path: str) -> str:
+    """Return the last part of a listed path, without the escapes of `Bucket._name`."""
+    return unquote(path.rpartition("/")[2], errors="surrogateescape")
 
 
 def _name_of(key: str) -> str:

@@ -268,3 +268,11 @@ def test_missing_credentials_are_not_blamed_on_the_store(
     assert fail("there are no credentials").is_permanent
     server.status = 429
     assert not fail("there are no credentials").is_permanent
+
+
+def test_a_listing_has_the_names_that_were_written(server: ScriptedBucket) -> None:
+    prefixes = (
+        f"<CommonPrefixes><Prefix>{name}/</Prefix></CommonPrefixes>" for name in ("a%255C", "jr%2E")
+    )
+    server.body = f"<ListBucketResult>{''.join(prefixes)}</ListBucketResult>"
+    assert Bucket("s3://bucket").list_names("") == ["a%5C", "jr."]
