@@ -15,6 +15,7 @@ from typing import Final
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.cron import is_pruned
 from trimast.master.registry.jobs.eviction import EvictJobs
 from trimast.master.registry.jobs.needs import is_needed
 from trimast.master.registry.jobs.records import JobRecord
@@ -72,7 +73,8 @@ def _trim_list(registry: RegistryState, at_ms: int) -> Iterator[EvictJobs | None
     finished = list(map(registry.jobs.records.__getitem__, registry.jobs.finished))
     _, unneeded = yield from _partition(finished, lambda job: is_needed(registry, job, at_ms))
     unneeded.sort(key=attrgetter("ended_at_ms"))
-    surplus, _ = yield from _split_surplus(unneeded, FINISHED_JOBS_MAX)
+    pruned, others = yield from _partition(unneeded, lambda job: is_pruned(registry.jobs, job))
+    surplus, _ = yield from _split_surplus(pruned + others, FINISHED_JOBS_MAX)
     yield from _batch(surplus, from_past=False)
 
 

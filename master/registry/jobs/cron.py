@@ -13,7 +13,7 @@ from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.images import with_open_pin
 from trimast.master.registry.jobs.limits import validate_budget, validate_retention
-from trimast.master.registry.jobs.needs import find_reader
+from trimast.master.registry.jobs.needs import is_needed
 from trimast.master.registry.jobs.records import CronState, JobRecord, size_of_info
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
@@ -103,6 +103,17 @@ def is_past(schedule: CronState, due_ms: int, now_ms: int) -> bool:
     return not was_clock_wrong or due_ms < now_ms - WRONG_CLOCK_MS
 
 
+def is_pruned(jobs: JobsState, job: JobRecord) -> bool:
+    """Return whether a job is a run that its cron job no longer lists."""
+    if not job.is_run:
+        return False
+    name = job.info.name
+    cron_job = jobs.records.get(JobName(name.rpartition("@")[0]))
+    if cron_job is None or cron_job.schedule is None:
+        return False
+    return name not in cron_job.schedule.runs
+
+
 def run_name(job: JobName, due_ms: int) -> JobName:
     return JobName(f"{job}@{format_utc_time(due_ms)}")
 
@@ -116,15 +127,17 @@ def _put(jobs: JobsState, job: JobRecord, schedule: CronState, at_ms: int) -> No
 
 
 def _prune_runs(state: RegistryState, runs: list[JobName]) -> tuple[JobName, ...]:
-    """Remove the oldest finished runs that no job reads, and return the remaining runs."""
+    """Remove the oldest finished runs and return the names of the remaining runs.
+
+    A needed run stays as a job until the leader evicts it. It leaves the schedule, which would
+    otherwise grow by a run each minute for as long as a pool keeps results.
+    """
     jobs = state.jobs
     surplus = len(runs) - RUNS_MAX
     kept: list[JobName] = []
     for name in runs:
         if surplus > 0 and name in jobs.finished:
-            if find_reader(state, jobs.records[name]):
-                kept.append(name)
-            else:
+            if not is_needed(state, jobs.records[name], state.at_ms):
                 jobs.forget(name)
             surplus -= 1
         else:

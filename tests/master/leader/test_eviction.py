@@ -194,6 +194,24 @@ def test_a_cron_job_keeps_a_run_that_is_read(
     assert len(cluster.registry.jobs.records) == 4
 
 
+def test_a_pool_keeps_an_old_run_which_then_displaces_no_other_job(
+    cluster: StoreCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cron, "RUNS_MAX", 1)
+    run_job(cluster, name="older")
+    cluster.set_pool(keep_results="5s", idle="1s")
+    cluster.submit(cron="0 0 1 1 *", cpus=4)
+    due_ms = cluster.job().submitted_at_ms + 1
+    cluster.decide(cron.RunCronJob(JOB, due_ms))
+    cluster.deliver()
+    cluster.end(*cluster.all_running)
+    cluster.decide(cron.RunCronJob(JOB, due_ms + 60_000))
+    cluster.wait(3_000)
+    assert list(cluster.registry.jobs.finished) == ["older", cron.run_name(JOB, due_ms)]
+    cluster.wait(4_000)
+    assert list(cluster.registry.jobs.finished) == ["older"]
+
+
 @pytest.mark.long
 @pytest.mark.timeout(1_200)
 def test_memory_levels_off_and_the_first_of_100_000_jobs_is_readable(tmp_path: Path) -> None:
