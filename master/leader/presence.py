@@ -119,6 +119,11 @@ class AgentLink:
             is_presumed=stage is LinkStage.STANDBY,
         )
 
+    @property
+    def runs_release_1_0(self) -> bool:
+        """Whether its hello lacks what every later release announces."""
+        return not (self.incarnation.id or self.keeps_job_volumes)
+
     def order_kill(self, task: TaskRecord) -> KillTask:
         """Return the order to kill a task of this agent."""
         grace_ms = None if task.kill is None else task.kill.grace_ms

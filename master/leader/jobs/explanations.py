@@ -313,6 +313,10 @@ _TEXTS = {
         ("lacks", "lack"),
         "its volumes, or the disk or the release to create them",
     ),
+    UnschedulableReason.TOO_OLD: (
+        ("needs", "need"),
+        "an upgrade to take input from a job without a result store",
+    ),
     UnschedulableReason.TOO_SMALL: (_ARE, "too small"),
     UnschedulableReason.MAX_PER_AGENT: (_HAVE, "reached `max_per_agent`"),
     UnschedulableReason.FAILING: (

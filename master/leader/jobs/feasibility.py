@@ -18,6 +18,7 @@ from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgen
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.jobs.volume_pins import Pins, keep_room_on, list_next_starts
+from trimast.master.registry.jobs.dependencies import reads_from_agents
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
 from trimast.model.attributes import Attribute
@@ -62,6 +63,8 @@ class UnschedulableReason(StrEnum):
     """The agent does not allow a volume of the job."""
     NO_DATA = "no_data"
     """The agent neither has nor can create free volumes for a waiting instance."""
+    TOO_OLD = "too_old"
+    """The release of the agent cannot download the job's input from other agents."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
     SHORT_OF_SPACE = "short_of_space"
@@ -80,6 +83,7 @@ class UnschedulableReason(StrEnum):
             UnschedulableReason.CONSTRAINT,
             UnschedulableReason.NO_BRIDGE,
             UnschedulableReason.NO_VOLUME,
+            UnschedulableReason.TOO_OLD,
             UnschedulableReason.TOO_SMALL,
         }
 
@@ -99,6 +103,7 @@ class Room:
         free: The resources that the job may take.
         running: The number of instances of the job that run or are starting there.
         is_failing: Whether every instance of the job fails there.
+        is_too_old: Whether the job needs a later release of the agent. False if unknown.
         can_bridge: Whether tasks without an image can have their own address. True if unknown.
         volume_roots: The directories that images may mount. All of them, if unknown.
         withheld: The free resources that are reserved for other jobs.
@@ -115,6 +120,7 @@ class Room:
     is_connected: bool = True
     is_stalled: bool = False
     is_short_of_space: bool = False
+    is_too_old: bool = False
     can_bridge: bool = True
     volume_roots: tuple[str, ...] = ("/",)
     withheld: Resources = NOTHING
@@ -161,6 +167,7 @@ class Snapshot:
             self.consider(list_next_starts(cluster, job))
         self._running = cluster.registry.jobs.running_on(job.name)
         self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
+        self._reads_from_agents = reads_from_agents(cluster.registry.jobs, job)
         self._failing = cluster.jobs.failing.of(job.name)
         for agent_id in agent_ids:
             if agent_id in cluster.registry.agents:
@@ -180,6 +187,7 @@ class Snapshot:
             is_connected=link is not None,
             is_stalled=agent_id in cluster.agents.stalled,
             is_short_of_space=link is not None and link.is_short_of_space,
+            is_too_old=link is not None and link.runs_release_1_0 and self._reads_from_agents,
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
         )
@@ -367,6 +375,12 @@ def candidate_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
 
 def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
     """Return groups of agents, each with the number of instances that one of them could run."""
+    needs_release_1_1 = reads_from_agents(cluster.registry.jobs, job)
+
+    def suits(capacity: Capacity) -> bool:
+        is_too_old = needs_release_1_1 and capacity.runs_release_1_0
+        return not is_too_old and _validate_capacity(job, capacity) is None
+
     update_agent_index(cluster)
     index = cluster.jobs.agents
     selected = index.select(job.policy.constraints)
@@ -375,8 +389,7 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
         return [
             (count_fitting(job, capacity.total, _UNLIMITED), [agent_id])
             for agent_id, capacity in selected.items()
-            if _validate_capacity(job, capacity) is None
-            and job.accepts(index.groups[capacity][agent_id])
+            if suits(capacity) and job.accepts(index.groups[capacity][agent_id])
         ]
     volumes = tuple(host_volumes_of(job.run.template))
     # The key must have everything that the loop below reads from the job.
@@ -385,6 +398,7 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
         job.run.ports,
         job.policy.constraints,
         needs_bridge(job),
+        needs_release_1_1,
         volumes,
     )
     found = index.eligible.get(key)
@@ -400,7 +414,7 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
     found.seen = len(index.added)
     index.scanned += len(unseen)
     for capacity, agents in unseen.items():
-        if _validate_capacity(job, capacity) is None:
+        if suits(capacity):
             per_agent = count_fitting(job, capacity.total, _UNLIMITED)
             index.scanned += len(agents)
             _, agent_ids = found.groups.setdefault(capacity, (per_agent, []))
@@ -416,6 +430,8 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return UnschedulableReason.CONSTRAINT
     if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
         return reason
+    if room.is_too_old:
+        return UnschedulableReason.TOO_OLD
     if agent.has_announced_stop:
         return UnschedulableReason.STOPPED
     if room.is_stalled:

@@ -32,7 +32,10 @@ def update_agent_index(cluster: Cluster) -> None:
                 cluster.jobs.agents.remove(agent_id)
             else:
                 capacity = Capacity(
-                    usable_total(cluster, agent_id), link.can_bridge, link.volume_roots
+                    total=usable_total(cluster, agent_id),
+                    can_bridge=link.can_bridge,
+                    volume_roots=link.volume_roots,
+                    runs_release_1_0=link.runs_release_1_0,
                 )
                 cluster.jobs.agents.add(agent_id, capacity, agent.attributes)
         changed.clear()

@@ -20,6 +20,7 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.dependencies import reads_from_agents
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.targets import split_by_version
@@ -60,6 +61,9 @@ def find_pools(state: LeaderState, job: JobInfo) -> list[tuple[PoolRecord, int]]
     found = []
     for pool in state.registry.pools.values():
         room = _imagine(state, _NEW, pool.info.name, pool.info.shape_of(_NEW))
+        abilities = state.pools.abilities.get(pool.info.name)
+        if abilities is not None and abilities.runs_release_1_0:
+            room.is_too_old = reads_from_agents(state.registry.jobs, job)
         volume_milli = 1000 * sum(claim.size_mib for claim in job.run.claims)
         if volume_milli and (disk_milli := room.total.scalar_milli("disk")):
             room.volume_slots = disk_milli // volume_milli
@@ -76,8 +80,9 @@ def _imagine(state: LeaderState, machine_id: AgentId, pool: str, shape: AgentTra
     info = AgentInfo("", 0, shape.resources, shape.attributes)
     agent = AgentRecord(machine_id, info, AgentState.ACTIVE, 0, 0)
     room = Room(agent, shape.resources, shape.resources)
-    if pool in state.pools.abilities:
-        room.can_bridge, room.volume_roots = state.pools.abilities[pool]
+    if abilities := state.pools.abilities.get(pool):
+        room.can_bridge = abilities.can_bridge
+        room.volume_roots = abilities.volume_roots
     return room
 
 

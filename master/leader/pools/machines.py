@@ -14,6 +14,7 @@ from trimast.master.leader.agents.manifests import is_needed_for_manifest
 from trimast.master.leader.effects import LeaderEffect, RunHook, propose
 from trimast.master.leader.events import HookFinished
 from trimast.master.leader.failure_memory import Scope
+from trimast.master.leader.jobs.memory.agent_index import Capacity
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.demand import measure_demand
 from trimast.master.leader.pools.memory import Demand
@@ -221,7 +222,12 @@ def _examine_agent(
         return _move(state, machine, Stage.RELEASING, reason, now_ms)
     if (link := state.agents.active_link(machine.id)) is None:
         return []
-    memory.abilities[info.name] = link.can_bridge, link.volume_roots
+    memory.abilities[info.name] = Capacity(
+        total=link.info.resources,
+        can_bridge=link.can_bridge,
+        volume_roots=link.volume_roots,
+        runs_release_1_0=link.runs_release_1_0,
+    )
     serving = memory.serving[info.name]
     idle_ms = _measure_idle_ms(state, machine, now_ms)
     if machine.stage is Stage.ACTIVE and agent.drain is None:

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from trimast.master.leader.jobs.memory.agent_index import Capacity
 from trimast.model.ids import AgentId, JobName
 
 
@@ -45,7 +46,7 @@ class PoolMemory:
         retries: For machines whose release has failed, the number of failures and the next attempt.
         idle_since_ms: Since when each machine has been neither used nor wanted.
         kept: The jobs whose results keep each idle machine, and when to look again.
-        abilities: `can_bridge` and `volume_roots` of the last agent of each pool.
+        abilities: The capacity of the last agent of each pool.
         requested: The number of machines that this leader has named.
     """
 
@@ -63,5 +64,5 @@ class PoolMemory:
     retries: dict[AgentId, tuple[int, int]] = field(default_factory=dict)
     idle_since_ms: dict[AgentId, int] = field(default_factory=dict)
     kept: dict[AgentId, tuple[list[str], int]] = field(default_factory=dict)
-    abilities: dict[str, tuple[bool, tuple[str, ...]]] = field(default_factory=dict)
+    abilities: dict[str, Capacity] = field(default_factory=dict)
     requested: int = 0

@@ -69,6 +69,12 @@ def pending_inputs(jobs: JobsState, job: JobRecord) -> list[JobName]:
     return [other.info.name for other in found if other and other.ended_at_ms is None]
 
 
+def reads_from_agents(jobs: JobsState, info: JobInfo) -> bool:
+    """Return whether a job has an input without a store, which agents of 1.0 cannot download."""
+    sources = filter(None, map(jobs.find, info.policy.input_from))
+    return any(not source.info.run.store for source in sources)
+
+
 def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:
     """Return the deciding attempts of a job in `input_from`, without the addresses of agents."""
     other = find_input(jobs, job, name)

@@ -21,6 +21,7 @@ class Capacity(NamedTuple):
     total: Resources
     can_bridge: bool
     volume_roots: tuple[str, ...]
+    runs_release_1_0: bool = False
 
 
 @dataclass(slots=True)
