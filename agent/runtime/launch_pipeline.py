@@ -13,6 +13,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
 from trimast.agent.launcher.messages import LaunchPhase, TaskReport
+from trimast.agent.results.inputs import classify_store_error
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.command_line import CannotStart, user_of_sandbox
 from trimast.agent.runtime.containerizer import ContainerEvent
@@ -246,7 +247,7 @@ class LaunchFetcher:
             self._sandboxes.mark_input(sandbox)
         except (FetchFailed, CannotStart, OSError) as error:
             if isinstance(error, Unavailable) and order.key.framework_id == JOBS:
-                return StartFailed(*run, _describe_wait(str(error)), is_declined=True)
+                return requeued_event(run, error)
             return start_failed(run, str(error))
         except Exception as error:
             return start_failed(run, report_internal_error(order.key, order.fence, error))
@@ -265,8 +266,8 @@ class LaunchFetcher:
         try:
             await self._store_probe.check(order.results, os.lstat(sandbox).st_uid)
         except StoreError as error:
-            failure = FetchFailed if error.is_permanent else Unavailable
-            raise failure(f"cannot write to {order.results.store}: {error}") from None
+            context = f"cannot write to {order.results.store}"
+            raise classify_store_error(error).within(context) from None
 
     def _plan_wait(self, order: StartProcess) -> StartWait:
         # A framework has its own retries. And a report about a prefetched instance would tell the
@@ -275,11 +276,23 @@ class LaunchFetcher:
             return NO_WAIT
         if any(wanted.is_pending for wanted in order.inputs):
             return NO_WAIT  # The job that it waits for may need its resources.
+        return plan_instance_wait(LaunchId(order.key, order.fence), self._on_postponed)
 
-        def report(reason: str) -> None:
-            self._on_postponed(ev.StartPostponed(order.key, order.fence, _describe_wait(reason)))
 
-        return StartWait(report, PATIENCE_S)
+def plan_instance_wait(
+    run: LaunchId, on_postponed: Callable[[ev.StartPostponed], None]
+) -> StartWait:
+    """Return how the instance of a job waits on this agent."""
+
+    def report(reason: str) -> None:
+        on_postponed(ev.StartPostponed(*run, _describe_wait(reason)))
+
+    return StartWait(report, PATIENCE_S)
+
+
+def requeued_event(run: LaunchId, error: Unavailable) -> StartFailed:
+    """Return the event after which an instance continues to wait in the queue."""
+    return StartFailed(*run, _describe_wait(str(error)), is_declined=True)
 
 
 def _has_downloads(order: StartProcess) -> bool:

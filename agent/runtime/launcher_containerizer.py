@@ -27,7 +27,6 @@ from trimast.agent.runtime.launch_pipeline import (
     LaunchFetcher,
     LaunchPreparerPool,
     revoked_event,
-    start_failed,
     started_event,
     termination_event,
 )
@@ -348,10 +347,10 @@ class LauncherContainerizer:
             if not self._is_closed:
                 self._send_start(replace(start, arguments=arguments))
 
-        def on_failed(reason: str) -> None:
+        def on_failed(failure: StartFailed) -> None:
             self._cancelled.discard(run)
             if not self._is_closed:
-                self._fail(start_failed(run, reason))
+                self._fail(failure)
 
         self._containers.prepare(run, container, on_ready, on_failed)
 

@@ -60,6 +60,7 @@ class ContainerSpec(Value):
         env_file: The contents of the container's environment file.
         user: The cluster user who owns the task, or "".
         local_image_id: See `ProcessOptions`.
+        waits_for_registry: Whether an unavailable registry postpones the start or fails it.
     """
 
     image: str
@@ -69,6 +70,7 @@ class ContainerSpec(Value):
     volumes: ContainerVolumes
     user: str
     local_image_id: str
+    waits_for_registry: bool
 
 
 Prepared = tuple[StartTask, ContainerSpec | None]

@@ -18,6 +18,7 @@ from typing import Any, Final
 from trimast.agent.runtime.command_line import PATH
 from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
 from trimast.agent.runtime.podman.settings import PodmanRules
+from trimast.model.jobs.image_reference import is_local
 
 COMMAND_TIMEOUT_S: Final = 60.0
 PING_TIMEOUT_S: Final = 330.0
@@ -29,6 +30,14 @@ _NOT_AN_INDEX: Final = "single images as manifest lists"
 _ANONYMOUS_NAME_CHARS: Final = 64
 _DIGESTS: Final = "{{.Digest}}{{range .RepoDigests}} {{.}}{{end}}"
 _WRITE_ERRORS: Final = ("no space left on device", "disk quota exceeded", "read-only file system")
+_TRANSIENT_REGISTRY_ERRORS: Final = (
+    *("connection refused", "connection reset", "connection timed out", "no route to host"),
+    *("is unreachable", "i/o timeout", "handshake timeout", "unexpected eof", ": eof"),
+    *("server misbehaving", "temporary failure in name resolution"),
+    *("request timeout", "too many requests", " toomanyrequests", "internal server error"),
+    *("bad gateway", "service unavailable", "gateway timeout", "gateway time-out"),
+)
+"""podman has one exit code for all errors. Each phrase has a space, which no image name has."""
 _ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
 _ALL_NAMES: Final = "{{range .RepoTags}} {{.}}{{end}}{{range .NamesHistory}} {{.}}{{end}}"
 _INHERITED_VARIABLES: Final = (
@@ -49,6 +58,10 @@ _INHERITED_VARIABLES: Final = (
 
 class PodmanFailed(Exception):
     """A podman command failed. The message names the command and includes podman's error."""
+
+
+class RegistryUnavailable(PodmanFailed):
+    """The registry of an image is unreachable or overloaded, so a later try may succeed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +154,11 @@ class Podman:
         if credentials is not None:
             options.append(f"--authfile={credentials}")
         timeout_s = self._rules.pull_timeout_ms / 1000
-        output = await self._call("pull", "--quiet", *options, name, timeout_s=timeout_s)
+        code, output, errors = await self._run(
+            "pull", "--quiet", *options, name, timeout_s=timeout_s
+        )
+        if code != 0:
+            raise classify_registry_error("pull", name, errors.strip() or f"exit {code}")
         return _last_line(output)
 
     async def sync_store(self) -> None:
@@ -194,7 +211,7 @@ class Podman:
         if code != 0:
             if _NOT_AN_INDEX in errors:
                 return False
-            raise PodmanFailed(f"podman manifest inspect {name}: {_last_line(errors)}")
+            raise classify_registry_error("manifest inspect", name, errors)
         try:
             return bool(json.loads(output).get("manifests"))
         except (ValueError, AttributeError) as error:
@@ -385,6 +402,17 @@ def _parse_state(container: Any) -> ContainerState:
 
 def _command_name(args: tuple[str, ...]) -> str:
     return " ".join(word for word in args if not word.startswith("-"))
+
+
+def classify_registry_error(command: str, name: str, errors: str) -> PodmanFailed:
+    """Return the error of a command that has asked the registry of an image, from its stderr."""
+    message = f"podman {command} {name}: {_last_line(errors)}"
+    # The cause comes last, and so may be cut off in the message.
+    cause = errors.strip().rpartition("\n")[2].lower()
+    # For a local image that is missing, podman tries a registry on localhost.
+    if not is_local(name) and any(phrase in cause for phrase in _TRANSIENT_REGISTRY_ERRORS):
+        return RegistryUnavailable(message)
+    return PodmanFailed(message)
 
 
 def _last_line(text: str) -> str:

@@ -23,7 +23,13 @@ from trimast.agent.launcher.processes import signal_group
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
-from trimast.agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
+from trimast.agent.runtime.launch_pipeline import plan_instance_wait, requeued_event, start_failed
+from trimast.agent.runtime.podman.client import (
+    ContainerState,
+    Podman,
+    PodmanFailed,
+    RegistryUnavailable,
+)
 from trimast.agent.runtime.podman.gateways import Gateways
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
@@ -35,6 +41,7 @@ from trimast.agent.runtime.podman.records import (
     remove_empty_cgroups,
 )
 from trimast.agent.runtime.preparation import ContainerSpec
+from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, LaunchId
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX
@@ -142,16 +149,16 @@ class Containers:
         run: LaunchId,
         wanted: ContainerSpec,
         on_ready: Callable[[str], None],
-        on_failed: Callable[[str], None],
+        on_failed: Callable[[ev.StartFailed], None],
     ) -> None:
         """Pull the image, record the container and pin its volumes.
 
         Args:
             on_ready: Called with the id of the image when `podman run` may start.
-            on_failed: Called with an error message otherwise.
+            on_failed: Called with the failure otherwise.
         """
         with working_for(wanted.user):
-            self._pulls[run] = asyncio.create_task(self._pull(wanted))
+            self._pulls[run] = asyncio.create_task(self._obtain_image(run, wanted))
             self._spawn(self._finish_pull(run, wanted, on_ready, on_failed))
 
     def cancel(self, run: LaunchId) -> bool:
@@ -242,6 +249,19 @@ class Containers:
 
     # Starting.
 
+    async def _obtain_image(self, run: LaunchId, wanted: ContainerSpec) -> ProvidedImage:
+        """Pull an image. Raises Unavailable if the instance should return to the queue."""
+        if not wanted.waits_for_registry:
+            return await self._pull(wanted)
+
+        async def try_pull() -> ProvidedImage:
+            try:
+                return await self._pull(wanted)
+            except RegistryUnavailable as error:
+                raise Unavailable(str(error)) from None
+
+        return await plan_instance_wait(run, self._on_event).retry(try_pull)
+
     async def _pull(self, wanted: ContainerSpec) -> ProvidedImage:
         await self._podman.check()
         # For a job, this is how the masters ask for the digest of a new version.
@@ -255,21 +275,23 @@ class Containers:
         run: LaunchId,
         wanted: ContainerSpec,
         on_ready: Callable[[str], None],
-        on_failed: Callable[[str], None],
+        on_failed: Callable[[ev.StartFailed], None],
     ) -> None:
         await asyncio.wait([self._pulls[run]])
         pull = self._pulls.pop(run)
         if pull.cancelled():
-            on_failed(CANCELLED)
+            on_failed(start_failed(run, CANCELLED))
             return
         try:
             image = pull.result()
             wanted = replace(wanted, record=replace(wanted.record, image_digest=image.digest))
             await self._set_up(wanted)
+        except Unavailable as error:
+            on_failed(requeued_event(run, error))
         except (PodmanFailed, CannotStart, OSError, ValueError) as error:
-            on_failed(str(error))
+            on_failed(start_failed(run, str(error)))
         except Exception as error:
-            on_failed(report_internal_error(*run, error))
+            on_failed(start_failed(run, report_internal_error(*run, error)))
         else:
             self._containers[run] = _Container(wanted.record, wanted.user, is_known=True)
             on_ready(image.image_id)

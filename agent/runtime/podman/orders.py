@@ -26,6 +26,7 @@ from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.agent.runtime.preparation import ContainerSpec, Prepared
 from trimast.agent.sandbox import sandboxes
 from trimast.model.container import Network
+from trimast.model.ids import JOBS
 from trimast.model.jobs.image_reference import is_tag
 
 
@@ -127,6 +128,8 @@ class PodmanOrders:
             volumes=volumes,
             user=sandboxes.owner_of(sandbox),
             local_image_id=order.options.local_image_id,
+            # Frameworks and services restart without a limit, and an update should fail early.
+            waits_for_registry=order.key.framework_id == JOBS and not order.options.is_service,
         )
         podman_start = replace(
             start,

@@ -10,7 +10,12 @@ import pytest
 from tests.harness.agent.container_node import fake_rules
 from tests.harness.conditions import until
 from trimast.agent.core.limits import ImagePull
-from trimast.agent.runtime.podman.client import Podman, PodmanFailed
+from trimast.agent.runtime.podman.client import (
+    Podman,
+    PodmanFailed,
+    RegistryUnavailable,
+    classify_registry_error,
+)
 from trimast.agent.runtime.podman.images import Images
 from trimast.agent.runtime.podman.settings import PodmanRules
 
@@ -127,3 +132,19 @@ def test_a_ping_waits_for_a_hung_podman_once_a_task_has_needed_it(
     (tmp_path / "podman").symlink_to(rules.program)
     linked_rules = replace(rules, program=str(tmp_path / "podman"))
     ask(linked_rules, hang)
+
+
+@pytest.mark.parametrize(
+    ("name", "errors", "is_transient"),
+    [
+        ("r.test/a", "dial tcp 127.0.0.1:1: connect: connection refused", True),
+        ("r.test/a", "x" * 600 + ": unexpected HTTP status: 503 Service Unavailable", True),
+        ("r.test/a", "reading manifest: toomanyrequests: rate limit", True),
+        ("r.test/a", "retrying: connection refused\nError: manifest unknown", False),
+        ("r.test/a", "dial tcp: lookup r.test: no such host", False),
+        ("localhost/a", "dial tcp 127.0.0.1:443: connect: connection refused", False),
+    ],
+)
+def test_errors_of_a_registry_are_classified(name: str, errors: str, is_transient: bool) -> None:
+    error = classify_registry_error("pull", name, errors)
+    assert isinstance(error, RegistryUnavailable) is is_transient

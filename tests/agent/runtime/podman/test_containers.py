@@ -29,6 +29,7 @@ from tests.harness.launcher.rig import is_alive
 from tests.harness.other_user import own_name
 from trimast.agent.core import events as ev
 from trimast.agent.core.limits import Isolation
+from trimast.agent.runtime import launch_pipeline
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
 from trimast.agent.runtime.podman.containers import (
@@ -502,5 +503,29 @@ def test_the_image_of_a_container_from_release_1_0_is_identified_for_its_owner(
         assert (await images.resolve("good", "ann", "good")).image_id == "good"
         with pytest.raises(PodmanFailed, match="unreachable"):
             await images.resolve("good", "bob", "good")
+
+    tell_fake(story)
+
+
+@pytest.mark.long
+def test_only_an_instance_waits_for_a_registry(
+    tell_fake: Tell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    patient = TaskKey(JOBS, TaskId("job.0.0"))
+    impatient = TaskKey(JOBS, TaskId("job.1.0"))
+    offline = tmp_path / "home/podman/offline"
+    offline.parent.mkdir(parents=True, exist_ok=True)
+    offline.touch()
+
+    async def story(node: ContainerNode) -> None:
+        node.start("true", image="far")
+        assert not (await node.next(ev.StartFailed)).is_declined
+        node.start("true", key=patient, image="far")
+        assert "unreachable" in (await node.next(ev.StartPostponed, patient)).reason
+        monkeypatch.setattr(launch_pipeline, "PATIENCE_S", 0)
+        node.start("true", key=impatient, image="far")
+        assert (await node.next(ev.StartFailed, impatient)).is_declined
+        offline.unlink()
+        assert await node.exit_code(patient) == 0
 
     tell_fake(story)
