@@ -21,7 +21,9 @@ from trimast.model.checks import CheckResult
 from trimast.model.resources import Resources
 from trimast.protos.trimast.v1 import agent_link_pb2
 
-RULES = AgentRules(resend_first_ms=1_000, resend_max_ms=4_000, link_timeout_ms=1_000)
+RULES = AgentRules(
+    resend_first_ms=1_000, resend_max_ms=4_000, link_timeout_ms=1_000, keeps_job_volumes=True
+)
 DISK_MS = (30, 30, 30, 600)
 """At most for a write: now and then a disk has something else to do."""
 UPLOAD_MS = (20, 20, 300, 3_000)
