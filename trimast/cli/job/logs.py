@@ -11,7 +11,7 @@ import click
 
 from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
-from trimast.cli.errors import Failed, InvalidUsage, cli_errors
+from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors
 from trimast.cli.job.commands import parse_instance
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, is_over
@@ -83,9 +83,13 @@ def _open_source(target: Target, store: str) -> Iterator[_Source]:
     if store:
         with cli_errors():
             yield _Source(None, store)
-    else:
+        return
+    try:
         with open_jobs(target, waits=True) as client:
             yield _Source(client)
+    except LeaderMissing as error:
+        remedy = "to read a finished job from its store alone, add --results URL"
+        raise LeaderMissing(f"{error.message}\n  {remedy}") from error
 
 
 @click.command()
