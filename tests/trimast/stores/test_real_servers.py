@@ -72,6 +72,16 @@ def test_a_job_is_found_and_read_without_its_cluster(store: StoreServer) -> None
     assert Job(name, results=url).outputs() == {0: task_id.encode()}
 
 
+def test_a_listing_returns_the_names_that_were_written(store: StoreServer) -> None:
+    bucket = Bucket(f"{store.url}/listed")
+    names = {"ann.", "a\\b", "a%5Cb", "\udce9"}
+    for name in names:
+        bucket.write(f"{name}/{name}", 1, [b"x"])
+    assert set(bucket.list_names("")) == names
+    for name in names:
+        assert bucket.list_names(name) == [name]
+
+
 def test_backups_can_be_listed_and_deleted(store: StoreServer) -> None:
     bucket = Bucket(f"{store.url}/backups")
     for name in ("1.backup", "2.backup"):
