@@ -19,6 +19,7 @@ def eventually(
     is_true: Callable[[], bool],
     within_s: float = 60.0,
     *,
+    every_s: float = 0.05,
     retry_on: tuple[type[Exception], ...] = (),
 ) -> bool:
     """Block until the condition holds, and return whether it did so in time.
@@ -33,4 +34,4 @@ def eventually(
                 return True
         if time.monotonic() >= end_s:
             return False
-        time.sleep(0.05)
+        time.sleep(every_s)

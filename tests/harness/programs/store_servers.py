@@ -28,6 +28,27 @@ _SECRET: Final = base64.b64encode(b"right").decode()
 _WRONG_SECRET: Final = base64.b64encode(b"wrong").decode()
 
 
+class _Program:
+    """The process of a server, which can be started again with its data."""
+
+    def __init__(self, command: list[str], directory: Path, **variables: str) -> None:
+        assert (PROGRAMS / command[0]).exists(), f"{command[0]} is missing; run: make test-long"
+        self._command = command
+        self._directory = directory
+        self._environment = {"PATH": str(PROGRAMS), "HOME": str(directory), **variables}
+        self.start()
+
+    def start(self) -> None:
+        with (self._directory / f"{self._command[0]}.log").open("a") as log:
+            self.process = subprocess.Popen(
+                self._command, cwd=self._directory, env=self._environment, stdout=log, stderr=log
+            )
+
+    def close(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
 @dataclass(frozen=True)
 class StoreServer:
     """A server with a bucket at `url`, and the variables of its clients."""
@@ -35,15 +56,24 @@ class StoreServer:
     url: str
     environment: dict[str, str]
     wrong_environment: dict[str, str]
-    process: subprocess.Popen[bytes]
+    program: _Program
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        self.process.send_signal(signal.SIGSTOP)
+        self.program.process.send_signal(signal.SIGSTOP)
         try:
             yield
         finally:
-            self.process.send_signal(signal.SIGCONT)
+            self.program.process.send_signal(signal.SIGCONT)
+
+    @contextmanager
+    def killed(self) -> Iterator[None]:
+        """Start the server again after the block, without waiting until it is ready."""
+        self.program.close()
+        try:
+            yield
+        finally:
+            self.program.start()
 
 
 @contextmanager
@@ -67,13 +97,13 @@ def seaweedfs(directory: Path) -> Iterator[StoreServer]:
             file.write(f"aws_access_key_id = {_ACCOUNT}\naws_secret_access_key = {secret}\n")
     request = AWSRequest("PUT", f"{endpoint}/results")
     S3SigV4Auth(Credentials(_ACCOUNT, _SECRET), "s3", "us-east-1").add_auth(request)
-    with _run(command, directory) as process:
+    with closing(_Program(command, directory)) as program:
         _create_bucket(port, "/results", dict(request.headers))
         yield StoreServer(
             url="s3://results",
             environment={"AWS_CONFIG_FILE": str(config), "AWS_PROFILE": "right"},
             wrong_environment={"AWS_PROFILE": "wrong"},
-            process=process,
+            program=program,
         )
 
 
@@ -90,30 +120,14 @@ def azurite(directory: Path) -> Iterator[StoreServer]:
     headers["Authorization"] = f"SharedKey {_ACCOUNT}:{base64.b64encode(signature).decode()}"
     variable = "AZURE_STORAGE_CONNECTION_STRING"
     address = f"BlobEndpoint=http://127.0.0.1:{port}/{_ACCOUNT};AccountName={_ACCOUNT}"
-    with _run(command, directory, AZURITE_ACCOUNTS=f"{_ACCOUNT}:{_SECRET}") as process:
+    with closing(_Program(command, directory, AZURITE_ACCOUNTS=f"{_ACCOUNT}:{_SECRET}")) as program:
         _create_bucket(port, f"{path}?restype=container", headers)
         yield StoreServer(
             url="az://results",
             environment={variable: f"{address};AccountKey={_SECRET}"},
             wrong_environment={variable: f"{address};AccountKey={_WRONG_SECRET}"},
-            process=process,
+            program=program,
         )
-
-
-@contextmanager
-def _run(
-    command: list[str], directory: Path, **variables: str
-) -> Iterator[subprocess.Popen[bytes]]:
-    assert (PROGRAMS / command[0]).exists(), f"{command[0]} is missing; run: make test-long"
-    environment = {"PATH": str(PROGRAMS), "HOME": str(directory), **variables}
-    with (
-        (directory / f"{command[0]}.log").open("w") as log,
-        subprocess.Popen(command, cwd=directory, env=environment, stdout=log, stderr=log) as server,
-    ):
-        try:
-            yield server
-        finally:
-            server.kill()
 
 
 def _create_bucket(port: int, path: str, headers: dict[str, str]) -> None:

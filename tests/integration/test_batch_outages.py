@@ -1,0 +1,123 @@
+"""Pipelines survive outages on a full cluster with certificates, quotas and a real S3 server."""
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.harness.cluster import joined_cluster
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
+from tests.harness.faults.dead_machine import kill_tasks_under
+from tests.harness.programs.store_servers import StoreServer, seaweedfs
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+WRITE_PART = "echo {} > part"
+READ_PARTS = "cat inputs/parts/*/part"
+
+
+@pytest.fixture
+def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoreServer]:
+    with seaweedfs(tmp_path_factory.mktemp("store")) as server:
+        yield server
+
+
+@pytest.fixture
+def cluster(
+    tmp_path: Path, store: StoreServer, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[JoinedCluster]:
+    """Three masters, and two agents with 3 CPUs. Bob uses one on each, and wants more."""
+    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.94")
+    with closing(JoinedCluster(tmp_path)) as cluster:
+        cluster.variables.update(store.environment)
+        cluster.agent_settings["resources"] = "cpus:3;mem:4096;disk:1000"
+        for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+        for token in (for_masters, for_masters, for_agents, for_agents):
+            cluster.set_up("join", token)
+        for user, cpus in (("alice", 4), ("bob", 2)):
+            cluster.log_in(user, "developer")
+            cluster.run("grant", user, "developer", "--roles", user)
+            cluster.run("role", "set", user, "--limit", f"cpus:{cpus}")
+        submit(cluster, "filler", "--count 100 --max-per-agent 1", "exec sleep 900", user="bob")
+        assert eventually(lambda: show(cluster, "filler")["running"] == 2)
+        yield cluster
+    logs = list(tmp_path.glob("machine-*/*/*log"))
+    assert logs
+    for log in filter(Path.is_file, logs):
+        assert "Traceback" not in log.read_text(), log
+
+
+def submit(
+    cluster: JoinedCluster, name: str, options: str, script: str, user: str = "alice"
+) -> None:
+    arguments = f"submit --name {name} --role {user} --cpus 1 --retries 0 {options}".split()
+    cluster.run(*arguments, "--", "sh", "-c", script, user=user)
+
+
+def show(cluster: JoinedCluster, name: str) -> Any:
+    return json.loads(cluster.run("job", "show", name, "--json"))["job"]
+
+
+def await_reason(cluster: JoinedCluster, name: str, reason: str, within_s: float = 90) -> None:
+    def explain() -> str:
+        return cluster.run("explain", name, user="alice")
+
+    assert eventually(lambda: reason in explain(), within_s, every_s=1), explain()
+
+
+def await_success(cluster: JoinedCluster, name: str) -> None:
+    eventually(lambda: show(cluster, name)["ended_at_ms"] is not None, within_s=150, every_s=1)
+    assert show(cluster, name)["state"] == "done", cluster.run("job", "show", name)
+
+
+def test_results_outlast_a_crash_of_the_store_and_the_end_of_the_cluster(
+    cluster: JoinedCluster, store: StoreServer, tmp_path: Path
+) -> None:
+    results = f"--results {store.url}"
+    submit(cluster, "parts", f"--wait --count 3 --outputs part {results}", WRITE_PART)
+    with store.killed():
+        submit(cluster, "readers", "--count 18 --max-per-agent 1 --input-from parts", READ_PARTS)
+        submit(cluster, "total", f"--count 4 --input-from parts {results}", f"{READ_PARTS} > all")
+        await_reason(cluster, "readers", f"cannot read {store.url}")
+        await_reason(cluster, "total", store.url)
+        assert store.url not in cluster.run("explain", "readers", user="bob")
+        cluster.kill(cluster.leader())
+    await_success(cluster, "readers")
+    await_success(cluster, "total")
+    assert cluster.run("logs", "readers.0", user="alice") == "0\n1\n2\n"
+    for name in ("parts", "total"):
+        cluster.run("logs", name, *results.split(), user="alice")  # It waits for the manifest.
+
+    cluster.close()
+    error = cluster.run("job", "fetch", "total", "--timeout", "1", user="alice", code=3)
+    assert "add --results URL" in error
+    for name, user in (("parts", "alice"), ("total", "never-logged-in")):
+        cluster.run("job", "fetch", name, str(tmp_path / name), *results.split(), user=user)
+    assert (tmp_path / "parts/2/part").read_text() == "2\n"
+    assert [path.read_text() for path in tmp_path.glob("total/*/all")] == ["0\n1\n2\n"] * 4
+
+
+def test_input_of_a_lost_agent_is_computed_again_while_its_readers_fill_the_cluster(
+    cluster: JoinedCluster,
+) -> None:
+    gate = cluster.directory / "gate"
+    script = f"until test -e {gate}; do sleep 0.2; done; {WRITE_PART}"
+    submit(cluster, "parts", "--count 4", script)
+    assert eventually(lambda: show(cluster, "parts")["running"] == 4)
+    gate.touch()
+    await_success(cluster, "parts")
+
+    doomed = cluster.machines[-1]
+    cluster.kill(doomed, "agent")
+    kill_tasks_under(doomed / "agent")
+    submit(cluster, "total", "--count 8 --input-from parts", READ_PARTS)
+    cluster.kill(cluster.leader())
+    await_reason(cluster, "total", "trimast job retry --lost parts")
+    assert eventually(lambda: "unreachable" in cluster.run("agents"), within_s=90)
+    cluster.run("job", "retry", "--lost", "parts", user="alice")
+    await_success(cluster, "total")
+    for number in range(8):
+        assert cluster.run("logs", f"total.{number}", user="alice") == "0\n1\n2\n3\n"
