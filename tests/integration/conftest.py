@@ -6,12 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.local_cluster import RESOURCES, set_dns_port, start_cluster, stop_cluster
+from tests.harness.cluster.local_cluster import (
+    RESOURCES,
+    gpu_cluster,
+    set_dns_port,
+    start_cluster,
+    stop_cluster,
+)
 from tests.harness.wheel import run_from
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_up
 
-__all__ = ["start_cluster"]
+__all__ = ["gpu_cluster", "start_cluster"]
 
 
 @pytest.fixture(scope="package", autouse=True)

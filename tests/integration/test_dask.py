@@ -152,7 +152,7 @@ def test_a_crashed_worker_and_its_scattered_data_are_replaced(shared_cluster: Cl
 def test_workers_that_cannot_start_are_reported(shared_cluster: ClusterFile) -> None:
     from distributed.scheduler import NoWorkerError
 
-    with pytest.raises(ValueError, match="cores"), dask_on(shared_cluster, 1, cores=2):
+    with pytest.raises(ValueError, match="color"), dask_on(shared_cluster, 1, color=2):
         pass
     with dask_on(shared_cluster, 0, python="/no/python") as client:
         client.cluster.scale(1)

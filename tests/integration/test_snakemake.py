@@ -113,10 +113,9 @@ rule plain:
 
 
 def test_steps_get_their_resources_and_need_not_name_memory(
-    start_cluster: StartCluster, work: Path
+    gpu_cluster: ClusterFile, work: Path
 ) -> None:
-    cluster = start_cluster(masters=1, resources="cpus:4;mem:2048;gpus:1")
-    variables = {"TRIMAST_MASTERS": cluster.master_addresses[0], "GREETING": "it's"}
+    variables = {"TRIMAST_MASTERS": gpu_cluster.master_addresses[0], "GREETING": "it's"}
     with snakemake(variables, work, SIZES, "--trimast-role", "flows") as run:
         run.finish()
     assert (work / "inner/large").read_text() == "2 2 954 it's\n"

@@ -185,13 +185,12 @@ def test_calls_return_their_results_or_the_reason_why_they_have_none(
 
 
 def test_parameters_for_slurm_are_translated_or_refused(
-    start_cluster: StartCluster, tmp_path: Path
+    gpu_cluster: ClusterFile, tmp_path: Path
 ) -> None:
-    cluster = start_cluster(masters=1, resources="cpus:4;mem:2048;gpus:1")
-    assert start(cluster, tmp_path, PRELUDE + SHOW_SIZE + SLURM_PARAMETERS).wait() == 0
+    assert start(gpu_cluster, tmp_path, PRELUDE + SHOW_SIZE + SLURM_PARAMETERS).wait() == 0
     settings = ("gres=gpu:1", "mem_per_gpu=400M", "setup=['export GREETING=hello']")
     options = ["hydra/launcher=trimast", *(f"hydra.launcher.{setting}" for setting in settings)]
-    assert start(cluster, tmp_path, SHOW_SIZE + SLURM_SWEEP, "--multirun", *options).wait() == 0
+    assert start(gpu_cluster, tmp_path, SHOW_SIZE + SLURM_SWEEP, "--multirun", *options).wait() == 0
 
 
 def test_calls_resume_from_checkpoints_after_a_drain_and_a_time_limit(

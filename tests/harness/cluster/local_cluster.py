@@ -38,6 +38,14 @@ def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
         stop_cluster(directory)
 
 
+@pytest.fixture
+def gpu_cluster(start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch) -> ClusterFile:
+    """A cluster whose agent assigns GPU 0 to tasks, whether or not the machine has it."""
+    monkeypatch.setattr("trimast.local.startup.detect_gpus", lambda: ("0",))
+    settings = "[agent]\ngpu_check_ms = 0\n"
+    return start_cluster(masters=1, resources="cpus:4;mem:2048;gpus:1", settings=settings)
+
+
 def set_dns_port(directory: Path, port: int) -> None:
     """Set the DNS port of masters that start later. 0 picks a free port; see `dns_port`."""
     directory.mkdir(exist_ok=True)
