@@ -1,7 +1,9 @@
 """Builds the job for the arguments of `trimast submit`, and runs an instance without a cluster."""
 
 import os
+import signal
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 from trimast.cli.job.scripts import PreparedJob
@@ -23,14 +25,19 @@ def run_instance(
     """Run the command that the masters would send to an agent, in a session of its own."""
     job = job_from_fields(prepared.fields)
     command = run_info(job, number, 0, task_of(job, number, 0, AgentId("agent"), ())).command
-    return subprocess.run(
+    with subprocess.Popen(
         command.arguments,
         env={"PATH": os.defpath, "MESOS_SANDBOX": str(sandbox), **dict(command.environment)},
         cwd=sandbox,
         stdin=subprocess.DEVNULL,
-        capture_output=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
         text=True,
-        check=False,
-        timeout=60,
         start_new_session=True,
-    )
+    ) as process:
+        try:
+            stdout, stderr = process.communicate()
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+    return subprocess.CompletedProcess(process.args, process.returncode, stdout, stderr)
