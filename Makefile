@@ -232,6 +232,7 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.tasks
 	$(BIN)/python -m tests.bench.jobs
 	$(BIN)/python -m tests.bench.scale.scheduling
+	$(BIN)/python -m tests.bench.scale.backfill
 	$(BIN)/python -m tests.bench.short_tasks
 	$(BIN)/python -m tests.bench.agent
 	$(BIN)/python -m tests.bench.one_agent
