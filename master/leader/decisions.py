@@ -58,7 +58,7 @@ from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.routes import validate_route_labels
-from trimast.master.registry.jobs.starts import PrefetchInstances, RecordPreemption, StartInstances
+from trimast.master.registry.jobs.starts import PrefetchInstances, RecordReservation, StartInstances
 from trimast.master.registry.jobs.submission import (
     ControlJob,
     FinishUpdate,
@@ -167,7 +167,7 @@ def on_command_decided(
         case FinishManifests() as command:
             on_manifests_finished(state, command)
             return []
-        case RecordPreemption() as command:
+        case RecordReservation() as command:
             state.jobs.reservations.stored[command.job] = None
             return []
         case AdmitFramework() as command:

@@ -7,9 +7,9 @@ from trimast.master.leader.agents.loss import continue_removal
 from trimast.master.leader.agents.manifests import notice_new_manifests
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
 from trimast.master.leader.jobs.eviction import schedule_eviction
-from trimast.master.leader.jobs.preemption import resume_preemption
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.stops import restart_instances, stop_later
+from trimast.master.leader.jobs.stored_reservations import resume_reservation
 from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
@@ -106,9 +106,9 @@ def _resume_jobs(state: LeaderState, now_ms: int) -> None:
     jobs = state.registry.jobs
     unfinished = [name for name in jobs.records if name not in jobs.finished]
     for name in unfinished:
-        if jobs.records[name].preempted_on:
+        if jobs.records[name].reserved:
             version = split_by_version(jobs, jobs.records[name])[0]
-            resume_preemption(state.jobs.reservations, version, now_ms)
+            resume_reservation(state.jobs.reservations, version, now_ms)
     update_jobs(state, unfinished, now_ms)
     notice_new_manifests(state, now_ms)
     schedule_eviction(state, now_ms)

@@ -251,6 +251,8 @@ class TaskRecord(Value):
         behind: For a prefetched task, the predecessor whose resources it takes over when that task
             finishes. None once it has them. See `PrefetchInstances`.
         job_instance: The job instance that the task runs, or None for a framework's task.
+        running_since_ms: When a job's task with a time limit was first reported as running, by the
+            leader's wall clock, or 0.
     """
 
     framework_id: FrameworkId
@@ -268,6 +270,7 @@ class TaskRecord(Value):
     behind: TaskId | None = None
     earlier: tuple[StatusUpdate, ...] = ()
     job_instance: InstanceId | None = None
+    running_since_ms: int = 0
 
     @property
     def instance_id(self) -> InstanceId:

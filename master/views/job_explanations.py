@@ -27,11 +27,13 @@ from trimast.master.leader.jobs.feasibility import (
     find_lasting_obstacle,
 )
 from trimast.master.leader.jobs.health import count_stoppable
+from trimast.master.leader.jobs.memory.reservations import Reservation
 from trimast.master.leader.jobs.scheduler import WAITING_CHECKED
 from trimast.master.leader.jobs.starts import avoids_until_ms
 from trimast.master.leader.jobs.stops import number_to_restart
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.cron import format_utc_time
 from trimast.master.registry.jobs.dependencies import pending_dependencies, pending_inputs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.reports import is_awaited
@@ -48,6 +50,7 @@ from trimast.model.status_update import WAITING_TO_START
 
 EXAMINED_MAX: Final = 200
 """The most agents to describe for a warning, since every submission may cause one."""
+_MINUTE_MS: Final = 60_000
 
 
 def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = True) -> list[str]:
@@ -221,6 +224,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         instances_ahead=sum(waiting_ahead),
         waits_for=tuple(pending_dependencies(jobs, job) or pending_inputs(jobs, job)),
         reserved=reserved_agents,
+        expected_start=_describe_start(state, reservation),
         next_try_ms=wake_at_ms,
         update_waits=job.info.name in state.jobs.rollouts.without_room,
         unreachable=state.registry.number_unreachable(job.info.name),
@@ -235,6 +239,17 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         pools=tuple(explain_pools(state, job.info)),
         can_grow=can_pools_run(state, job.info, job.info.min_started),
     )
+
+
+def _describe_start(state: LeaderState, reservation: Reservation | None) -> str:
+    """Return when a starving job starts on the agents that are reserved for it, or ""."""
+    if reservation is None or not reservation.held_since_ms:
+        return ""
+    if not reservation.starts_ms:
+        return "expected start: unknown, because work there has no time limit or is delayed"
+    start_ms = min(reservation.starts_ms.values())
+    minute = format_utc_time(state.wall_ms(start_ms) + _MINUTE_MS - 1)
+    return f"expected start: by {minute}, according to the time limits there"
 
 
 def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[AgentId], int]:

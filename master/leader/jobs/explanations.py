@@ -36,6 +36,7 @@ class Queue:
         jobs_ahead, instances_ahead: Waiting work of the same role that is served first.
         waits_for: The dependencies that have not finished.
         reserved: The agents that are reserved for the job.
+        expected_start: A sentence on when it starts there, or "".
         next_try_ms: The wall-clock time of the first retry, if all waiting instances back off.
         unreachable: The number of running instances on unreachable agents.
         replaced_at_ms: The wall-clock time at which the first of those is replaced, if ever.
@@ -54,6 +55,7 @@ class Queue:
     instances_ahead: int
     waits_for: tuple[JobName, ...] = ()
     reserved: tuple[AgentId, ...] = ()
+    expected_start: str = ""
     next_try_ms: int | None = None
     update_waits: bool = False
     unreachable: int = 0
@@ -171,6 +173,8 @@ def _explain_obstacles(
         )
     if queue.reserved:
         yield (f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}")
+    if queue.expected_start and not queue.limits:
+        yield f"  {queue.expected_start}"
     able = {room.agent_id for room in rooms if unschedulable_reason(info, room) is None}
     is_avoiding = bool(able) and able <= queue.avoided
     if is_avoiding:

@@ -145,6 +145,10 @@ class Room:
 class Snapshot:
     """The committed state and the proposals in flight, as far as they concern one job.
 
+    Args:
+        may_backfill: Whether the instances would start at once, and so may use reserved room that
+            they leave in time.
+
     Attributes:
         rooms: The agents that are under consideration.
         released: The resources that are assumed to be freed, by holder.
@@ -154,7 +158,14 @@ class Snapshot:
         pins: Where the instances under consideration have their data; None without volumes.
     """
 
-    def __init__(self, cluster: Cluster, job: JobInfo, agent_ids: Iterable[AgentId] = ()) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        job: JobInfo,
+        agent_ids: Iterable[AgentId] = (),
+        *,
+        may_backfill: bool = True,
+    ) -> None:
         self.cluster: Final = cluster
         self.job: Final = job
         self.rooms: dict[AgentId, Room] = {}
@@ -165,6 +176,7 @@ class Snapshot:
         self.pins: Pins | None = None
         if job.run.claims:
             self.consider(list_next_starts(cluster, job))
+        self._may_backfill = may_backfill
         self._running = cluster.registry.jobs.running_on(job.name)
         self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
         self._reads_from_agents = reads_from_agents(cluster.registry.jobs, job)
@@ -197,9 +209,10 @@ class Snapshot:
             # Avoiding an agent cannot help an instance that has no other.
             room.is_failing &= agent_id not in self.pins.homes
         kept = keep_room_on(cluster, agent_id, self.job)
-        if kept is not NOTHING or agent_id in cluster.jobs.reservations.by_agent:
+        reservations = cluster.jobs.reservations
+        if kept is not NOTHING or agent_id in reservations.by_agent:
             room.free = NOTHING
-            room.owed = cluster.jobs.reservations.on(agent_id, self.job) + kept
+            room.owed = reservations.on(agent_id, self.job, may_backfill=self._may_backfill) + kept
             room.add_free(free)
         return room
 

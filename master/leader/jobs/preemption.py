@@ -27,13 +27,12 @@ from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.preemption import PreemptionSearch
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation, Reservations
 from trimast.master.leader.jobs.queue_updates import first_in_line
+from trimast.master.leader.jobs.stored_reservations import list_changed_records
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
-from trimast.master.registry.jobs.starts import RecordPreemption
 from trimast.master.registry.records import TaskRecord
-from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import NOTHING, Resources
@@ -63,53 +62,13 @@ def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             job = first_in_line(state, job, now_ms)
             stops = _preempt_for(state, scheduler.preemption, job, now_ms)
             effects = [propose(state, stop, now_ms) for stop in stops]
-    if state.registry.has_rules_of_1_1 and (effects or not scheduler.preemption.claimants):
-        records = _list_changed_records(state.registry, scheduler.reservations)
+    if effects or not scheduler.preemption.claimants:
+        records = list_changed_records(state.registry, scheduler.reservations)
         effects += [propose(state, record, now_ms) for record in records]
     state.reschedule(
         PeriodicTask.PREEMPT_INSTANCES, now_ms, is_more=bool(scheduler.preemption.claimants)
     )
     return effects
-
-
-def resume_preemption(reservations: Reservations, job: JobRecord, now_ms: int) -> None:
-    """Reserve the room that an earlier leader has freed for a job."""
-    _reserve(reservations, job, Counter(dict(job.preempted_on)), now_ms)
-    reservations.by_job[job.info.name].awaits_agents = True
-
-
-def _reserve(
-    reservations: Reservations, job: JobRecord, agents: Counter[AgentId], now_ms: int
-) -> None:
-    reservation = Reservation(
-        purpose=Purpose.PREEMPTION,
-        version=job.version,
-        role=job.info.policy.role,
-        per_instance=job.info.run.template.resources.amounts,
-        instances=agents.total(),
-        agents=agents,
-        made_ms=now_ms,
-    )
-    reservations.put(job.info.name, reservation)
-    reservations.stored[job.info.name] = None
-
-
-def _list_changed_records(
-    registry: RegistryState, reservations: Reservations
-) -> list[RecordPreemption]:
-    """Return the commands that make the stored preemptions equal to the reservations."""
-    commands: list[RecordPreemption] = []
-    for name in list(reservations.stored):
-        reservation = reservations.by_job.get(name)
-        agents: tuple[tuple[AgentId, int], ...] = ()
-        if reservation is not None and reservation.purpose is Purpose.PREEMPTION:
-            agents = tuple(reservation.agents.items())
-        else:
-            del reservations.stored[name]  # The decision on a command adds it again.
-        job = registry.jobs.records.get(name)
-        if job is not None and job.preempted_on != agents:
-            commands.append(RecordPreemption(name, agents))
-    return commands
 
 
 def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
@@ -163,13 +122,14 @@ def _preempt_for(
     least = waiting if info.policy.is_gang else 1
     if not waiting or wanted < least:
         return []
-    plan = _Plan(Snapshot(state, info), owed, has_waited=has_waited)
+    plan = _Plan(Snapshot(state, info, may_backfill=False), owed, has_waited=has_waited)
     plan.make_room(wanted, search)
     # Nothing is stopped unless the job can then start. Room for part of a gang is useless.
     if not plan.victims or not assess(plan.snapshot, wanted).instances:
         return []
     # Victims exit one by one. Without a reservation, others would take the room piecemeal.
-    _reserve(scheduler.reservations, job, plan.agents, now_ms)
+    reservation = Reservation.of(job, Purpose.PREEMPTION, plan.agents, now_ms)
+    scheduler.reservations.put(info.name, reservation)
     if plan.agents.total() == PREEMPTED_FOR_MAX:
         search.unfinished.add(info.name)
     numbers: dict[JobName, list[int]] = {}

@@ -205,6 +205,6 @@ def _is_next(state: PlanContext, job: JobRecord, task: TaskRecord, now_ms: int) 
 
 
 def _could_follow(cluster: Cluster, job: JobInfo, task: TaskRecord) -> bool:
-    snapshot = Snapshot(cluster, job, (task.agent_id,))
+    snapshot = Snapshot(cluster, job, (task.agent_id,), may_backfill=False)
     snapshot.release(task)
     return assess(snapshot, 1).instances > 0

@@ -188,6 +188,7 @@ def withdraw(state: QueueContext, role: str, now_ms: int) -> None:
 def wake_for_changes(state: QueueContext, now_ms: int) -> None:
     """Wake the roles that freed resources or quotas may help. Call this before each allocation."""
     scheduler = state.jobs
+    scheduler.reservations.now_ms = now_ms
     state.update_shares()
     update_agent_index(state)
     _reassess_if_due(state, now_ms)

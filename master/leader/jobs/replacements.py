@@ -320,16 +320,8 @@ def reserve_replacements(
         stopped = list(instances)
     else:
         stopped = [*_numbers_down(cluster, job), *numbers]
-    reservation = Reservation(
-        purpose=Purpose.REPLACEMENT,
-        role=info.policy.role,
-        per_instance=info.run.template.resources.amounts,
-        instances=agents.total(),
-        agents=agents,
-        made_ms=now_ms,
-        replaces={number: instances[number].attempt for number in stopped},
-        version=job.version,
-    )
+    reservation = Reservation.of(job, Purpose.REPLACEMENT, agents, now_ms)
+    reservation.replaces = {number: instances[number].attempt for number in stopped}
     if awaits_slot:
         reservation.instances = len(reservation.replaces)
         # Room that an instance was stopped for must not yield to other services.

@@ -1,18 +1,26 @@
 """Reserves resources and quota for jobs that smaller instances keep overtaking.
 
 Each role may have one such reservation, and one in the whole cluster may include agents. A job
-that waits for its role's quota reserves only that quota.
+that waits for its role's quota reserves only that quota. `backfill.py` chooses the agents.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from typing import Final
 
 from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
-from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs import preemption
+from trimast.master.leader.jobs.backfill import (
+    Steps,
+    count_by_agent,
+    find_first_slots,
+    move_if_better,
+    review_reservation,
+    update_starts,
+)
 from trimast.master.leader.jobs.feasibility import (
     Obstacle,
     Snapshot,
@@ -20,15 +28,16 @@ from trimast.master.leader.jobs.feasibility import (
     assess_limits,
     count_placeable,
     eligible_agents,
-    fill_agents,
 )
+from trimast.master.leader.jobs.forecast import Slot
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, QueueContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import missing_share
 from trimast.master.leader.jobs.queue_updates import first_in_line, update_jobs
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.master.registry.records import Participant, TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -43,31 +52,76 @@ RESERVED_MAX: Final = 200
 EXAMINED_MAX: Final = 200
 """The most starving jobs to examine in one event loop iteration."""
 ATTEMPTS_MAX: Final = 2
-"""The most starving jobs to compare with all agents in one event loop iteration."""
+"""The most starving jobs to compare with all agents in one pass."""
 SLOTS_MAX: Final = 64
 """The most agents on which a surge waits for the next free slot."""
 STOP_WITHIN_MS: Final = 5_000
 """A replacement whose stop has not been committed after this time loses its reservation."""
 
 _ServiceUsage = dict[AgentId, list[TaskRecord]]
+_GetServices = Callable[[], _ServiceUsage]
 
 
 def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Drop the reservations that cannot help any more, and make new ones."""
-    state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=False)
+    """Take one step of the pass that drops, moves and makes reservations."""
+    reservations = state.jobs.reservations
+    reservations.now_ms = now_ms
+    if reservations.maintenance is None:
+        is_settling = state.listening_ms(now_ms) < state.agents.grace_until_ms
+        reservations.maintenance = _run_pass(state, is_settling=is_settling)
+    late = next(reservations.maintenance, None)
+    if late is None:
+        reservations.maintenance = None
+    state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=late is not None)
+    if reservations.has_released:
+        state.offer_soon((), now_ms)
+    numbers: dict[JobName, list[int]] = {}
+    for attempt in late or ():
+        numbers.setdefault(attempt.job, []).append(attempt.number)
+    return [
+        propose(state, StopInstances(name, tuple(stopped), StopReason.PREEMPTED), now_ms)
+        for name, stopped in numbers.items()
+    ]
+
+
+def _run_pass(state: QueueContext, *, is_settling: bool) -> Steps[None]:
+    reservations = state.jobs.reservations
+    yield from _review(state, is_settling=is_settling)
+    reviewed_ms = reservations.now_ms
+    for step in _search(state):
+        yield step
+        # A search of a large cluster takes many ticks, and late backfill cannot wait for its end.
+        if reservations.now_ms - reviewed_ms >= state.settings.tick_ms:
+            yield from _review(state, is_settling=is_settling)
+            reviewed_ms = reservations.now_ms
+
+
+def _review(state: QueueContext, *, is_settling: bool) -> Steps[None]:
+    now_ms = state.jobs.reservations.now_ms
     # This walks over all running jobs, so it is computed only on demand, and only once.
     services = cache(lambda: _service_usage(state.registry))
-    is_settling = state.listening_ms(now_ms) < state.agents.grace_until_ms
     _drop_useless(state, services, now_ms, is_settling=is_settling)
-    _reserve_for_starving(state, services, now_ms)
     _set_aside_hopeless(state, services, now_ms)
-    if state.jobs.reservations.has_released:
-        state.offer_soon((), now_ms)
-    return []
+    for job, reservation in _list_holders(state):
+        yield from review_reservation(state, job, reservation)
+
+
+def _search(state: QueueContext) -> Steps[None]:
+    for job, reservation in _list_holders(state):
+        yield from move_if_better(state, job, reservation)
+    yield from _reserve_for_starving(state, cache(lambda: _service_usage(state.registry)))
+
+
+def _list_holders(cluster: Cluster) -> Iterator[tuple[JobInfo, Reservation]]:
+    """Yield the starving jobs that hold agents."""
+    for name, reservation in cluster.jobs.reservations.with_purpose(Purpose.STARVATION).items():
+        job = cluster.registry.jobs.records.get(name)
+        if job is not None and reservation.agents:
+            yield job.at_version(reservation.version).info, reservation
 
 
 def _drop_useless(
-    state: PlanContext, services: Callable[[], _ServiceUsage], now_ms: int, *, is_settling: bool
+    state: PlanContext, services: _GetServices, now_ms: int, *, is_settling: bool
 ) -> None:
     reservations = state.jobs.reservations
     for name, reservation in list(reservations.by_job.items()):
@@ -77,63 +131,72 @@ def _drop_useless(
         job = state.registry.jobs.records.get(name)
         if job is not None:
             job = job.at_version(reservation.version)
-        if job is None or not _can_help(state, job.info, reservation, services(), now_ms):
+        if job is None or not _can_help(state, job.info, reservation, services, now_ms):
             reservations.drop(name)
         elif reservation.agents.total() > reservation.instances and _lacks_quota(state, job.info):
             # The quota has run out since the surge began to wait: see `find_next_slots`.
             reservations.release_spare_slots(name)
 
 
-def _reserve_for_starving(
-    state: QueueContext, services: Callable[[], _ServiceUsage], now_ms: int
-) -> None:
+def _reserve_for_starving(state: QueueContext, services: _GetServices) -> Steps[None]:
     """Reserve room for jobs that have waited too long, the longest waiting first."""
     reservations = state.jobs.reservations
     waiting = state.jobs.waiting
     existing = reservations.with_purpose(Purpose.STARVATION)
-    holder_of_role = {reservation.role: name for name, reservation in existing.items()}
-    # Reserved resources idle until enough of them are free, so only one job may hold agents.
-    may_take_agents = not any(reservation.agents for reservation in existing.values())
     # If agents can be taken, the oldest job has the first claim. Otherwise the pass continues,
-    # so that it reaches younger jobs that need only a quota.
-    cutoff_ms = state.wall_ms(now_ms) - RESERVE_AFTER_MS
-    starving = waiting.take_starving(cutoff_ms, EXAMINED_MAX, from_start=may_take_agents)
+    # so that it reaches younger jobs that need only a quota, or that outrank the holder.
+    has_holder = any(reservation.agents for reservation in existing.values())
+    cutoff_ms = state.wall_ms(reservations.now_ms) - RESERVE_AFTER_MS
     attempts = 0
-    for name in starving:
+    for name in waiting.take_starving(cutoff_ms, EXAMINED_MAX, from_start=not has_holder):
         job = state.registry.jobs.records.get(name)
-        if job is None:
-            continue
-        if holder_of_role.get(job.info.policy.role, name) != name:
-            continue  # Another job has the role's only reservation.
         current = reservations.by_job.get(name)
-        if current is not None and current.agents:
+        if job is None or name not in waiting.since_ms or (current and current.agents):
             continue
-        job = first_in_line(state, job, now_ms)
-        waits_for_quota = _lacks_quota(state, job.info)
-        if waits_for_quota:
-            # Agents would idle in vain until the quota is free, so only the quota is reserved.
-            may_reserve = current is None
-        else:
-            # This also adds agents for a job whose reserved quota has become free.
-            may_reserve = may_take_agents
-        if not may_reserve or attempts == ATTEMPTS_MAX:
+        in_role = _find_rivals(existing, job.info, is_quota_only=True)
+        if not all(_outranks(state, job.info, rival) for rival in in_role):
+            continue  # This spares most jobs the costlier checks below.
+        job = first_in_line(state, job, reservations.now_ms)
+        # Agents would idle in vain until the quota is free, so they are added only then.
+        is_quota_only = _lacks_quota(state, job.info)
+        if is_quota_only and current is not None:
             continue
+        rivals = _find_rivals(existing, job.info, is_quota_only=is_quota_only)
+        if not all(_outranks(state, job.info, rival) for rival in rivals):
+            continue
+        yield from _reserve(state, job, services, rivals, is_quota_only=is_quota_only)
+        existing = reservations.with_purpose(Purpose.STARVATION)
         attempts += 1
-        planned = _plan(state, job, services(), now_ms, is_quota_only=waits_for_quota)
-        if planned is None:
-            # As the oldest job, it would otherwise use up an attempt in every pass.
-            waiting.restart_wait(name, state.wall_ms(now_ms))
-            continue
-        reservations.put(name, planned)
-        holder_of_role[job.info.policy.role] = name
-        if not waits_for_quota:
-            may_take_agents = False
-        update_jobs(state, (name,), now_ms)
+        if attempts == ATTEMPTS_MAX:
+            return
 
 
-def _set_aside_hopeless(
-    state: QueueContext, services: Callable[[], _ServiceUsage], now_ms: int
-) -> None:
+def _find_rivals(
+    existing: Mapping[JobName, Reservation], job: JobInfo, *, is_quota_only: bool
+) -> list[JobName]:
+    """Return the starving jobs whose reservations exclude one for this job."""
+    rivals: list[JobName] = []
+    for name, reservation in existing.items():
+        # Reserved resources may idle until enough of them are free, so only one job holds agents.
+        competes_for_agents = bool(reservation.agents) and not is_quota_only
+        if name != job.name and (competes_for_agents or reservation.role == job.policy.role):
+            rivals.append(name)
+    return rivals
+
+
+def _outranks(cluster: Cluster, job: JobInfo, rival: JobName) -> bool:
+    """Return whether a job may displace a reservation that it need not respect.
+
+    The job cannot simply take the room as it gathers, because backfill keeps using it.
+    """
+    reservation = cluster.jobs.reservations.by_job[rival]
+    holder = cluster.registry.jobs.records.get(rival)
+    if holder is None or holder.info.policy.is_service:
+        return False  # The two could displace each other forever.
+    return bool(reservation.starts_ms) and reservation.yields_to(job)
+
+
+def _set_aside_hopeless(state: QueueContext, services: _GetServices, now_ms: int) -> None:
     """Dequeue jobs that services leave no room for, so that their role's guarantee can be lent."""
     names = _find_idle_claims(state, now_ms)
     if not names:
@@ -165,35 +228,45 @@ def _find_idle_claims(state: PlanContext, now_ms: int) -> list[JobName]:
     return [name for name in first_jobs if state.jobs.waiting.since_ms[name] <= cutoff_ms]
 
 
-def _plan(
-    state: PlanContext, job: JobRecord, services: _ServiceUsage, now_ms: int, *, is_quota_only: bool
-) -> Reservation | None:
-    """Return a reservation, or None if the job has its share or waiting would not make room."""
+def _reserve(
+    state: QueueContext,
+    job: JobRecord,
+    services: _GetServices,
+    rivals: Iterable[JobName],
+    *,
+    is_quota_only: bool,
+) -> Steps[None]:
+    """Reserve room in place of the rivals, unless the job has its share or waiting cannot help."""
     info = job.info
+    reservations = state.jobs.reservations
+    waiting = state.jobs.waiting
+    since_ms = waiting.since_ms[info.name]
+    current = reservations.by_job.get(info.name)
     limit = _fair_count(state.allocator.order, info, state.jobs.number_running(info.name))
-    wanted = len(state.jobs.startable(job, limit, state.wall_ms(now_ms)))
-    # Durations are unknown. The agents that lack the least are a guess at which have room first.
-    rooms = Snapshot(state, info, eligible_agents(state, info)).rooms
-    agent_ids = sorted(rooms, key=lambda agent_id: (missing_share(info, rooms[agent_id]), agent_id))
-    if not wanted:
-        return None
-    best_case = _once_batch_work_ends(state, info, agent_ids, services)
-    count = assess(best_case, wanted).instances
-    if not count:
-        return None
-    agents = Counter[AgentId]()
+    wanted = len(state.jobs.startable(job, limit, state.wall_ms(reservations.now_ms)))
+    allowed = _count_allowed_later(state, info, wanted, services)
+    slots: list[Slot] = []
+    if allowed:
+        slots = yield from find_first_slots(state, info, eligible_agents(state, info), allowed)
+    has_waited = waiting.since_ms.get(info.name) == since_ms
+    if not has_waited or reservations.by_job.get(info.name) is not current:
+        return  # It has started, left the queue or preempted others during the search.
+    now_ms = reservations.now_ms
+    if not slots or (info.policy.is_gang and len(slots) < wanted):
+        # As the oldest job, it would otherwise use up an attempt in every pass.
+        waiting.restart_wait(info.name, state.wall_ms(now_ms))
+        return
+    for rival in rivals:
+        if rival in reservations.with_purpose(Purpose.STARVATION):
+            reservations.drop(rival)
+    reservation = Reservation.of(job, Purpose.STARVATION, Counter(), now_ms)
+    reservation.instances = len(slots)
+    reservations.put(info.name, reservation)
     if not is_quota_only:
-        agents = fill_agents(best_case, count)
-    return Reservation(
-        purpose=Purpose.STARVATION,
-        role=info.policy.role,
-        per_instance=info.run.template.resources.amounts,
-        instances=count,
-        agents=agents,
-        made_ms=now_ms,
-        priority=info.policy.priority,
-        version=job.version,
-    )
+        reservations.move(info.name, count_by_agent(slots), state.wall_ms(now_ms))
+    update_jobs(state, (info.name,), now_ms)
+    if reservation.agents:
+        yield from update_starts(state, info, reservation)
 
 
 def find_next_slots(cluster: Cluster, job: JobInfo, wanted: int) -> Counter[AgentId]:
@@ -227,7 +300,7 @@ def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:
 
 
 def _can_help(
-    state: PlanContext, job: JobInfo, reservation: Reservation, services: _ServiceUsage, now_ms: int
+    state: PlanContext, job: JobInfo, reservation: Reservation, services: _GetServices, now_ms: int
 ) -> bool:
     """Return whether the job will be able to start on what is reserved for it."""
     if any(agent_id not in state.allocator.agents for agent_id in reservation.agents):
@@ -243,10 +316,20 @@ def _can_help(
         may_stop_soon = now_ms - reservation.made_ms < STOP_WITHIN_MS
         return is_stopping or may_stop_soon or state.jobs.is_down_in_update(job.name)
     # A service may have taken the room meanwhile: see `Reservation.yields_to`.
-    best_case = _once_batch_work_ends(state, job, reservation.agents, services)
-    if reservation.agents:
-        return assess(best_case, job.min_started).instances > 0
-    return assess_limits(best_case, job.min_started).instances > 0
+    if reservation.purpose is Purpose.STARVATION or not reservation.agents:
+        # `review_reservation` examines the agents.
+        return _count_allowed_later(state, job, job.min_started, services) > 0
+    best_case = _once_batch_work_ends(state, job, reservation.agents, services())
+    return assess(best_case, job.min_started).instances > 0
+
+
+def _count_allowed_later(
+    cluster: Cluster, job: JobInfo, wanted: int, services: _GetServices
+) -> int:
+    """Return how many of `wanted` instances the limits allow once only services are left."""
+    if assess_limits(Snapshot(cluster, job), wanted).instances == wanted:
+        return wanted
+    return assess_limits(_once_batch_work_ends(cluster, job, (), services()), wanted).instances
 
 
 def _once_batch_work_ends(

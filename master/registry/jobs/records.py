@@ -63,6 +63,19 @@ class Outgoing(Value):
     reason: StopReason
 
 
+class ReservedRoom(Value):
+    """Room for instances of a job on one agent.
+
+    Attributes:
+        held_since_ms: Since when a starving job has held the agent, by the leader's wall clock, or
+            None if the job has preempted others.
+    """
+
+    agent_id: AgentId
+    instances: int
+    held_since_ms: int | None = None
+
+
 class Instance(Value):
     """An open instance, which is running or waiting to be restarted.
 
@@ -241,7 +254,7 @@ class JobRecord(Value):
         request_id: That of the latest `SubmitJob` that took effect.
         is_cancelled_by_dependency: Whether a retry of a dependency revives the job.
         call_counts: In a job with `calls`, the counts of the deciding attempt of each instance.
-        preempted_on: The number of its instances for which others were stopped on each agent.
+        reserved: The room that it has after a preemption or a long wait.
         progress: None without a rollout, and for one that follows the rules of release 1.0.
         superseded: The versions of unfinished earlier updates that instances still had when the
             current update began.
@@ -279,7 +292,7 @@ class JobRecord(Value):
     request_id: str = ""
     is_cancelled_by_dependency: bool = False
     call_counts: bytes = b""
-    preempted_on: tuple[tuple[AgentId, int], ...] = ()
+    reserved: tuple[ReservedRoom, ...] = ()
     progress: RolloutProgress | None = None
     superseded: tuple[StableVersion, ...] = ()
     history: tuple[VersionRecord, ...] = ()

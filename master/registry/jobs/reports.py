@@ -85,6 +85,8 @@ class UpdateInstanceStatuses(JobCommand):
                 sequence=max(task.sequence, update.sequence),
                 may_lack_reports=False,
             )
+            if _starts_time_limit(task, update) and state.has_rules_of_1_1:
+                running = replace(running, running_since_ms=commit.at_ms)
             state.replace_task(running)
             if not has_right_image:
                 stopped += _restart(state, running, commit)
@@ -121,6 +123,11 @@ def _is_new(task: TaskRecord, update: StatusUpdate) -> bool:
     # An update from a master about a task that is missing on its agent has no sequence number.
     is_newer = update.sequence > task.sequence or not update.sequence
     return is_newer and update.state in NEXT_STATES[task.state]
+
+
+def _starts_time_limit(task: TaskRecord, update: StatusUpdate) -> bool:
+    has_begun = update.state is TaskState.RUNNING and task.state is not TaskState.RUNNING
+    return has_begun and task.info.max_completion_ms is not None
 
 
 def _is_unhealthy(task: TaskRecord, update: StatusUpdate) -> bool:

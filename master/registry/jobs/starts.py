@@ -11,7 +11,7 @@ from trimast.master.registry.jobs.attempt_numbers import record_attempt
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.dependencies import is_blocked
 from trimast.master.registry.jobs.lifecycle import is_whole_gang
-from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.records import Instance, JobRecord, ReservedRoom
 from trimast.master.registry.jobs.slurm_ids import assign_slurm_ids
 from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.jobs.volumes import can_claim, claim_volumes
@@ -368,24 +368,24 @@ def _is_queue_tail(state: RegistryState, job: JobRecord, task: TaskRecord) -> bo
     )
 
 
-class RecordPreemption(Command):
-    """Stores the room that was freed for a job, so that a new leader keeps the victims out of it.
+class RecordReservation(Command):
+    """Stores the room that is reserved for a job, so that a new leader keeps others out of it.
 
     Attributes:
-        agents: The number of instances on each agent; none once the room is used or given up.
+        rooms: The room on each agent; none once it is used or given up.
     """
 
     SINCE: ClassVar[int] = 2
 
     job: JobName
-    agents: tuple[tuple[AgentId, int], ...]
+    rooms: tuple[ReservedRoom, ...]
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
-        state.jobs.put(replace(job, preempted_on=self.agents), commit.at_ms)
+        state.jobs.put(replace(job, reserved=self.rooms), commit.at_ms)
         return APPLIED
 
     def __str__(self) -> str:
-        return f"reserve room on {len(self.agents)} agents for job {self.job}"
+        return f"reserve room on {len(self.rooms)} agents for job {self.job}"

@@ -442,7 +442,8 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
             lasting = [each for each in tasks if _is_lasting(registry, each, info)]
             if can_start(state, info, lasting, offers=False, barred=barred):
                 yield Stall("progress", name, "could run, but is not in the queue")
-        if reserving - {name} or state.jobs.failing.of(name):
+        is_held_back = any(not _can_backfill(state, info, other) for other in reserving - {name})
+        if is_held_back or state.jobs.failing.of(name):
             continue
         if not can_start(state, info, tasks, offers=offers, barred=barred):
             continue
@@ -452,6 +453,19 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
             yield Stall("work conservation", name, "waits beside free resources")
         elif not is_choosy(registry, job, before_ms, scheduling.AVOID_MS):
             yield Stall("progress", name, "never stops waiting for another agent")
+
+
+def _can_backfill(state: LeaderState, job: JobInfo, holder: JobName) -> bool:
+    """Return whether a job is clearly entitled to all the room that is reserved for another."""
+    reservation = state.jobs.reservations.by_job[holder]
+    template = job.run.template
+    if template.max_completion_ms is None or quota_left(state.registry, job, ()) < float("inf"):
+        return False
+    if job.policy.is_at_most_once or job.run.claims or job.run.store:
+        return False
+    needed_ms = template.max_completion_ms + (template.kill_grace_ms or 0) + 20_000
+    starts_ms = (reservation.starts_ms.get(agent_id, 0) for agent_id in reservation.agents)
+    return state.jobs.reservations.now_ms + needed_ms < min(starts_ms, default=0)
 
 
 def _is_lasting(registry: RegistryState, task: TaskRecord, waiting: JobInfo) -> bool:

@@ -6,10 +6,12 @@ from typing import Final
 import pytest
 
 from tests.harness.leader import invariants
+from tests.harness.leader.backfill_monitor import BackfillMonitor
 from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, Propose
 from trimast.master.leader.events import CommandDecided, LeaderEvent
 from trimast.master.leader.jobs import preemption, reservations, starts
+from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.reports import StopInstances
@@ -61,7 +63,7 @@ class RegistryMonitor:
 
 
 class MonitoredLeader(Leader):
-    """Checks availability and strategy at every proposal, and liveness whenever it is quiescent.
+    """Checks availability, strategy and backfill at proposals, and liveness when it is quiescent.
 
     Args:
         patience_ms: How long work conservation and progress may be violated.
@@ -75,6 +77,7 @@ class MonitoredLeader(Leader):
         self._reserved: set[AgentId] = set()
         self._first_ms: int | None = None
         self._last_ms = 0
+        self._backfill = BackfillMonitor()
         self._stalled_since: dict[invariants.Stall, int] = {}
 
     def handle(self, event: LeaderEvent, now_ms: int) -> list[LeaderEffect]:
@@ -85,10 +88,12 @@ class MonitoredLeader(Leader):
             self._first_ms = now_ms
         if not self._in_flight and now_ms - self._last_ms >= QUIET_MS:
             self._check_liveness(now_ms)
+            self._backfill.check_returns(state, self._last_ms)
         self._last_ms = now_ms
         if isinstance(event, CommandDecided):
             self._in_flight.remove(event.command)
         self._reserved = set(state.jobs.reservations.by_agent)
+        preempting = state.jobs.reservations.with_purpose(Purpose.PREEMPTION)
         effects = super().handle(event, now_ms)
         self._reserved.update(state.jobs.reservations.by_agent)
         for effect in effects:
@@ -96,6 +101,10 @@ class MonitoredLeader(Leader):
                 if not effect.correlation_id:
                     self._check_proposal(effect.entry.command, now_ms)
                 self._in_flight.append(effect.entry.command)
+        commands = (effect.entry.command for effect in effects if isinstance(effect, Propose))
+        proposed = [command for command in commands if isinstance(command, StartInstances)]
+        if proposed and proposed[-1].job not in preempting:
+            self._backfill.check_start(state, proposed[-1], now_ms)
         return effects
 
     def _check_proposal(self, command: Command, now_ms: int) -> None:

@@ -56,13 +56,13 @@ from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.eviction import EvictJobs, FinishManifests
 from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
-from trimast.master.registry.jobs.records import StopReason, Survivor
+from trimast.master.registry.jobs.records import ReservedRoom, StopReason, Survivor
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import (
     AgentAssignment,
     PrefetchInstances,
     PrefetchQueue,
-    RecordPreemption,
+    RecordReservation,
     StartInstances,
 )
 from trimast.master.registry.jobs.submission import (
@@ -257,7 +257,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     UpdateAgent(AGENT, AGENT_INFO, Incarnation("first", "machine"), is_stopping=True),
     RecordAgentCopy(AGENT, "10.0.0.2:5051"),
     RecordAbsences(((AGENT, Absence(1, 2, is_confirmed=True)), (AgentId("a2"), None))),
-    RecordPreemption(JobName("train"), ((AGENT, 2),)),
+    RecordReservation(JobName("train"), (ReservedRoom(AGENT, 2, held_since_ms=5),)),
     RecordProgress(JOB, 3, (0, 1)),
     FinishRestart(JOB, 7, "why"),
     MarkResultsLost(AGENT, JobName("train"), 7, ((0, 1),)),

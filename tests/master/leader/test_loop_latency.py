@@ -33,6 +33,7 @@ from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
+from trimast.master.leader.jobs import reservations
 from trimast.master.leader.presence import StreamId
 from trimast.master.registry.auth import GrantAccess
 from trimast.master.registry.jobs.submission import SubmitJob
@@ -220,6 +221,25 @@ def test_no_iteration_takes_long_with_agents_in_standby_or_new_rules() -> None:
         while agents.without_rules:
             cluster.wait(100)
     assert cluster.sent["AccessRules"] == 3 * AGENTS
+    check_iterations(cluster)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("without_gc")
+def test_no_iteration_takes_long_while_agents_are_reserved(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reservations, "RESERVE_AFTER_MS", 5_000)
+    cluster = TimedLeader(crowded_registry(TASKS, TASKS_AN_AGENT))
+    for number in range(AGENTS):
+        digest = inventory_digest(held_by(number, TASKS_AN_AGENT))
+        info = agent_info(number)
+        cluster.feed(agent_link.Hello(LinkId(number), agent_id_of(number), info, digest, 0))
+        cluster.wait(1 if number % 5 == 0 else 0)
+    fields = {"name": "job", "command": "x", "cpus": 64, "count": 200, "gang": True}
+    cluster.feed(ev.CommandRequested(1, SubmitJob(job_from_fields(fields))))
+    cluster.wait(3_000)
+    cluster.longest_s.clear()
+    cluster.wait(13_000)
+    assert len(cluster.leader.state.jobs.reservations.by_agent) == 200
     check_iterations(cluster)
 
 

@@ -7,6 +7,7 @@ is followed by one `end`, whether the command is applied or refused.
 from collections import Counter
 from dataclasses import dataclass, field
 
+from trimast.master.registry.collections import drop_key
 from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.resources import Resources
@@ -23,10 +24,12 @@ class PendingStarts:
     Attributes:
         numbers: The numbers of these instances, by job.
         on_agents: The number of each job's proposed instances on each agent.
+        by_agent: The jobs that have proposed instances on each agent.
     """
 
     numbers: dict[JobName, set[int]] = field(default_factory=dict)
     on_agents: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
+    by_agent: dict[AgentId, dict[JobName, None]] = field(default_factory=dict)
     _per_instance: dict[StartInstances, Resources] = field(default_factory=dict)
     """The resources that were promised. The job may change before the command is decided."""
 
@@ -43,6 +46,8 @@ class PendingStarts:
         self.on_agents.setdefault(start.job, Counter()).update(counts)
         self.numbers.setdefault(start.job, set()).update(start.numbers)
         self._per_instance[start] = per_instance
+        for agent_id in counts:
+            self.by_agent.setdefault(agent_id, {})[start.job] = None
         return counts
 
     def end(self, start: StartInstances) -> Resources:
@@ -50,6 +55,9 @@ class PendingStarts:
         numbers = self.numbers[start.job]
         numbers.difference_update(start.numbers)
         self.on_agents[start.job] -= _count_by_agent(start)
+        for assignment in start.starts:
+            if assignment.agent_id not in self.on_agents[start.job]:
+                drop_key(self.by_agent, assignment.agent_id, start.job)
         if not numbers:
             del self.numbers[start.job]
             del self.on_agents[start.job]

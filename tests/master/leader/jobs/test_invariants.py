@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.backfill_run import RandomBackfillRun
 from tests.harness.leader.faulty_schedulers import (
     BROKEN_ROLLOUTS,
     forget_avoided_agents,
@@ -33,6 +34,8 @@ from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY
 from tests.harness.leader.rollout_coverage import SITUATIONS, RolloutCoverage
 from tests.simulation.seeds import with_long
 from trimast.master.leader.jobs import feasibility, queue_updates, starts
+from trimast.master.leader.jobs.forecast import AgentForecast
+from trimast.master.leader.jobs.memory.reservations import Reservation
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs import lifecycle, reports, volumes
 from trimast.master.registry.jobs.lifecycle import AttemptOutcome
@@ -180,3 +183,26 @@ def test_a_broken_volume_is_caught(
 ) -> None:
     variant(monkeypatch)
     assert is_caught(invariant, test_the_invariants_of_volumes_hold)
+
+
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=0))
+def test_the_invariants_of_backfill_hold(seed: int) -> None:
+    run = RandomBackfillRun(seed)
+    run.run()
+    run.check_progress()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("invariant", "owner", "method", "result"),
+    [
+        ("backfill", Reservation, "lends_to", True),
+        ("backfill", AgentForecast, "find_in_the_way", ()),
+        ("work conservation", Reservation, "lends_to", False),
+    ],
+)
+def test_a_broken_backfill_is_caught(
+    invariant: str, owner: type, method: str, result: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(owner, method, lambda *_: result)
+    assert is_caught(invariant, test_the_invariants_of_backfill_hold)

@@ -10,8 +10,9 @@ from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.jobs import preemption
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS, preempt_instances
+from trimast.master.registry.jobs.records import ReservedRoom
 from trimast.master.registry.jobs.reports import StopInstances
-from trimast.master.registry.jobs.starts import RecordPreemption
+from trimast.master.registry.jobs.starts import RecordReservation
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.records import JobVolume
@@ -188,7 +189,7 @@ def test_a_failover_during_a_preemption_does_not_restart_the_victims() -> None:
     assert cluster.all_running == ["low.1.0"]
     cluster.end("low.1.0", state=TaskState.KILLED, wait_ms=3_000)
     assert cluster.all_running == ["job.0.0"]
-    assert not cluster.job().preempted_on
+    assert not cluster.job().reserved
 
 
 @pytest.mark.parametrize(("rules_version", "is_stored"), [(1, False), (2, True)])
@@ -199,7 +200,7 @@ def test_a_preemption_is_stored_only_under_the_new_rules(
     cluster.registry.rules_version = rules_version
     cluster.skip_wait(JOB, PREEMPT_AFTER_MS)
     commands = cluster.step(preempt_instances)
-    assert (RecordPreemption(JOB, ((AgentId("a1"), 1),)) in commands) is is_stored
+    assert (RecordReservation(JOB, (ReservedRoom(AgentId("a1"), 1),)) in commands) is is_stored
 
 
 def test_sibling_roles_together_keep_the_guarantee_of_their_parent() -> None:

@@ -1,0 +1,241 @@
+"""Predicts when an agent will have room for the instances of a job.
+
+Each prediction has two times. The latest time follows from time limits alone, and backfill relies
+on it. The likely time also guesses at tasks without a limit, and only chooses among agents. Both
+are on the leader's monotonic clock.
+"""
+
+from collections.abc import Callable, Iterator
+from copy import copy
+from typing import Final, NamedTuple
+
+from trimast.master.leader.jobs.feasibility import Room, Snapshot, count_placeable
+from trimast.master.leader.jobs.interfaces import PlanContext
+from trimast.master.leader.jobs.placement import missing_share
+from trimast.master.leader.jobs.time_limits import (
+    START_MS,
+    allowed_run_ms,
+    allowed_stop_ms,
+    longest_stay_ms,
+)
+from trimast.master.registry.records import TaskRecord
+from trimast.model.ids import AgentId, JobName, TaskKey
+from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.resources import NOTHING, Resources
+from trimast.model.task_lifecycle import TaskState
+
+NEVER_MS: Final = 1 << 62
+GUESS_MIN_MS: Final = 60_000
+"""A task without a time limit is assumed to run for as long again, and at least for this long."""
+NOTICE_MS: Final = 2_000
+"""How far a forecast looks ahead for delays. It exceeds the interval between two forecasts."""
+
+
+class Slot(NamedTuple):
+    """Future room for one instance. The best slots sort first.
+
+    Attributes:
+        missing_share: What the agent lacks for an instance at present.
+    """
+
+    likely_ms: int
+    latest_ms: int
+    missing_share: int
+    agent_id: AgentId
+
+
+class _End(NamedTuple):
+    likely_ms: int
+    latest_ms: int = NEVER_MS
+
+
+class _Use(NamedTuple):
+    """Resources that are not free yet, and the job whose instance uses them, if any."""
+
+    resources: Resources
+    end: _End
+    job: JobName | None = None
+
+
+class AgentForecast:
+    """The future of one agent, if nothing else starts there.
+
+    Attributes:
+        overdue: The backfilled tasks that are slow to start or to store their results, each with
+            the time that it needs at least. The slots assume that these tasks are stopped now.
+    """
+
+    def __init__(
+        self, state: PlanContext, snapshot: Snapshot, agent_id: AgentId, now_ms: int
+    ) -> None:
+        self.agent_id: Final = agent_id
+        self.overdue: list[tuple[TaskRecord, int]] = []
+        self._state = state
+        self._job = snapshot.job
+        self._now_ms = now_ms
+        self._reservation = state.jobs.reservations.by_job.get(self._job.name)
+        self._room = snapshot.add(agent_id)
+        self._uses = [*self._list_tasks(), *self._list_claims()]
+
+    @property
+    def size(self) -> int:
+        return len(self._uses)
+
+    def list_slots(self, limit: int) -> list[Slot]:
+        """Return up to `limit` slots, the first one first. Services never make room."""
+        likely = self._list_times(limit, lambda use: use.end.likely_ms)
+        latest = likely
+        if any(use.end.latest_ms != use.end.likely_ms for use in self._uses):
+            latest = self._list_times(limit, lambda use: use.end.latest_ms)
+        missing = missing_share(self._job, self._room)
+        return [
+            Slot(likely_ms, latest_ms, missing, self.agent_id)
+            for likely_ms, latest_ms in zip(likely, latest, strict=True)
+            if likely_ms < NEVER_MS
+        ]
+
+    def find_in_the_way(self, count: int, start_ms: int) -> Iterator[TaskRecord]:
+        """Yield the overdue tasks that must stop, so that `count` instances fit at `start_ms`."""
+        room = self._idle_room()
+        for use in self._uses:
+            if use.end.latest_ms > start_ms:
+                self._occupy(room, use)
+        for task, end_ms in self.overdue:
+            if end_ms <= start_ms:
+                continue
+            trial = copy(room)
+            trial.free -= trial.free.common(task.info.resources)
+            if count_placeable(self._job, trial, count) == count:
+                room = trial
+            else:
+                yield task
+
+    def _list_times(self, limit: int, end_of: Callable[[_Use], int]) -> list[int]:
+        """Return when each of up to `limit` instances fits, going back from an idle agent."""
+        room = self._idle_room()
+        fitting = count_placeable(self._job, room, limit)
+        times_ms = [self._now_ms] * fitting
+        for use in sorted(self._uses, key=end_of, reverse=True):
+            if not fitting:
+                break
+            self._occupy(room, use)
+            left = count_placeable(self._job, room, fitting)
+            times_ms[left:fitting] = [end_of(use)] * (fitting - left)
+            fitting = left
+        return times_ms
+
+    def _idle_room(self) -> Room:
+        room = copy(self._room)
+        room.free = room.total
+        room.running = 0
+        room.is_failing = False  # A backoff also passes with time.
+        return room
+
+    def _occupy(self, room: Room, use: _Use) -> None:
+        room.free -= room.free.common(use.resources)
+        if use.job == self._job.name:
+            room.running += 1
+
+    def _list_tasks(self) -> Iterator[_Use]:
+        executors = set[object]()
+        for task in self._state.registry.tasks_of_agent(self.agent_id):
+            if not task.holds_resources:
+                continue
+            if task.framework_id == JOBS:
+                yield _Use(task.info.resources, self._predict(task), task.instance_id.job)
+                continue
+            yield _Use(task.info.resources, self._guess(task))
+            if task.info.executor is not None and task.executor_key not in executors:
+                executors.add(task.executor_key)
+                yield _Use(task.info.executor.resources, self._guess(task))
+
+    def _list_claims(self) -> Iterator[_Use]:
+        """Yield the starts in flight, and the room that is kept for others."""
+        starts = self._state.jobs.starts
+        for name in starts.by_agent.get(self.agent_id, ()):
+            record = self._state.registry.jobs.records.get(name)
+            if record is None:
+                continue
+            job = record.info
+            count = starts.on_agents[name][self.agent_id]
+            end = _End(self._now_ms + GUESS_MIN_MS)
+            if (stay_ms := longest_stay_ms(job)) is not None:
+                end = _by(self._now_ms + stay_ms)
+            yield from [_Use(job.run.template.resources, end, job.name)] * count
+        kept = self._room.owed + self._room.withheld
+        if kept != NOTHING:
+            yield _Use(kept, _End(self._now_ms))
+
+    def _predict(self, task: TaskRecord) -> _End:
+        """Return when the task of a job frees its resources. A pause does not stop its clock."""
+        record = self._state.registry.jobs.records.get(task.instance_id.job)
+        if record is None:
+            return self._guess(task)
+        job = record.info
+        if task.kill is not None or record.cancelled:
+            return self._predict_stop(job)
+        if job.policy.is_service:
+            return _End(NEVER_MS)
+        run_ms = allowed_run_ms(job)
+        if run_ms is None:
+            return self._guess(task)
+        last = self._find_last_prefetched(task)
+        if last.state in {TaskState.STAGING, TaskState.STARTING}:
+            due_ms = self._from_wall(last.launched_at_ms) + START_MS
+            rest_ms = run_ms + allowed_stop_ms(job)
+        elif job.run.store:
+            due_ms = self._from_wall(last.running_since_ms or last.launched_at_ms) + run_ms
+            rest_ms = allowed_stop_ms(job)
+        else:
+            # Its agent stops it, so it is not overdue during the grace period.
+            due_ms = self._from_wall(last.running_since_ms or last.launched_at_ms) + run_ms
+            due_ms += allowed_stop_ms(job)
+            rest_ms = 0
+        late_ms = self._now_ms + NOTICE_MS - due_ms
+        if late_ms <= 0:
+            return _by(due_ms + rest_ms)
+        end_ms = due_ms + late_ms + rest_ms
+        if not self._is_backfilled(task, job):
+            return _End(end_ms + late_ms)  # The delay is assumed to last for as long again.
+        self.overdue.append((task, end_ms))
+        return self._predict_stop(job)
+
+    def _predict_stop(self, job: JobInfo) -> _End:
+        end_ms = self._now_ms + allowed_stop_ms(job)
+        if self._reservation is not None:
+            # The time of a stop is not recorded. The start must not recede during its grace period,
+            # since that would admit further backfill.
+            end_ms = min(end_ms, self._reservation.starts_ms.get(self.agent_id, NEVER_MS))
+        return _by(max(end_ms, self._now_ms))
+
+    def _guess(self, task: TaskRecord) -> _End:
+        """Guess at an end. The limit of a framework's task is up to its executor."""
+        launched_ms = self._from_wall(task.launched_at_ms)
+        limit_ms = task.info.max_completion_ms
+        if limit_ms is not None and launched_ms + limit_ms > self._now_ms:
+            return _End(launched_ms + limit_ms)
+        return _End(self._now_ms + max(GUESS_MIN_MS, self._now_ms - launched_ms))
+
+    def _find_last_prefetched(self, task: TaskRecord) -> TaskRecord:
+        """Return the last heir of a task's resources. It starts within seconds, or is revoked."""
+        registry = self._state.registry
+        task_id = task.info.task_id
+        while task_id in registry.next_of:
+            task_id = registry.next_of[task_id]
+        return registry.tasks[TaskKey(JOBS, task_id)]
+
+    def _is_backfilled(self, task: TaskRecord, job: JobInfo) -> bool:
+        reservation = self._reservation
+        if reservation is None or job.name == self._job.name:
+            return False
+        if reservation.yields_to(job) or self._state.registry.restore.protects(task):
+            return False
+        held_since_ms = reservation.held_since_ms.get(self.agent_id, NEVER_MS)
+        return task.launched_at_ms > held_since_ms and reservation.may_lend_to(job)
+
+    def _from_wall(self, wall_ms: int) -> int:
+        return self._now_ms + wall_ms - self._state.wall_ms(self._now_ms)
+
+
+def _by(end_ms: int) -> _End:
+    return _End(likely_ms=end_ms, latest_ms=end_ms)
