@@ -42,7 +42,8 @@ def agent() -> Iterator[SharedAgent]:
 def private_image(agent: SharedAgent) -> Iterator[str]:
     image = f"{agent.web.address}/team/private"
     yield image
-    subprocess.run(["podman", "rmi", image], capture_output=True, check=False)
+    image_id = json.loads(agent.web.image["latest"])["config"]["digest"]
+    subprocess.run(["podman", "rmi", "--force", image_id], capture_output=True, check=False)
 
 
 def begin_slow_job(agent: SharedAgent, name: str, command: str, **fields: object) -> Path:

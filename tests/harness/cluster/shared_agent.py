@@ -122,7 +122,9 @@ def _build_image() -> dict[str, bytes]:
     settings = {"os": "linux", "rootfs": {"type": "layers", "diff_ids": [layer["digest"]]}}
     config = add("config.v1+json", json.dumps(settings).encode())
     manifest = {"schemaVersion": 2, "config": config, "layers": [layer]}
-    return parts | {"latest": json.dumps(manifest).encode()}
+    parts["latest"] = json.dumps(manifest).encode()
+    add("manifest.v1+json", parts["latest"])
+    return parts
 
 
 class SharedAgent:
