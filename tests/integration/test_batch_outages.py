@@ -1,8 +1,10 @@
 """Pipelines survive outages on a full cluster with certificates, quotas and a real S3 server."""
 
 import json
+import re
 from collections.abc import Iterator
 from contextlib import closing
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -65,7 +67,7 @@ def await_reason(cluster: JoinedCluster, name: str, reason: str, within_s: float
     def explain() -> str:
         return cluster.run("explain", name, user="alice")
 
-    assert eventually(lambda: reason in explain(), within_s, every_s=1), explain()
+    assert eventually(lambda: reason in explain(), within_s, every_s=3), explain()
 
 
 def await_success(cluster: JoinedCluster, name: str) -> None:
@@ -121,3 +123,27 @@ def test_input_of_a_lost_agent_is_computed_again_while_its_readers_fill_the_clus
     await_success(cluster, "total")
     for number in range(8):
         assert cluster.run("logs", f"total.{number}", user="alice") == "0\n1\n2\n3\n"
+
+
+def test_only_short_work_uses_the_room_of_a_wide_job(cluster: JoinedCluster) -> None:
+    cluster.run("cancel", "filler", user="bob")
+    cluster.run("role", "set", "bob", "--limit", "cpus:6")
+    submit(cluster, "week", "--cpus 2 --time-limit 7d", "exec sleep 900", user="bob")
+    submit(cluster, "hour", "--cpus 2 --time-limit 1h", "exec sleep 900", user="bob")
+    assert eventually(lambda: show(cluster, "week")["running"] and show(cluster, "hour")["running"])
+    hour_ends = datetime.now(UTC) + timedelta(hours=1)
+    submit(cluster, "wide", "--cpus 3", "true")
+    await_reason(cluster, "wide", "expected start: by", within_s=360)
+    submit(cluster, "endless", "--count 10", "exec sleep 900", user="bob")
+    assert eventually(lambda: show(cluster, "endless")["running"] == 1)
+    await_reason(cluster, "endless", "reserved")
+
+    cluster.kill(cluster.leader())
+    await_reason(cluster, "wide", "expected start: by")
+    [start] = re.findall(r"expected start: by (\S+),", cluster.run("explain", "wide", user="alice"))
+    assert abs(datetime.fromisoformat(start) - hour_ends) < timedelta(minutes=3)
+    submit(cluster, "short", "--count 5 --time-limit 1m", "true", user="bob")
+    await_success(cluster, "short")
+    assert show(cluster, "endless")["running"] == 1
+    cluster.run("cancel", "hour", user="bob")
+    await_success(cluster, "wide")
