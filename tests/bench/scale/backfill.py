@@ -3,7 +3,10 @@
 python -m tests.bench.scale.backfill [--against BUILD] [--seeds 1 2 3] [--load 0.85] [--limited 1]
 
 Each seed is one day. The figures are the mean and the range of the days, and do not depend on the
-machine. The run fails if backfilled work has delayed a reserved job.
+machine. The run fails if backfilled work has delayed a reserved job beyond its expected start.
+
+Tasks exit before their limits, so a job may wait for nothing but backfilled work even before that
+start. "Behind backfill" is that time, per wide job.
 """
 
 import argparse

@@ -95,6 +95,7 @@ class Replay:
         self._waits_ms: dict[str, list[int]] = {kind.name: [] for kind in KINDS}
         self._useful_cpu_ms = 0
         self._delayed: set[str] = set()
+        self._behind_backfill_ms = 0
         self._stopped = 0
         self._unfinished = sum(job.fields["count"] for job in jobs)
 
@@ -116,7 +117,10 @@ class Replay:
             f"mean wait, {kind} (min)": mean(waits_ms) / MINUTE_MS
             for kind, waits_ms in self._waits_ms.items()
         }
+        wide_waits_ms = self._waits_ms["wide"]
         return figures | {
+            "longest wait, wide (min)": max(wide_waits_ms) / MINUTE_MS,
+            "behind backfill (min)": self._behind_backfill_ms / len(wide_waits_ms) / MINUTE_MS,
             "utilization (%)": 100 * self._useful_cpu_ms / CAPACITY_CPU_MS,
             "backfilled instances": len({task_id for _, task_id in self._promised_ms}),
             "stopped instances": self._stopped,
@@ -158,14 +162,17 @@ class Replay:
         self._useful_cpu_ms += within_day_ms * job.fields["cpus"]
 
     def _find_delays(self) -> None:
-        """Note the jobs that wait for nothing but backfilled tasks, one of which is late."""
+        """Note the jobs that wait for nothing but backfilled tasks, and whether one is late."""
         for name, reservation in self._state.jobs.reservations.by_job.items():
             promises_ms = [
                 self._promised_ms.get((name, task_id), 0)
                 for agent_id in reservation.agents
                 for task_id in self._cluster.running[agent_id]
             ]
-            if 0 < min(promises_ms, default=0) < self._cluster.now_ms:
+            if not min(promises_ms, default=0):
+                continue
+            self._behind_backfill_ms += 1_000
+            if min(promises_ms) < self._cluster.now_ms:
                 self._delayed.add(name)
 
 
