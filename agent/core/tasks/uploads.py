@@ -14,11 +14,10 @@ from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.reports import cancel_timers, make_report, report_terminal
 from trimast.agent.core.tasks.task import Exit, Phase, Task
 from trimast.model.ids import JOBS
+from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
 from trimast.model.status_update import StatusReason, Upload
 from trimast.model.task_lifecycle import TaskState
 
-STOPPED_UPLOAD_MS: Final = 10_000
-"""The time for the upload of a task that was stopped, since somebody waits for its resources."""
 HELD_ROUNDS: Final = 25
 """How much longer RUNNING is held, so that a short task needs one report despite its upload."""
 

@@ -50,11 +50,12 @@ class _End(NamedTuple):
 
 
 class _Use(NamedTuple):
-    """Resources that are not free yet, and the job whose instance uses them, if any."""
+    """Resources that are not free yet, and the job and task that use them, if any."""
 
     resources: Resources
     end: _End
     job: JobName | None = None
+    task_key: TaskKey | None = None
 
 
 class AgentForecast:
@@ -97,8 +98,9 @@ class AgentForecast:
     def find_in_the_way(self, count: int, start_ms: int) -> Iterator[TaskRecord]:
         """Yield the overdue tasks that must stop, so that `count` instances fit at `start_ms`."""
         room = self._idle_room()
+        overdue_keys = {task.key for task, _ in self.overdue}
         for use in self._uses:
-            if use.end.latest_ms > start_ms:
+            if use.end.latest_ms > start_ms and use.task_key not in overdue_keys:
                 self._occupy(room, use)
         for task, end_ms in self.overdue:
             if end_ms <= start_ms:
@@ -142,7 +144,7 @@ class AgentForecast:
             if not task.holds_resources:
                 continue
             if task.framework_id == JOBS:
-                yield _Use(task.info.resources, self._predict(task), task.instance_id.job)
+                yield _Use(task.info.resources, self._predict(task), task.instance_id.job, task.key)
                 continue
             yield _Use(task.info.resources, self._guess(task))
             if task.info.executor is not None and task.executor_key not in executors:
@@ -183,6 +185,9 @@ class AgentForecast:
         if last.state in {TaskState.STAGING, TaskState.STARTING}:
             due_ms = self._from_wall(last.launched_at_ms) + START_MS
             rest_ms = run_ms + allowed_stop_ms(job)
+        elif self._may_have_started_too_late(last, job):
+            due_ms = self._from_wall(last.launched_at_ms) + START_MS + run_ms
+            rest_ms = allowed_stop_ms(job)
         elif job.run.store:
             due_ms = self._from_wall(last.running_since_ms or last.launched_at_ms) + run_ms
             rest_ms = allowed_stop_ms(job)
@@ -232,6 +237,17 @@ class AgentForecast:
             return False
         held_since_ms = reservation.held_since_ms.get(self.agent_id, NEVER_MS)
         return task.launched_at_ms > held_since_ms and reservation.may_lend_to(job)
+
+    def _may_have_started_too_late(self, task: TaskRecord, job: JobInfo) -> bool:
+        """Return whether a task that an earlier leader has backfilled was slow to start.
+
+        There may have been no leader to prevent that start, so the task can count only on the time
+        for which it was admitted.
+        """
+        if self._reservation is None or not self._is_backfilled(task, job):
+            return False
+        is_inherited = self._from_wall(task.launched_at_ms) < self._reservation.made_ms
+        return is_inherited and task.running_since_ms > task.launched_at_ms + START_MS
 
     def _from_wall(self, wall_ms: int) -> int:
         return self._now_ms + wall_ms - self._state.wall_ms(self._now_ms)

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
 from trimast.model.jobs.info import JobInfo
 
 START_MS: Final = 10_000
@@ -25,7 +26,10 @@ def allowed_run_ms(job: JobInfo) -> int | None:
 
 def allowed_stop_ms(job: JobInfo) -> int:
     """Return the time from a stop until the resources are free."""
-    return (job.run.template.kill_grace_ms or 0) + REPORT_MS
+    stop_ms = (job.run.template.kill_grace_ms or 0) + REPORT_MS
+    if job.run.store:
+        return stop_ms + STOPPED_UPLOAD_MS
+    return stop_ms
 
 
 def longest_stay_ms(job: JobInfo) -> int | None:

@@ -21,6 +21,8 @@ MEMORY_MIB: Final = 128
 STOP_GRACE_S: Final = 60
 """By default, the longest grace period of a task that stops with its agent."""
 KILL_GRACE_S: Final = 30
+STOPPED_UPLOAD_MS: Final = 10_000
+"""The time for the upload of a task that was stopped, since somebody waits for its resources."""
 KILL_SIGNALS: Final = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
 
 

@@ -26,10 +26,10 @@ from trimast.agent.core.events import (
 )
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.tasks.reports import forget
-from trimast.agent.core.tasks.uploads import STOPPED_UPLOAD_MS
 from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
+from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
 from trimast.model.jobs.results import ResultPlan
 from trimast.model.status_update import Upload
 from trimast.model.task_lifecycle import TaskState

@@ -16,6 +16,7 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.views.job_explanations import explanation
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
 
@@ -211,11 +212,47 @@ def test_backfill_that_waits_for_its_inputs_returns_to_the_queue(has_failover: b
     assert cluster.job().number_failed == 0
 
 
+def test_backfill_that_starts_late_during_a_failover_is_stopped_in_time() -> None:
+    cluster = with_an_hour_to_fill()
+    start_ms = start_of(cluster)
+    cluster.submit(time_limit="50m")
+    skip(cluster)
+    cluster.now_ms += 20 * MINUTE_MS
+    cluster.elect()
+    cluster.connect("a1", an_agent(cpus=4))
+    report_running(cluster)
+    skip(cluster, start_ms - cluster.now_ms - 40_000)
+    assert start_of(cluster) == start_ms
+    assert not cluster.killed
+    cluster.wait(4_000)
+    assert cluster.killed == {"job.0.0"}
+
+
+def test_a_stopped_task_is_expected_to_store_its_results() -> None:
+    cluster = with_agents(4)
+    run(cluster, "long", time_limit="65m", results="s3://bucket", kill_grace="1m")
+    starve(cluster)
+    cluster.order(JobName("long"), JobAction.CANCEL)
+    free_ms = cluster.now_ms + MINUTE_MS + STOPPED_UPLOAD_MS
+    skip(cluster)
+    assert start_of(cluster) >= free_ms
+
+
+def test_a_slow_start_beside_the_reserved_room_is_not_counted_twice() -> None:
+    cluster = with_agents(4, 5)
+    run(cluster, "long")
+    starve(cluster, gang=True, count=2)
+    cluster.submit(time_limit="7d", kill_grace="10m")
+    skip(cluster, MINUTE_MS)
+    assert "job.0.0" in cluster.all_running
+    assert not cluster.killed
+
+
 def test_a_slow_upload_is_stopped_only_when_the_room_is_needed() -> None:
     cluster = with_an_hour_to_fill()
     start_ms = start_of(cluster)
     run(cluster, "job", time_limit="1m", results="s3://bucket", kill_grace="5m")
-    skip(cluster, start_ms - cluster.now_ms - 5 * MINUTE_MS - 10_000)
+    skip(cluster, start_ms - cluster.now_ms - 5 * MINUTE_MS - 20_000)
     assert not cluster.killed
     cluster.wait(4_000)
     assert cluster.killed == {"job.0.0"}
