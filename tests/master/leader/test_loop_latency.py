@@ -234,6 +234,7 @@ def test_no_iteration_takes_long_while_agents_are_reserved(monkeypatch: pytest.M
         info = agent_info(number)
         cluster.feed(agent_link.Hello(LinkId(number), agent_id_of(number), info, digest, 0))
         cluster.wait(1 if number % 5 == 0 else 0)
+    cluster.wait(15_000)  # The leader updates the records of the agents, a few at a time.
     fields = {"name": "job", "command": "x", "cpus": 64, "count": 200, "gang": True}
     cluster.feed(ev.CommandRequested(1, SubmitJob(job_from_fields(fields))))
     cluster.wait(3_000)
