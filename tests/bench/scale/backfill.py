@@ -40,7 +40,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--against", metavar="BUILD", help=AGAINST)
-    parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3, 4, 5])
+    parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3])
     parser.add_argument("--load", type=float, default=0.85, help="submitted work over capacity")
     parser.add_argument("--limited", type=float, default=1, help="share of jobs with a time limit")
     options = parser.parse_args()
