@@ -24,7 +24,7 @@ import psutil
 
 from trimast import jobs
 from trimast.jobs.environment import escape_placeholders
-from trimast.model.jobs.info import SLURM_IDS
+from trimast.model.jobs.choices import SLURM_IDS
 from trimast.model.units import duration_ms
 from trimast.slurm.engines import translate_submitit, with_setup
 from trimast.slurm.request import Request, format_warning

@@ -17,7 +17,7 @@ from trimast.jobs.environment import (
     stays_in_sandbox,
 )
 from trimast.model.jobs.arrays import parse_array
-from trimast.model.jobs.info import SLURM_IDS
+from trimast.model.jobs.choices import SLURM_IDS
 from trimast.model.jobs.threads import OPENMP_VARIABLE
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib

@@ -11,8 +11,7 @@ from msgspec.structs import replace
 from trimast.master.registry.jobs.records import IdBlock, JobRecord
 from trimast.master.registry.records import IdCounter
 from trimast.master.registry.state import RegistryState
-from trimast.model.jobs.choices import COUNT_MAX
-from trimast.model.jobs.info import SLURM_IDS
+from trimast.model.jobs.choices import COUNT_MAX, SLURM_IDS
 from trimast.model.task import TaskInfo
 
 LOWEST_ID: Final = 100_000_000

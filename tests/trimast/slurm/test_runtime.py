@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.clients.submission import prepare_submission, run_instance
-from trimast.model.jobs.info import SLURM_IDS
+from trimast.model.jobs.choices import SLURM_IDS
 
 pytestmark = pytest.mark.heavy
 

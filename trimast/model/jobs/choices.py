@@ -74,3 +74,8 @@ class Surge(StrEnum):
     ALWAYS = "always"
     """Where there is room."""
     NEVER = "never"
+
+
+SLURM_IDS: Final = "TRIMAST_SLURM_IDS"
+"""A job asks for numeric ids by setting this variable to "". The leader fills in the ids of the job
+and of the instance, with a space between them. Masters of release 1.0 leave it empty."""

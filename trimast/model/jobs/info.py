@@ -30,9 +30,6 @@ from trimast.model.value import Value
 
 ITEM: Final = "TRIMAST_ITEM"
 """The variable with the item of an instance."""
-SLURM_IDS: Final = "TRIMAST_SLURM_IDS"
-"""A job asks for numeric ids by setting this variable to "". The leader fills in the ids of the job
-and of the instance, with a space between them. Masters of release 1.0 leave it empty."""
 PEERS: Final = "TRIMAST_PEERS"
 """The variable with the addresses of all instances of a gang."""
 

@@ -8,7 +8,7 @@ from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.records import IdCounter
 from trimast.master.registry.restore import begin_restored_cluster
 from trimast.master.registry.snapshot import capture
-from trimast.model.jobs.info import SLURM_IDS
+from trimast.model.jobs.choices import SLURM_IDS
 from trimast.model.task_lifecycle import TaskState
 
 REQUEST = {SLURM_IDS: ""}
