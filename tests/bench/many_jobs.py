@@ -7,7 +7,7 @@ about six inodes for each job. Set TMPDIR to a tmpfs to take the disk out of the
 """
 
 import argparse
-import subprocess
+import asyncio
 import sys
 import tempfile
 import time
@@ -16,9 +16,11 @@ from pathlib import Path
 from typing import Final
 
 from tests.bench.processes import rss_mib
+from tests.harness.master.snapshot_threshold import set_snapshot_threshold
 from trimast.jobs import Job
 from trimast.jobs.api import JobApi
 from trimast.local.cluster_file import load
+from trimast.local.lifecycle import bring_down, bring_up
 from trimast.net.api_client import ApiClient
 
 SAMPLES: Final = 10
@@ -26,6 +28,8 @@ SUBMITTERS: Final = 16
 BATCH: Final = 25
 FIRST_COUNT: Final = 100
 GROWTH_MAX: Final = 1.1
+SNAPSHOT_AFTER_BYTES: Final = 4 * 1024 * 1024
+"""The log stays in memory until a snapshot, which by default comes after about 90,000 jobs."""
 
 
 def run_jobs(directory: Path, store: str, count: int) -> list[float]:
@@ -68,13 +72,12 @@ def main() -> None:
         directory = Path(name, "cluster")
         Path(name, "store").mkdir()
         store = f"file://{name}/store"
-        command = [sys.executable, "-m", "trimast.cli"]
-        place = ["--dir", str(directory)]
-        subprocess.run([*command, "up", "--masters=1", "--agents=1", *place], check=True)
+        set_snapshot_threshold(SNAPSHOT_AFTER_BYTES)
+        asyncio.run(bring_up(directory, masters=1, agents=1))
         try:
             memory_mib = run_jobs(directory, store, options.jobs)
         finally:
-            subprocess.run([*command, "down", *place], check=True)
+            bring_down(directory)
         expected = {number: f"{number}\n".encode() for number in range(FIRST_COUNT)}
         assert Job("first", results=store).outputs() == expected
     growth = max(memory_mib) / max(memory_mib[: SAMPLES // 2])

@@ -29,9 +29,10 @@ from unittest.mock import patch
 from tests.bench.crowded import FRAMEWORKS, TASKS_AN_AGENT, crowded_registry
 from tests.bench.loop_iterations import DIRECTORY_VARIABLE, iterations_of
 from tests.bench.tasks import AsFastAsOffered
+from tests.harness.master.snapshot_threshold import set_snapshot_threshold
 from trimast.framework import SchedulerDriver
 from trimast.local import startup
-from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member
 from trimast.local.processes import ProcessIdentity, start_detached
 from trimast.master.registry.snapshot import capture
@@ -252,16 +253,6 @@ def _time_iterations(directory: Path) -> None:
     patch.object(startup, "start_detached", start).start()
 
 
-def _write_snapshots_often() -> None:
-    """Local clusters have no setting for this."""
-    usual = startup.master_arguments
-
-    def arguments(cluster: ClusterFile, master: Master) -> list[str]:
-        return [*usual(cluster, master), "--snapshot-after-bytes", str(SNAPSHOT_AFTER_BYTES)]
-
-    startup.master_arguments = arguments
-
-
 class Told:
     """Prints the current step and its duration to stderr."""
 
@@ -287,7 +278,7 @@ def main() -> None:
     parser.add_argument("--dir", type=Path, default=Path("/var/tmp"))
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    _write_snapshots_often()
+    set_snapshot_threshold(SNAPSHOT_AFTER_BYTES)
     directory = Path(tempfile.mkdtemp(prefix="trimast-bench-", dir=options.dir))
     _time_iterations(directory)
     try:
