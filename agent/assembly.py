@@ -292,6 +292,7 @@ class RunningAgent:
         self._manifests = ManifestWriter(config.store_urls)
         self._uploader = Uploader(
             self.submit,
+            on_delay=self.submit,
             stores=config.store_urls,
             timeout_ms=config.upload_timeout_ms,
             rotation=self._logs.lock,

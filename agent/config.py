@@ -285,7 +285,7 @@ class AgentConfig:
     Empty: all buckets that the agent has credentials for. Only tasks that run as the agent's own
     user, and without an image, can then name a directory.
     """
-    upload_timeout_ms: Annotated[int, AtLeast(1)] = 60_000
+    upload_timeout_ms: Annotated[int, AtLeast(1)] = 86_400_000
     """Time without progress after which an upload of results and its attempt fail."""
     podman: str = "podman"
     """The podman program, which runs tasks with an image: a path, or a name to search for in PATH.

@@ -101,7 +101,7 @@ from trimast.agent.core.tasks.reports import (
     write_deferred,
 )
 from trimast.agent.core.tasks.task import ProbePurpose, Task
-from trimast.agent.core.tasks.uploads import on_upload_ended
+from trimast.agent.core.tasks.uploads import on_upload_delayed, on_upload_ended
 from trimast.agent.core.timers import TimerKind
 from trimast.agent.core.write_ahead import write, written
 from trimast.model import agent_link
@@ -198,6 +198,8 @@ class Agent:
                 return on_start_failed(state, event, stamps)
             case ev.ProcessExited():
                 return on_process_exited(state, event, stamps)
+            case ev.UploadDelayed():
+                return on_upload_delayed(state, event, stamps)
             case ev.UploadEnded():
                 return on_upload_ended(state, event, stamps)
             case ev.ProcessVanished():

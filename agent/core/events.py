@@ -178,6 +178,14 @@ class ProcessExited(Value):
     last_output_line: str = ""
 
 
+class UploadDelayed(Value):
+    """An upload makes no progress, and goes on. `reason` is shown to the user."""
+
+    key: TaskKey
+    fence: int
+    reason: str
+
+
 class UploadEnded(Value):
     """The outcome of `UploadResults`.
 
@@ -350,6 +358,7 @@ AgentEvent = (
     | StartPostponed
     | StartFailed
     | ProcessExited
+    | UploadDelayed
     | UploadEnded
     | ProcessVanished
     | ProcessMissing

@@ -24,7 +24,7 @@ import prometheus_client
 import structlog
 
 from trimast.agent.core.effects import UploadResults
-from trimast.agent.core.events import UploadEnded
+from trimast.agent.core.events import UploadDelayed, UploadEnded
 from trimast.agent.results.transfer import Transfer, store_batch
 from trimast.agent.runtime.errors import report_internal_error
 from trimast.model.backoff import retry_delay_ms
@@ -45,6 +45,8 @@ PERMANENT_TRIES: Final = 3
 """The number of tries after an error that is unlikely to pass."""
 QUEUED_TRIES_MAX: Final = 10
 """After so many tries, the time that an upload waits for a thread counts toward its timeout."""
+DELAYED_AFTER_S: Final = 15.0
+"""The time without progress after which the user is told why an upload waits."""
 CHECK_INTERVAL_S: Final = 0.25
 _IDLE_S: Final = 30.0
 
@@ -92,6 +94,7 @@ class _Upload:
     waited_s: float = 0.0
     due_s: float = float("inf")
     is_queued: bool = False
+    is_delayed: bool = False
     tries: int = 0
     error: str = ""
 
@@ -104,6 +107,7 @@ class Uploader:
     """Responds to each `UploadResults` with one `UploadEnded`.
 
     Args:
+        on_delay: Called at most once for each upload, before it ends.
         stores: The agent's `result_stores`.
         timeout_ms: The time without progress after which an upload fails.
         rotation: The lock of the log rotation.
@@ -113,6 +117,7 @@ class Uploader:
         self,
         submit: Callable[[UploadEnded], None],
         *,
+        on_delay: Callable[[UploadDelayed], None],
         stores: Sequence[str],
         timeout_ms: int,
         rotation: threading.Lock,
@@ -120,6 +125,7 @@ class Uploader:
         backoff_first_ms: int = BACKOFF_FIRST_MS,
     ) -> None:
         self._submit = submit
+        self._on_delay = on_delay
         self._stores = stores
         self._timeout_s = timeout_ms / 1000
         self._rotation = rotation
@@ -249,18 +255,29 @@ class Uploader:
     def _expire(self) -> None:
         now_s = time.monotonic()
         for upload in list(self._uploads.values()):
+            stalled_s = now_s - self._find_progress(upload)
             if now_s >= upload.due_s:
                 self._end(upload, upload.error or "the task was stopped meanwhile")
-            elif now_s - self._find_progress(upload) >= self._timeout_s:
+            elif stalled_s >= self._timeout_s:
                 silence = (
                     f"it has not responded for {self._timeout_s:g} s; check the store and the "
                     "network, or raise the agents' --upload-timeout-ms"
                 )
                 self._end(upload, upload.error or silence)
+            elif stalled_s >= DELAYED_AFTER_S and not upload.is_delayed:
+                self._report_delay(upload)
         if self._uploads:
             self._timer = self._loop.call_later(CHECK_INTERVAL_S, self._expire)
         else:
             self._timer = None
+
+    def _report_delay(self, upload: _Upload) -> None:
+        upload.is_delayed = True
+        order = upload.order
+        log.warning("upload_delayed", **order.key._asdict(), store=order.plan.store)
+        place = order.plan.store or "its sandbox"
+        error = upload.error or "it does not respond"
+        self._on_delay(UploadDelayed(order.key, order.fence, f"{place}: {error}"))
 
     def _find_progress(self, upload: _Upload) -> float:
         """Return the time of the last progress of an upload, or of the uploads ahead of it."""

@@ -14,7 +14,7 @@ from trimast.master.views.job_rows import InstanceRow, JobDetails, JobRow
 from trimast.master.views.rows import TaskRow
 from trimast.model.access import Verb
 from trimast.model.status import JobSummary
-from trimast.model.status_update import WAITING_TO_START
+from trimast.model.status_update import WAITING_TO_START, WAITING_TO_UPLOAD
 
 _HIDDEN: Final = "it has failures, whose messages need the permission logs"
 _Row = TypeVar("_Row", AttemptRow, FailureGroup, InstanceRow)
@@ -50,8 +50,9 @@ def redact_job(job: JobRecord, row: JobRow) -> JobRow:
     """Hide how a service or a cron job fails. Why a job is held or cancelled stays visible."""
     if not row.reason or job.held or job.cancelled or may_read_output(job.owner):
         return row
-    if row.reason.startswith(WAITING_TO_START):
-        return replace(row, reason=WAITING_TO_START)
+    for wait in (WAITING_TO_START, WAITING_TO_UPLOAD):
+        if row.reason.startswith(wait):
+            return replace(row, reason=wait)
     if not row.is_cron:
         return replace(row, reason=_HIDDEN)
     schedule, separator, failure = row.reason.partition("; ")

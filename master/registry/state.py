@@ -53,6 +53,7 @@ from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
+from trimast.model.status_update import WAITING_TO_UPLOAD
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 
 COMPLETED_TASKS_MAX: Final = 10_000
@@ -401,7 +402,7 @@ class RegistryState:
             )
             self._update_size(framework_id, None, task)
             job = None if task.job_instance is None else task.job_instance.job
-            if task.state is TaskState.STARTING and job is not None:
+            if job is not None and _is_postponed(task):
                 add_key(self.jobs.postponed, job, key)
             on_agents[agent_id, task.state, job] += 1
             in_roles[framework_id, task.role, task.state, info.resources] += 1
@@ -439,7 +440,7 @@ class RegistryState:
         self._update_size(task.framework_id, before, kept)
         if bool(before.reports) is not bool(task.reports):
             self._index_reports(task)
-        if before.state is not task.state:
+        if before.state is not task.state or _is_postponed(before) != _is_postponed(task):
             self._count(before, -1)
             self._count(task, 1)
         if has_finished:
@@ -492,7 +493,7 @@ class RegistryState:
     def _count(self, task: TaskRecord, by: int) -> None:
         add_to(self._states_on, task.agent_id, task.state, by)
         add_to(self.states_of, task.framework_id, task.state, by)
-        if task.state is TaskState.STARTING and task.job_instance is not None:
+        if task.job_instance is not None and _is_postponed(task):
             if by > 0:
                 add_key(self.jobs.postponed, task.job_instance.job, task.key)
             else:
@@ -562,3 +563,10 @@ class RegistryState:
         if task.info.executor is None or task.executor_key in self.tasks_of_executor:
             return NOTHING
         return task.info.executor.resources
+
+
+def _is_postponed(task: TaskRecord) -> bool:
+    """Return whether the task of a job waits for a passing condition, before or after its run."""
+    if task.state is TaskState.RUNNING and task.latest is not None:
+        return task.latest.message.startswith(WAITING_TO_UPLOAD)
+    return task.state is TaskState.STARTING

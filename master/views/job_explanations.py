@@ -46,7 +46,6 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import milli_text
 from trimast.model.status import FailureKind
-from trimast.model.status_update import WAITING_TO_START
 
 EXAMINED_MAX: Final = 200
 """The most agents to describe for a warning, since every submission may cause one."""
@@ -74,7 +73,7 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
         lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))
     if wait := describe_wait(state.registry, job):
         if not with_messages:
-            wait = f"an instance is {WAITING_TO_START}"
+            wait = f"an instance is {wait.partition(':')[0]}"
         lines[1:1] = [f"  {wait}", "  this wait uses neither a retry nor the time limit"]
     failure = find_failure(state.registry, job, now_ms=None)
     if failure is not None and failure.kind is not FailureKind.UPDATE:  # `explain` covers updates.

@@ -102,6 +102,21 @@ def test_results_outlast_a_crash_of_the_store_and_the_end_of_the_cluster(
     assert [path.read_text() for path in tmp_path.glob("total/*/all")] == ["0\n1\n2\n"] * 4
 
 
+def test_finished_work_waits_for_its_store(cluster: JoinedCluster, store: StoreServer) -> None:
+    gate = cluster.directory / "gate"
+    script = f"echo ran; until test -e {gate}; do sleep 0.2; done"
+    submit(cluster, "work", f"--results {store.url}", script)
+    assert eventually(lambda: bool(re.search(r"(?i)work\.0.*running", cluster.run("tasks"))))
+    with store.killed():
+        gate.touch()
+        await_reason(cluster, "work", f"waiting to upload its results: {store.url}")
+        cluster.kill(cluster.leader())
+        await_reason(cluster, "work", "waiting to upload")
+        assert store.url not in cluster.run("explain", "work", user="bob")
+    await_success(cluster, "work")
+    assert cluster.run("logs", "work", "--results", store.url, user="alice") == "ran\n"
+
+
 def test_input_of_a_lost_agent_is_computed_again_while_its_readers_fill_the_cluster(
     cluster: JoinedCluster,
 ) -> None:

@@ -9,13 +9,18 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.agent.core.effects import AgentEffect, LimitUpload, UploadResults
-from trimast.agent.core.events import UploadEnded
+from trimast.agent.core.events import UploadDelayed, UploadEnded
 from trimast.agent.core.state import AgentState, Stamps
-from trimast.agent.core.tasks.reports import cancel_timers, make_report, report_terminal
+from trimast.agent.core.tasks.reports import (
+    cancel_timers,
+    make_report,
+    report_terminal,
+    write_report,
+)
 from trimast.agent.core.tasks.task import Exit, Phase, Task
 from trimast.model.ids import JOBS
 from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
-from trimast.model.status_update import StatusReason, Upload
+from trimast.model.status_update import WAITING_TO_UPLOAD, StatusReason, Upload
 from trimast.model.task_lifecycle import TaskState
 
 HELD_ROUNDS: Final = 25
@@ -52,6 +57,17 @@ def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[A
     if end.state not in (TaskState.FINISHED, TaskState.FAILED):
         effects.append(LimitUpload(task.key, task.fence, STOPPED_UPLOAD_MS))
     return effects
+
+
+def on_upload_delayed(state: AgentState, event: UploadDelayed, stamps: Stamps) -> list[AgentEffect]:
+    """Report why a task that has exited still counts as running."""
+    task = state.tasks[event.key]
+    assert (task.fence, task.phase) == (event.fence, Phase.UPLOADING)
+    if task.state is TaskState.KILLING:
+        return []
+    message = f"{WAITING_TO_UPLOAD}: {event.reason}"
+    report = make_report(state, stamps, task, TaskState.RUNNING, message=message)
+    return write_report(state, task, report)
 
 
 def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> list[AgentEffect]:

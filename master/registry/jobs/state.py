@@ -36,7 +36,7 @@ class JobsState:
         instances: The open instances of each job that has any, by number.
         waiting: The open instances that are waiting for their next attempt.
         prefetched: The open instances that are waiting on their agent for another task to finish.
-        postponed: The tasks in STARTING, which agents report only for those that must wait.
+        postponed: The tasks that wait on their agents to start, or to upload their results.
         failing: The instances of services that have failed since they last ran well.
         surging: The instances of services that have an outgoing attempt.
         running: How many tasks of a job run on each agent, including replaced ones.

@@ -201,6 +201,7 @@ def test_uploads_are_retried_and_a_hanging_store_delays_no_other(
         ended = asyncio.Queue[UploadEnded]()
         uploads = Uploader(
             ended.put_nowait,
+            on_delay=lambda _event: None,
             stores=(),
             timeout_ms=3_600_000,
             rotation=threading.Lock(),
@@ -234,6 +235,7 @@ def upload_at_once(sandboxes: list[Path], events: list[object]) -> None:
 
         uploads = Uploader(
             submit,
+            on_delay=lambda _event: None,
             stores=(),
             timeout_ms=3_600_000,
             rotation=threading.Lock(),
