@@ -129,6 +129,11 @@ def test_a_script_in_the_directory_of_the_job_is_obeyed() -> None:
     assert prepare_submission("--cwd=work", "./job.sh").fields["cpus"] == 3
 
 
+@pytest.mark.parametrize("options", ["--login", "-euo pipefail", "+x -O extglob"])
+def test_a_script_after_the_options_of_its_shell_is_obeyed(options: str) -> None:
+    assert prepare("-c3", f"-- bash {options}").fields["cpus"] == 3
+
+
 def test_any_command_gets_the_index_of_its_array() -> None:
     variables = prepare_submission("--array=1-3", "Rscript", "fit.R").fields["env"]
     assert variables["SLURM_ARRAY_TASK_ID"] == "{}"

@@ -151,11 +151,16 @@ def _find_script(command: Sequence[str]) -> int:
     """Return the position of the script in a command such as `bash -l job.sh`, and otherwise 0."""
     if os.path.basename(command[0]) not in _SHELLS:
         return 0
-    for position, word in enumerate(command[1:], 1):
-        if not word.startswith("-"):
+    words = enumerate(command[1:], 1)
+    for position, word in words:
+        if not word.startswith(("-", "+")):
             return position
-        if "c" in word and not word.startswith("--"):
+        if word.startswith("--"):
+            continue
+        if "c" in word:
             break
+        if "o" in word.lower():
+            next(words, None)  # The option has a value, as in `-euo pipefail`.
     return 0
 
 
