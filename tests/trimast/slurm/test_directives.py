@@ -9,6 +9,7 @@ import pytest
 from tests.harness.clients.submission import prepare_submission
 from trimast.cli.errors import InvalidUsage
 from trimast.cli.job.scripts import PreparedJob
+from trimast.cli.job.submit import _from_file, submit
 from trimast.jobs.environment import inherit_environment
 from trimast.slurm import guide
 
@@ -132,6 +133,17 @@ def test_a_script_in_the_directory_of_the_job_is_obeyed() -> None:
 @pytest.mark.parametrize("options", ["--login", "-euo pipefail", "+x -O extglob"])
 def test_a_script_after_the_options_of_its_shell_is_obeyed(options: str) -> None:
     assert prepare("-c3", f"-- bash {options}").fields["cpus"] == 3
+
+
+@pytest.mark.parametrize(
+    ("option", "cpus"), [("--mincpus=2", 4), ("-c2", 2), ("--cpus=3", 3), ("--time=5", 4)]
+)
+def test_memory_per_cpu_counts_the_cpus_of_a_job_file(option: str, cpus: int) -> None:
+    path = Path("job.toml")
+    path.write_text("cpus = 4")
+    options = submit.make_context("submit", ["--mem-per-cpu=100", option, path.name]).params
+    fields = _from_file(path, options)
+    assert (fields["cpus"], fields["memory"]) == (cpus, 100 * cpus)
 
 
 def test_any_command_gets_the_index_of_its_array() -> None:

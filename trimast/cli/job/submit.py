@@ -32,7 +32,7 @@ from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
 from trimast.net.responses import Submission
 from trimast.slurm.request import Layout, Request, format_warning
-from trimast.slurm.terms import Untranslatable
+from trimast.slurm.terms import Untranslatable, read_keyword
 
 _NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
 """Fields of services and cron jobs, which `trimast run` cannot wait for."""
@@ -232,8 +232,12 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
         raise InvalidUsage(f"{path} cannot be read: {error}") from None
     command = fields.get("command") or [path.stem]
     explicit = build_job_fields([path.stem], options)
+    terms = list(options.get(SLURM_TERMS, ()))
+    if any(term.option.name in ("mem-per-cpu", "mincpus") for term in terms):
+        # These options depend on the number of CPUs, which may be in the file.
+        terms += read_keyword("cpus-per-task", fields.get("cpus"), f"{path}: cpus")
     try:
-        request = Request(options.get(SLURM_TERMS, ()), explicit, Layout.SINGLE)
+        request = Request(terms, explicit, Layout.SINGLE)
     except Untranslatable as error:
         raise InvalidUsage(str(error)) from None
     _warn_about_slurm(request.warnings)
