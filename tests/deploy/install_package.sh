@@ -5,7 +5,9 @@ cd /dist
 sh -c "$1" >/dev/null 2>&1
 if command -v python3; then exit 1; fi
 /opt/trimast/bin/python3 -c 'import obstore, ssl; assert ssl.create_default_context().get_ca_certs()'
-/opt/trimast/bin/python3 -c 'import zoneinfo; zoneinfo.ZoneInfo("Europe/Berlin")'
+/opt/trimast/bin/python3 -c 'import trimast.stores.aws_profile, trimast.stores.google_account'
+# The time zones must be those of the machine, although a dependency has its own.
+/opt/trimast/bin/python3 -c 'import sys, zoneinfo; sys.modules["tzdata"] = None; zoneinfo.ZoneInfo("Europe/Berlin")'
 install -d -o trimast /var/lib/trimast
 cd /var/lib/trimast
 export HOME=$PWD
