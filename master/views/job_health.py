@@ -84,7 +84,7 @@ def explain_set_aside(failures: FailureMemory, job: JobRecord) -> list[str]:
 
 
 def describe_wait(registry: RegistryState, job: JobRecord) -> str:
-    """Return the passing condition that keeps an instance from starting or finishing, or ""."""
+    """Return the transient error that keeps an instance from starting or finishing, or ""."""
     jobs = registry.jobs
     name = job.info.name
     for key in islice(reversed(jobs.postponed.get(name, {})), _EXAMINED_MAX):

@@ -41,7 +41,7 @@ from trimast.net.user_sockets import create_socket_as
 
 REDIRECTS_MAX: Final = 10
 _REDIRECTS: Final = {301, 302, 303, 307, 308}
-_PASSING_STATUSES: Final = {408, 429, 500, 502, 503, 504}
+_TRANSIENT_STATUSES: Final = {408, 429, 500, 502, 503, 504}
 """The statuses after which `curl --retry` tries again."""
 _HEADERS: Final = {"Accept-Encoding": "identity", "User-Agent": "trimast-fetcher"}
 
@@ -68,7 +68,7 @@ class Downloader:
             host = url.host if url is not None else ""
             raise Unavailable(f"{host} sent nothing for {self._rules.stall_ms} ms") from None
         except (ClientError, ValueError) as error:
-            if _is_passing(error):
+            if _is_transient(error):
                 raise Unavailable(_describe_error(error)) from None
             raise FetchFailed(_describe_error(error)) from None
         raise FetchFailed(f"it was redirected more than {REDIRECTS_MAX} times")
@@ -85,7 +85,7 @@ class Downloader:
                 return _redirect_target(url, response)
             if response.status != 200:
                 message = f"{url.host} returned HTTP {response.status} {response.reason}"
-                if response.status in _PASSING_STATUSES:
+                if response.status in _TRANSIENT_STATUSES:
                     raise Unavailable(message)
                 raise FetchFailed(message)
             check_length(response.content_length or 0, self._rules.bytes_max)
@@ -188,10 +188,10 @@ def _redirect_target(url: URL, response: ClientResponse) -> URL:
     return redirect
 
 
-def _is_passing(error: Exception) -> bool:
+def _is_transient(error: Exception) -> bool:
     """Return whether the same request may succeed later, without a change of the job or agent."""
     if isinstance(error, ClientHttpProxyError):
-        return error.status in _PASSING_STATUSES
+        return error.status in _TRANSIENT_STATUSES
     if isinstance(error, ClientSSLError):
         return False
     if not isinstance(error, ClientConnectorError):

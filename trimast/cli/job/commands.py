@@ -156,7 +156,7 @@ _OPTION_HINTS: Final = {
 
 
 class _ActionCommand(click.Command):
-    """A command that answers a guessed option with a hint."""
+    """A command that gives a hint for an option that users often guess."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
