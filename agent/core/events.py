@@ -126,7 +126,7 @@ class ProcessPaused(Value):
 
 
 class StartPostponed(Value):
-    """The instance of a job waits for a passing condition. `reason` is shown to its user."""
+    """The instance of a job waits out a transient error. `reason` is shown to its user."""
 
     key: TaskKey
     fence: int

@@ -169,7 +169,7 @@ class LaunchFetcher:
 
     Args:
         on_fetched: Called with the launch, its `Prepared`, and its failure or None.
-        on_postponed: Called whenever an instance waits for a passing condition.
+        on_postponed: Called whenever an instance waits out a transient error.
         store_probe: If None, stores are not tested.
     """
 

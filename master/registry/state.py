@@ -566,7 +566,7 @@ class RegistryState:
 
 
 def _is_postponed(task: TaskRecord) -> bool:
-    """Return whether the task of a job waits for a passing condition, before or after its run."""
+    """Return whether the task of a job waits out a transient error, before or after its run."""
     if task.state is TaskState.RUNNING and task.latest is not None:
         return task.latest.message.startswith(WAITING_TO_UPLOAD)
     return task.state is TaskState.STARTING

@@ -18,9 +18,9 @@ IMAGE_DIGEST_LABEL: Final = "trimast.image_digest"
 For an image that comes from no registry, the value is the id of the image.
 """
 WAITING_TO_START: Final = "waiting to start"
-"""How the message begins of an instance that a passing condition keeps from starting."""
+"""The prefix of the message of an instance that a transient error keeps from starting."""
 WAITING_TO_UPLOAD: Final = "waiting to upload its results"
-"""How the message begins of an instance that has exited while its store is unavailable."""
+"""The prefix of the message of an instance that has exited while its store is unavailable."""
 UUID_BYTES: Final = 16
 TIMESTAMP_MS_MAX: Final = 2**53
 """Executors choose their timestamps, and the log stores only 64 bits."""

@@ -1,4 +1,4 @@
-"""Lets an instance wait for a passing condition before its process starts.
+"""Lets an instance wait out a transient error before its process starts.
 
 The instance holds resources while it waits on its agent, and another agent may have better luck. So
 the agent declines it after a while, which returns it to the queue and uses no retry.

@@ -45,7 +45,7 @@ class Queue:
         limits: Descriptions of the quotas that keep the job from starting.
         to_restart: The number of service instances that still have to be restarted.
         prefetched: The number of instances that are prefetched on agents.
-        has_postponed: Whether instances wait on their agents for a passing condition.
+        has_postponed: Whether instances wait on their agents after a transient error.
         avoided: The agents that all waiting instances avoid until `avoided_until_ms`.
         pools: What the pools do for the job.
         can_grow: Whether pools can add enough machines for the job to start.

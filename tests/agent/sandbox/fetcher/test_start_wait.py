@@ -1,4 +1,4 @@
-"""An instance waits for a passing condition, and is not charged for it."""
+"""An instance waits out a transient error, and is not charged for it."""
 
 import asyncio
 import hashlib
