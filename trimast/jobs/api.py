@@ -8,6 +8,7 @@ from typing import Any, Final
 from trimast.jobs.description import check_description
 from trimast.jobs.environment import resolve_client_fields
 from trimast.jobs.errors import JobFailed
+from trimast.jobs.script_files import refuse_directives
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.names import LAST
 from trimast.net.api_client import (
@@ -58,6 +59,7 @@ class JobApi:
             BadDescription: The job is invalid. Nothing was sent.
         """
         check_description(fields)
+        refuse_directives(fields)
         body = dict(resolve_client_fields(fields, is_local=self._is_local))
         if fields.get("files"):
             from trimast.jobs.bundle import bundle_of_job

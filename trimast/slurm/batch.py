@@ -16,6 +16,7 @@ from trimast.jobs.environment import (
     is_job_array,
     stays_in_sandbox,
 )
+from trimast.jobs.script_files import has_directives
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import SLURM_IDS
 from trimast.model.jobs.threads import OPENMP_VARIABLE
@@ -23,14 +24,7 @@ from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib
 from trimast.slurm.options import OPTIONS, Treatment
 from trimast.slurm.request import Layout, Request
-from trimast.slurm.terms import (
-    Precedence,
-    Term,
-    Untranslatable,
-    has_directives,
-    read_directives,
-    read_variables,
-)
+from trimast.slurm.terms import Precedence, Term, Untranslatable, read_directives, read_variables
 
 SUFFIXES: Final = (".sbatch", ".slurm")
 _ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm-job")

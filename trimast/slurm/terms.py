@@ -5,12 +5,10 @@ import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from enum import IntEnum
-from itertools import takewhile
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
+from trimast.jobs.script_files import DIRECTIVE, is_comment_or_empty
 from trimast.slurm.options import IRREGULAR_VARIABLES, OPTIONS, Option, match_options
-
-_DIRECTIVE: Final = "#SBATCH"
 
 
 class Untranslatable(ValueError):
@@ -48,16 +46,6 @@ class Term(NamedTuple):
             raise Untranslatable(f"{self.origin}: {error}") from None
 
 
-def has_directives(script: str) -> bool:
-    """Return whether the script has an `#SBATCH` line that `sbatch` obeys."""
-    header = takewhile(_is_comment_or_empty, script.split("\n"))
-    return any(line.startswith(_DIRECTIVE) for line in header)
-
-
-def _is_comment_or_empty(line: str) -> bool:
-    return line.strip()[:1] in ("", "#")
-
-
 def read_directives(script: str, path: str, warnings: list[str]) -> Iterator[Term]:
     """Yield the terms of the `#SBATCH` lines that `sbatch` obeys, and warn about the others."""
     is_header = True
@@ -65,11 +53,11 @@ def read_directives(script: str, path: str, warnings: list[str]) -> Iterator[Ter
         place = f"{path}:{number}"
         if is_header and line.endswith("\r"):
             raise Untranslatable(f"{place}: has a DOS line break; convert the file with dos2unix")
-        if is_header and line.startswith(_DIRECTIVE):
-            yield from read_options(line.removeprefix(_DIRECTIVE), place)
-        elif line.lstrip().startswith(_DIRECTIVE):
+        if is_header and line.startswith(DIRECTIVE):
+            yield from read_options(line.removeprefix(DIRECTIVE), place)
+        elif line.lstrip().startswith(DIRECTIVE):
             warnings.append(f"{place}: is indented or follows a command, so sbatch ignores it too")
-        elif not _is_comment_or_empty(line):
+        elif not is_comment_or_empty(line):
             is_header = False
 
 

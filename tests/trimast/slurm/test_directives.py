@@ -10,7 +10,9 @@ from tests.harness.clients.submission import prepare_submission
 from trimast.cli.errors import InvalidUsage
 from trimast.cli.job.scripts import PreparedJob
 from trimast.cli.job.submit import _from_file, submit
+from trimast.jobs.description import BadDescription
 from trimast.jobs.environment import inherit_environment
+from trimast.jobs.script_files import refuse_directives
 from trimast.slurm import guide
 
 
@@ -154,3 +156,11 @@ def test_any_command_gets_the_index_of_its_array() -> None:
 
 def test_the_guide_is_current() -> None:
     assert guide.render_page() == guide.PAGE.read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize("command", ["./job.sh data", ["bash", "-l", "job.sh"]])
+def test_a_script_is_refused_unless_it_was_translated(command: object) -> None:
+    for is_local in (True, False):
+        refuse_directives(prepare("--gpus=1", is_local=is_local).fields)
+    with pytest.raises(BadDescription, match="would be ignored"):
+        refuse_directives({"command": command})

@@ -11,15 +11,14 @@ from trimast.jobs.environment import (
     resolve_cwd,
     stays_in_sandbox,
 )
+from trimast.jobs.script_files import find_script, has_directives, read_job_script, read_script
 from trimast.slurm.batch import SUFFIXES, BatchJob, Script, describe_array
 from trimast.slurm.request import Layout, Request
-from trimast.slurm.terms import Term, has_directives
+from trimast.slurm.terms import Term
 
-_HEAD_BYTES: Final = 256 * 1024
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
 _ITEM_VARIABLES: Final = ("TRIMAST_ITEM", "TRIMAST_TASK_NUMBER")
 _SUFFIXES: Final = (".sh", *SUFFIXES)
-_SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
 
 
 class PreparedJob(NamedTuple):
@@ -50,11 +49,9 @@ def prepare_job(
         ValueError: The request is invalid, or cannot be honored.
     """
     command = fields["command"] or [""]
-    position = _find_script(command)
+    position = find_script(command)
     path = command[position]
-    # Like sbatch, look here first. Otherwise the task would find the script in its own directory.
-    text = _read_script(path) or _read_script(os.path.join(fields.get("cwd", ""), path))
-    script = Script(path, text)
+    script = Script(path, read_job_script(path, fields))
     is_wrapped = any(term.option.name == "wrap" for term in terms)
     reads_index = _ARRAY_INDEX in script.text and is_job_array(fields)
     if not (script.is_for_sbatch or script.uses_slurm or is_wrapped or reads_index):
@@ -85,7 +82,7 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     The script need not be executable, and is uploaded if the task would not find it.
     """
     program, *arguments = fields["command"]
-    text = _read_script(program)
+    text = read_script(program)
     job = dict(fields)
     is_script = (
         text.startswith("#!") or program.endswith((*_SUFFIXES, ".py")) or has_directives(text)
@@ -142,37 +139,6 @@ def _may_exist_on_agent(program: str, fields: Mapping[str, Any]) -> bool:
 
 def mentions_item(fields: Mapping[str, Any]) -> bool:
     """Return whether the job, or a text file in its command, refers to the item of an instance."""
-    files = "".join(map(_read_script, fields.get("command") or ()))
+    files = "".join(map(read_script, fields.get("command") or ()))
     job = repr([value for name, value in fields.items() if value and name != "items"])
     return "{}" in job or any(name in job + files for name in _ITEM_VARIABLES)
-
-
-def _find_script(command: Sequence[str]) -> int:
-    """Return the position of the script in a command such as `bash -l job.sh`, and otherwise 0."""
-    if os.path.basename(command[0]) not in _SHELLS:
-        return 0
-    words = enumerate(command[1:], 1)
-    for position, word in words:
-        if not word.startswith(("-", "+")):
-            return position
-        if word.startswith("--"):
-            continue
-        if "c" in word:
-            break
-        if "o" in word.lower():
-            next(words, None)  # The option has a value, as in `-euo pipefail`.
-    return 0
-
-
-def _read_script(path: str) -> str:
-    """Return the beginning of a text file, or "" for anything else."""
-    try:
-        if not os.path.isfile(path):
-            return ""
-        with open(path, "rb") as file:
-            head = file.read(_HEAD_BYTES)
-    except OSError:
-        return ""
-    if b"\0" in head:
-        return ""
-    return head.decode(errors="surrogateescape")

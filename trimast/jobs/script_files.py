@@ -1,0 +1,78 @@
+"""Finds the script that a job runs among the files of this machine."""
+
+import os
+from collections.abc import Mapping, Sequence
+from itertools import takewhile
+from typing import Any, Final
+
+from trimast.jobs.description import BadDescription
+
+DIRECTIVE: Final = "#SBATCH"
+_HEAD_BYTES: Final = 256 * 1024
+_SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
+
+
+def refuse_directives(fields: Mapping[str, Any]) -> None:
+    """Raise BadDescription if a job would ignore the `#SBATCH` lines of its script.
+
+    The command line translates them, and the resulting job does not run its script directly.
+    """
+    command = fields.get("command") or ()
+    if isinstance(command, str):
+        command = command.split()
+    words = list(map(str, command))
+    if not words:
+        return
+    path = words[find_script(words)]
+    if has_directives(read_job_script(path, fields)):
+        raise BadDescription(
+            f"command: the {DIRECTIVE} lines of {path} would be ignored; run `trimast submit "
+            f"{path}`, or replace them with fields of the job"
+        )
+
+
+def read_job_script(path: str, fields: Mapping[str, Any]) -> str:
+    """Return the beginning of a job's script, or "" if this machine lacks it."""
+    # Like sbatch, look here first. Otherwise the task would find the script in its own directory.
+    return read_script(path) or read_script(os.path.join(fields.get("cwd") or "", path))
+
+
+def find_script(command: Sequence[str]) -> int:
+    """Return the position of the script in a command such as `bash -l job.sh`, and otherwise 0."""
+    if os.path.basename(command[0]) not in _SHELLS:
+        return 0
+    words = enumerate(command[1:], 1)
+    for position, word in words:
+        if not word.startswith(("-", "+")):
+            return position
+        if word.startswith("--"):
+            continue
+        if "c" in word:
+            break
+        if "o" in word.lower():
+            next(words, None)  # The option has a value, as in `-euo pipefail`.
+    return 0
+
+
+def read_script(path: str) -> str:
+    """Return the beginning of a text file, or "" for anything else."""
+    try:
+        if not os.path.isfile(path):
+            return ""
+        with open(path, "rb") as file:
+            head = file.read(_HEAD_BYTES)
+    except OSError:
+        return ""
+    if b"\0" in head:
+        return ""
+    return head.decode(errors="surrogateescape")
+
+
+def has_directives(script: str) -> bool:
+    """Return whether the script has an `#SBATCH` line that `sbatch` obeys."""
+    header = takewhile(is_comment_or_empty, script.split("\n"))
+    return any(line.startswith(DIRECTIVE) for line in header)
+
+
+def is_comment_or_empty(line: str) -> bool:
+    return line.strip()[:1] in ("", "#")
