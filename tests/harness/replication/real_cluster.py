@@ -1,14 +1,15 @@
 """Replicas on real files and real sockets, all on the test's own event loop."""
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
+from random import Random
 from typing import Any
 
 from tests.harness.conditions import until
 from tests.simulation.raft.commands import CapturedCommands, RestoredCommands
+from trimast.local import lifecycle
 from trimast.replication.config import PeerAddress, ReplicationConfig, TlsFiles
 from trimast.replication.node.fail_stop import Fatal
 from trimast.replication.node.raft_log import RaftLog
@@ -49,14 +50,8 @@ class Recorder:
 
 
 def free_ports(count: int) -> list[int]:
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
-    finally:
-        for each in sockets:
-            each.close()
+    """Return ports that no outgoing connection can take before the test listens on them."""
+    return lifecycle.free_ports(count, Random())
 
 
 class RealCluster:
