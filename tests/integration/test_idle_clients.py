@@ -73,6 +73,7 @@ async def first_displaced(streams: Sequence[grpc.aio.StreamStreamCall[Any, Any]]
     raise AssertionError("no stream was displaced")
 
 
+@pytest.mark.long
 def test_streams_without_a_hello_lock_out_neither_agents_nor_operators(tmp_path: Path) -> None:
     async def story(address: str) -> None:
         async with open_channel(address, None) as channel, asyncio.timeout(60):

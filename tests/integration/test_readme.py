@@ -46,7 +46,11 @@ def without_chance(text: str) -> str:
     return re.sub(r"^m\d (led .*) \(pid \d+\)$", r"LEADER \1", text, flags=re.MULTILINE)
 
 
-@pytest.mark.parametrize("page", [README, TUTORIALS / "first-job.md"], ids=lambda page: page.stem)
+@pytest.mark.parametrize(
+    "page",
+    [README, pytest.param(TUTORIALS / "first-job.md", marks=pytest.mark.long)],
+    ids=lambda page: page.stem,
+)
 def test_a_session_prints_what_its_page_shows(page: Path, tmp_path: Path) -> None:
     programs = Path(sys.executable).parent
     kept = {name: text for name, text in os.environ.items() if not name.startswith("XDG_")}

@@ -24,6 +24,6 @@ def one_by_one(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     told.cache_clear()
 
 
-@pytest.mark.parametrize("seed", with_long(SEEDS, short=SEEDS[5]))
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=SEEDS[2]))
 def test_every_launch_finishes_once_with_the_smallest_batches(seed: int) -> None:
     check_story(seed)

@@ -35,7 +35,7 @@ def with_bugs(seed: int, patch: pytest.MonkeyPatch) -> Bugs:
     return bugs
 
 
-@pytest.mark.parametrize("seed", with_long(seeds(), short=3))
+@pytest.mark.parametrize("seed", with_long(seeds(), short=1))
 def test_every_launch_finishes_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     story = Story(seed, with_bugs(seed, monkeypatch)).tell()
     assert story.bugs.found

@@ -10,7 +10,7 @@ from tests.simulation.cluster.verdicts import SEED, check_story, seeds, told
 from tests.simulation.seeds import with_long
 
 
-@pytest.mark.parametrize("seed", with_long(seeds(), short=18, step=3))
+@pytest.mark.parametrize("seed", with_long(seeds(), short=6, step=3))
 def test_every_launch_finishes_once_and_all_resources_are_freed(seed: int) -> None:
     check_story(seed)
 

@@ -34,7 +34,7 @@ def told(seed: int) -> JobStory:
 
 
 @pytest.mark.parametrize(
-    "seed", with_long(range(SEEDS // 2) if SEED is None else [int(SEED)], short=9, step=3)
+    "seed", with_long(range(SEEDS // 2) if SEED is None else [int(SEED)], short=3, step=3)
 )
 def test_every_instance_has_one_result(seed: int) -> None:
     assert_one_result_each(told(seed))

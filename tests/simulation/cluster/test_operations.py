@@ -35,7 +35,7 @@ def reserved_in_registry(story: Story) -> Resources:
     return total_of(story.masters.registry_log.state.reserved.values())
 
 
-@pytest.mark.parametrize("seed", with_long(range(12), short=3))
+@pytest.mark.parametrize("seed", with_long(range(12), short=1))
 def test_20_operation_update_during_failover(seed: int) -> None:
     """An operation that finishes during a failover counts once, and the framework learns of it."""
     story = ReservingStory(seed).tell()

@@ -150,7 +150,7 @@ class StoryWithOverloads(Story):
         return masters
 
 
-@pytest.mark.parametrize("seed", with_long(ALL_SEEDS, short=4))
+@pytest.mark.parametrize("seed", with_long(ALL_SEEDS, short=1))
 def test_an_overload_loses_only_the_machine_that_dies(seed: int) -> None:
     OverloadStory(seed).tell().check_recovery()
 

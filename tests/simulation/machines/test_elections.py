@@ -7,7 +7,7 @@ from tests.simulation.seeds import with_long
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 
-pytestmark = pytest.mark.parametrize("seed", with_long(range(30), short=3, step=1))
+pytestmark = pytest.mark.parametrize("seed", with_long(range(30), short=2, step=1))
 
 
 def count_in_standby(cluster: SimulatedMachines) -> int:

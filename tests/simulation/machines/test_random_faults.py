@@ -127,7 +127,7 @@ def check_promises(cluster: SimulatedMachines) -> None:
                 assert has_result, f"a lost result of {name} is not reported"
 
 
-@pytest.mark.parametrize("seed", with_long(seeds(), short=4, step=1))
+@pytest.mark.parametrize("seed", with_long(seeds(), short=2, step=1))
 def test_machine_faults_break_no_promise(seed: int) -> None:
     check_promises(run_faults(seed))
 
