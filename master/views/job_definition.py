@@ -2,6 +2,8 @@
 
 from typing import Any, Final
 
+from msgspec.structs import asdict
+
 from trimast.master.registry.jobs.images import current_image, find_pin, pinned_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
@@ -11,6 +13,7 @@ from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.task import image_name_of
 from trimast.model.units import duration_text
+from trimast.model.value import Value
 
 CHARS_MAX: Final = 4_000
 ITEMS_SHOWN: Final = 20
@@ -169,7 +172,7 @@ def _describe_options(options: ProcessOptions, *, may_read_output: bool) -> dict
         value = getattr(options, name)
         is_visible = may_read_output or name in _PUBLIC_OPTIONS
         if is_visible and value != getattr(DEFAULT_OPTIONS, name):
-            described[name] = value
+            described[name] = asdict(value) if isinstance(value, Value) else value
     return described
 
 

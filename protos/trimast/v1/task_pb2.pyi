@@ -388,6 +388,36 @@ class ProcessOptions(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Environment(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        DIGEST_FIELD_NUMBER: _builtins.int
+        PYTHON_FIELD_NUMBER: _builtins.int
+        IMPORT_PATHS_FIELD_NUMBER: _builtins.int
+        SHARED_PYTHON_FIELD_NUMBER: _builtins.int
+        SHARED_MODULE_FIELD_NUMBER: _builtins.int
+        digest: _builtins.str
+        python: _builtins.str
+        shared_python: _builtins.str
+        shared_module: _builtins.str
+        @_builtins.property
+        def import_paths(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            digest: _builtins.str = ...,
+            python: _builtins.str = ...,
+            import_paths: _abc.Iterable[_builtins.str] | None = ...,
+            shared_python: _builtins.str = ...,
+            shared_module: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "import_paths", b"import_paths", "python", b"python", "shared_module", b"shared_module", "shared_python", b"shared_python"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     HAS_STDIN_FIELD_NUMBER: _builtins.int
     OUTPUT_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
@@ -400,6 +430,7 @@ class ProcessOptions(_message.Message):
     PEERS_FIELD_NUMBER: _builtins.int
     MOUNTS_FIELD_NUMBER: _builtins.int
     LOCAL_IMAGE_ID_FIELD_NUMBER: _builtins.int
+    ENVIRONMENT_FIELD_NUMBER: _builtins.int
     has_stdin: _builtins.bool
     output: _builtins.str
     error: _builtins.str
@@ -415,6 +446,8 @@ class ProcessOptions(_message.Message):
     def peers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def mounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProcessOptions.VolumeMount]: ...
+    @_builtins.property
+    def environment(self) -> Global___ProcessOptions.Environment: ...
     def __init__(
         self,
         *,
@@ -430,10 +463,11 @@ class ProcessOptions(_message.Message):
         peers: _abc.Iterable[_builtins.str] | None = ...,
         mounts: _abc.Iterable[Global___ProcessOptions.VolumeMount] | None = ...,
         local_image_id: _builtins.str = ...,
+        environment: Global___ProcessOptions.Environment | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "workdir", b"workdir"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "environment", b"environment", "workdir", b"workdir"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "counts_calls", b"counts_calls", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "local_image_id", b"local_image_id", "mounts", b"mounts", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "counts_calls", b"counts_calls", "environment", b"environment", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "local_image_id", b"local_image_id", "mounts", b"mounts", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__workdir: _TypeAlias = _typing.Literal["workdir"]  # noqa: Y015
     _WhichOneofArgType__workdir: _TypeAlias = _typing.Literal["_workdir", b"_workdir"]  # noqa: Y015

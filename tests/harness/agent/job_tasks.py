@@ -10,12 +10,15 @@ from trimast.link.orders import LINK_VERSION
 from trimast.master.server.agent_service import messages_from_orders
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JobInfo, options_of, run_info, task_of
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.validation import sample_ports
 from trimast.protos.trimast.v1.agent_link_pb2 import MasterMessage
 
 KEY = TaskKey(JOBS, TaskId("j.0.0"))
+ENVIRONMENT = {"digest": "ab" * 32, "python": ">=3.11", "import_paths": ["src", "."]}
+ENVIRONMENT_URI = {"value": f"trimast:#sha256={'ab' * 32}", "output_file": ENVIRONMENT_ARCHIVE}
 
 
 def a_job(**fields: Any) -> JobInfo:

@@ -110,7 +110,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, JobName, MasterId, TaskId
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
-from trimast.model.jobs.process_options import VolumeMount
+from trimast.model.jobs.process_options import Environment, VolumeMount
 from trimast.model.jobs.volumes import VolumeClaim, VolumeKey
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
@@ -343,9 +343,11 @@ def a_full_registry() -> RegistryState:
 
 
 def add_database(state: RegistryState, service: JobInfo) -> None:
-    """Add a service with a named volume, a pinned image and a rollout."""
+    """Add a service with a named volume, an environment, a pinned image and a rollout."""
+    environment = Environment("ab", "3.11", ("src",), "/bin/python3", "json")
     info = replace(service, name=JobName("db")).with_run(
         claims=(VolumeClaim("data", "/data", 64),),
+        options=replace(service.run.options, environment=environment),
     )
     pin = ImagePin(1, "sha256:00", has_run=True)
     state.jobs.put(JobRecord(info, 6, 7, progress=RolloutProgress(8), image_pins=(pin,)), 8)

@@ -7,7 +7,13 @@ from typing import Any, Final, cast
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.agent.job_tasks import a_job, order_for, over_the_link
+from tests.harness.agent.job_tasks import (
+    ENVIRONMENT,
+    ENVIRONMENT_URI,
+    a_job,
+    order_for,
+    over_the_link,
+)
 from tests.harness.agent.one_agent import on_disk, records_in, said, welcomed_agent
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import RunTasks
@@ -43,6 +49,7 @@ EXAMPLES: Final[dict[str, Any]] = {
     "user": "ann",
     "labels": {"a=b": "c"},
     "uris": [{"value": "/srv/a.zip", "extract": False, "cache": True, "output_file": "b"}],
+    "environment": ENVIRONMENT,
     "image": "alpine",
     "volumes": ["/srv:/data:ro", "db:/db:2G"],
     "publish": [80, "8443:443"],
@@ -75,6 +82,8 @@ KINDS_OF_JOBS: Final = {"gang", "service"}
 """These are not a part of the version of a service."""
 OPTIONS_OF_FIELDS: Final = sorted(set(ProcessOptions.__struct_fields__) - {"local_image_id"})
 """No job field sets the id of a local image: an agent reports it."""
+PREPARED_OPTIONS: Final = [option for option in OPTIONS_OF_FIELDS if option != "environment"]
+"""An environment is provided later, together with the files of the task."""
 
 
 def orders_without_and_with(field: str) -> tuple[RunTask, RunTask]:
@@ -83,7 +92,9 @@ def orders_without_and_with(field: str) -> tuple[RunTask, RunTask]:
 
 
 def jobs_without_and_with(field: str) -> tuple[JobInfo, JobInfo]:
-    base = IMAGE if field in NEEDS_IMAGE else {}
+    base: dict[str, Any] = IMAGE if field in NEEDS_IMAGE else {}
+    if field == "environment":
+        base = {"uris": [ENVIRONMENT_URI]}
     return a_job(**base), a_job(**base, **{field: EXAMPLES[field]})
 
 
@@ -121,7 +132,7 @@ def test_the_definition_shows_an_option(option: str) -> None:
 
 
 @pytest.mark.parametrize("image", ["", "alpine"])
-@pytest.mark.parametrize("option", OPTIONS_OF_FIELDS)
+@pytest.mark.parametrize("option", PREPARED_OPTIONS)
 def test_the_agent_acts_on_an_option(tmp_path: Path, option: str, image: str) -> None:
     _, example = orders_without_and_with(field_that_sets(option))
     options = replace(DEFAULT_OPTIONS, **{option: getattr(example.options, option)})

@@ -19,6 +19,7 @@ from trimast.cli.job.options import JobOption
 from trimast.model.jobs.spec import (
     ClientJobSpec,
     CronSpec,
+    EnvironmentSpec,
     HealthSpec,
     ScaleSpec,
     SecretSpec,
@@ -37,6 +38,7 @@ _SPECS: Final[dict[str, type[Spec]]] = {
     "scale": ScaleSpec,
     "uris": UriSpec,
     "secrets": SecretSpec,
+    "environment": EnvironmentSpec,
 }
 _HEADER: Final = '''"""The options of `trimast submit` and `trimast run`.
 

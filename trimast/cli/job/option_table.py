@@ -437,6 +437,29 @@ JOB_OPTIONS: Final = (
         metavar="PATTERN",
     ),
     JobOption(
+        "--project",
+        "project",
+        "Directory to upload as the root of each sandbox, less what .gitignore names; or none."
+        "  [default: the project of a Python script]",
+        metavar="DIRECTORY",
+    ),
+    JobOption(
+        "--requirements",
+        "requirements",
+        "Python packages to install on the agents: a requirement such as numpy>=2, a file "
+        "(requirements.txt, pyproject.toml, uv.lock or a script), current or none. Can be "
+        "repeated.",
+        kind="list",
+        metavar="SOURCE",
+    ),
+    JobOption(
+        "--python-version",
+        "python_version",
+        "Version of Python for requirements. Example: '3.12'.  [default: that of the script or "
+        "the project]",
+        metavar="VERSION",
+    ),
+    JobOption(
         "--clean",
         "clean",
         "On a local cluster, run in the sandbox and without your environment.",

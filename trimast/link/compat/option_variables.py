@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from trimast.model.agent_link import RunTask
 from trimast.model.container import ContainerInfo
 from trimast.model.ids import JOBS
-from trimast.model.jobs.choices import KILL_SIGNALS
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE, KILL_SIGNALS
 from trimast.model.jobs.info import PEERS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 
@@ -24,6 +24,7 @@ def downgrade_order(order: RunTask) -> RunTask:
     """
     if order.framework_id != JOBS:
         return order
+    order = _drop_optional_environment(order)
     # The peers are in a documented variable, which the task has already. That release runs
     # a local image by its tag.
     options = replace(order.options, peers=(), local_image_id="")
@@ -37,6 +38,17 @@ def downgrade_order(order: RunTask) -> RunTask:
     command = replace(command, environment=(*command.environment, *variables.items()))
     task = replace(order.task, command=command, container=_downgrade_pull(order.task.container))
     return replace(order, task=task, inputs=inputs, options=DEFAULT_OPTIONS)
+
+
+def _drop_optional_environment(order: RunTask) -> RunTask:
+    """Let a task that can use a shared interpreter do so, as it did in release 1.0."""
+    environment = order.options.environment
+    if environment is None or not environment.shared_python:
+        return order
+    command = order.task.command
+    uris = tuple(uri for uri in command.uris if uri.path != ENVIRONMENT_ARCHIVE)
+    task = replace(order.task, command=replace(command, uris=uris))
+    return replace(order, task=task, options=replace(order.options, environment=None))
 
 
 def _downgrade_pull(container: ContainerInfo | None) -> ContainerInfo | None:

@@ -24,6 +24,12 @@ KILL_GRACE_S: Final = 30
 STOPPED_UPLOAD_MS: Final = 10_000
 """The time for the upload of a task that was stopped, since somebody waits for its resources."""
 KILL_SIGNALS: Final = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
+ENVIRONMENT_ARCHIVE: Final = ".trimast-environment.tar"
+"""The `output_file` of the URI that holds the pins and wheels of a job's Python environment."""
+BUILD_LOG: Final = "environment-build.log"
+"""The file in the sandbox with the output of a failed build."""
+BUILD_FAILED: Final = "its environment cannot be built"
+"""A part of the message of an attempt whose build has failed."""
 
 
 class Network(StrEnum):

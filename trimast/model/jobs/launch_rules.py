@@ -16,9 +16,10 @@ from trimast.model.container import (
     ContainerInfo,
     validate_volume,
 )
-from trimast.model.jobs.choices import KILL_SIGNALS
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE, KILL_SIGNALS
+from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
 from trimast.model.jobs.image_reference import parse_image_reference
-from trimast.model.jobs.process_options import ProcessOptions
+from trimast.model.jobs.process_options import Environment, ProcessOptions
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.strings import validate_argument
 from trimast.model.task import Limits, TaskInfo, has_image
@@ -39,6 +40,8 @@ def check_launch(task: TaskInfo, options: ProcessOptions) -> None:
     if task.check is not None:
         _check_probe(task.check.probe, is_in_image=is_in_image)
     _check_options(options)
+    if options.environment is not None:
+        _check_environment(options.environment, task)
 
 
 @lru_cache(maxsize=64)  # The instances of a job mostly have equal resources.
@@ -101,3 +104,31 @@ def _check_options(options: ProcessOptions) -> None:
     for field, path in paths:
         if path and (error := validate_argument(path)):
             raise ValueError(f"{field}: {error}")
+
+
+def _check_environment(environment: Environment, task: TaskInfo) -> None:
+    if has_image(task):
+        raise ValueError(f"environment: {NOT_WITH_IMAGE}")
+    # Agents name a directory after the digest. `validate_uris` has checked that it is hexadecimal.
+    checksums = [uri.checksum for uri in task.command.uris if uri.path == ENVIRONMENT_ARCHIVE]
+    if checksums != [("sha256", environment.digest)]:
+        raise ValueError(
+            f"environment.digest: must be the SHA-256 of the uri named {ENVIRONMENT_ARCHIVE};"
+            " use `requirements`, from which clients derive both"
+        )
+    if error := validate_python_request(environment.python):
+        raise ValueError(f"environment.python: {error}")
+    for path in environment.import_paths:
+        is_outside = path.startswith("/") or ".." in path.split("/")
+        if not path or is_outside or ":" in path or validate_argument(path):
+            raise ValueError(
+                f"environment.import_paths: {path[:80]!r} must be a relative path without"
+                " '..' or ':'"
+            )
+    if not (environment.shared_python or environment.shared_module):
+        return
+    interpreter = environment.shared_python
+    if not interpreter.startswith("/") or validate_argument(interpreter):
+        raise ValueError("environment.shared_python: must be an absolute path")
+    if not environment.shared_module.isidentifier():
+        raise ValueError("environment.shared_module: must be the name of a top-level module")

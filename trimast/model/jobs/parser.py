@@ -25,13 +25,14 @@ from trimast.model.jobs.info import (
 from trimast.model.jobs.names import ANY_END
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
-from trimast.model.jobs.process_options import ProcessOptions
+from trimast.model.jobs.process_options import Environment, ProcessOptions
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.jobs.routes import Routes, check_route_size, parse_routes
 from trimast.model.jobs.secrets import validate_secret_name, validate_variable
 from trimast.model.jobs.spec import (
     MAX_DELAY_MIN,
     CronSpec,
+    EnvironmentSpec,
     HealthSpec,
     JobSpec,
     SecretSpec,
@@ -114,8 +115,21 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
 def _build_options(spec: JobSpec) -> ProcessOptions:
     values = {name: getattr(spec, name) for name in OPTION_FIELDS}
     values["kill_signal"] = parse_signal(spec.kill_signal)
+    values["environment"] = _build_environment(spec.environment)
     survives_oom = spec.oom_policy is OomPolicy.CONTINUE
     return ProcessOptions(**values, has_stdin=spec.stdin, survives_oom=survives_oom)
+
+
+def _build_environment(spec: EnvironmentSpec | None) -> Environment | None:
+    if spec is None:
+        return None
+    return Environment(
+        digest=spec.digest,
+        python=spec.python,
+        import_paths=tuple(spec.import_paths),
+        shared_python=spec.shared_python,
+        shared_module=spec.shared_module,
+    )
 
 
 def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) -> JobPolicy:

@@ -1,7 +1,8 @@
 """The options with which an agent runs an instance of a job."""
 
-from typing import Final
+from typing import Annotated, Final
 
+from trimast.model.jobs.additions import Since
 from trimast.model.value import Value
 
 
@@ -15,6 +16,24 @@ class VolumeMount(Value):
 
     path: str
     volume_id: str = ""
+
+
+class Environment(Value):
+    """A Python environment that agents build from the job's `ENVIRONMENT_ARCHIVE`.
+
+    Attributes:
+        digest: The SHA-256 of the archive, which identifies the environment.
+        python: The version to request from uv, such as "3.11" or ">=3.10".
+        import_paths: Directories for PYTHONPATH, relative to the sandbox.
+        shared_python: An absolute path, or "". An agent on which this interpreter can import
+            `shared_module` builds nothing.
+    """
+
+    digest: str
+    python: str
+    import_paths: tuple[str, ...] = ()
+    shared_python: str = ""
+    shared_module: str = ""
 
 
 class ProcessOptions(Value):
@@ -37,6 +56,7 @@ class ProcessOptions(Value):
         peers: For a gang, the addresses of all instances, from which the agent writes `hostfile`.
         mounts: The named volumes.
         local_image_id: The image to run if the machine has it, whatever the tag stands for now.
+        environment: The Python environment to run in.
     """
 
     has_stdin: bool = False
@@ -51,6 +71,7 @@ class ProcessOptions(Value):
     peers: tuple[str, ...] = ()
     mounts: tuple[VolumeMount, ...] = ()
     local_image_id: str = ""
+    environment: Annotated[Environment | None, Since(2)] = None
 
     @property
     def merges_stderr(self) -> bool:

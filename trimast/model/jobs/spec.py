@@ -20,6 +20,7 @@ from trimast.model.jobs.arrays import ARRAY_PATTERN, parse_array
 from trimast.model.jobs.choices import (
     CALLS_MAX,
     COUNT_MAX,
+    ENVIRONMENT_ARCHIVE,
     KILL_GRACE_S,
     KILL_SIGNALS,
     MEMORY_MIB,
@@ -244,6 +245,28 @@ class SecretSpec(Spec, frozen=True, kw_only=True):
     ] = None
 
 
+class EnvironmentSpec(Spec, frozen=True, kw_only=True):
+    """A Python environment that agents build."""
+
+    digest: Annotated[
+        str, doc(f"SHA-256 of the entry of `uris` named `{ENVIRONMENT_ARCHIVE}`.", option=None)
+    ]
+    python: Annotated[str, doc("Version of Python, or a range.", option=None, example=">=3.11")]
+    import_paths: Annotated[
+        Annotated[list[str], Meta(max_length=256)],
+        doc("Directories of the sandbox to add to `PYTHONPATH`.", option=None, example=["src"]),
+    ] = []
+    shared_python: Annotated[
+        str,
+        doc(
+            "Absolute path of an interpreter. Nothing is built on an agent on which it can import"
+            " `shared_module`.",
+            option=None,
+        ),
+    ] = ""
+    shared_module: Annotated[str, doc("Module that tests `shared_python`.", option=None)] = ""
+
+
 class JobSpec(Spec, frozen=True, kw_only=True):
     """A job. A field that is null counts as absent."""
 
@@ -330,6 +353,10 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         Annotated[list[str | UriSpec], Meta(extra_json_schema={"maxItems": URIS_MAX})],
         doc("Files and archives to download into the sandbox.", option="uri", metavar="URL"),
     ] = []
+    environment: Annotated[
+        EnvironmentSpec | None,
+        doc("Python environment to run in, which clients derive from `requirements`.", option=None),
+    ] = None
     image: Annotated[str, doc("Container image to run in.", metavar="IMAGE")] = ""
     volumes: Annotated[
         Annotated[list[str], Meta(max_length=VOLUMES_MAX)],
@@ -585,6 +612,33 @@ class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
             metavar="PATTERN",
         ),
     ] = []
+    project: Annotated[
+        str | None,
+        doc(
+            "Directory to upload as the root of each sandbox, less what `.gitignore` names; or"
+            " `none`.",
+            metavar="DIRECTORY",
+            unset="the project of a Python script",
+        ),
+    ] = None
+    requirements: Annotated[
+        list[str],
+        doc(
+            "Python packages to install on the agents: a requirement such as `numpy>=2`, a file"
+            " (requirements.txt, pyproject.toml, uv.lock or a script), `current` or `none`.",
+            metavar="SOURCE",
+            unset="those of the script or the project",
+        ),
+    ] = []
+    python_version: Annotated[
+        str | None,
+        doc(
+            "Version of Python for `requirements`.",
+            metavar="VERSION",
+            unset="that of the script or the project",
+            example="3.12",
+        ),
+    ] = None
     clean: Annotated[
         bool, doc("On a local cluster, run in the sandbox and without your environment.")
     ] = False
