@@ -270,7 +270,7 @@ class AgentConfig:
     """Time limit for fetching all URIs of a task, in milliseconds."""
     fetcher_parallel_max: Annotated[int, AtLeast(1)] = 32
     """Maximum number of tasks whose URIs are fetched concurrently. One user gets half."""
-    fetcher_cache_bytes_max: Annotated[int, AtLeast(0)] = 2048 * MIB
+    fetcher_cache_bytes_max: Annotated[int, AtLeast(0)] = 8192 * MIB
     """Size of the cache for fetched files, in bytes. The least recently used files are removed
     first."""
     fetcher_file_roots: tuple[str, ...] = ()

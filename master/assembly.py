@@ -411,6 +411,7 @@ def _add_content_service(
         config.data_dir / CONTENT_DIRECTORY,
         2 * config.disk_reserve_bytes,
         lambda: registry_log.state.jobs.records,
+        bytes_max=config.content_bytes_max,
     )
     replicator = ContentReplicator(
         content,

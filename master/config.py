@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.master.leader.settings import LeaderSettings
@@ -21,6 +21,7 @@ from trimast.process.settings import AtLeast, Between, OneOf, check_bounds, deri
 LOG_LEVELS = ("debug", "info", "warning", "error")
 SUPERVISORS = ("systemd", "external", "self")
 _PORT = Between(0, 65_535)
+CONTENT_BYTES_MAX: Final = 16 * 1024**3
 _DEFAULTS = LeaderSettings()
 
 
@@ -117,6 +118,10 @@ class MasterConfig:
     """Size of the log that triggers a snapshot and compaction. At least 65536."""
     disk_reserve_bytes: Annotated[int, AtLeast(0)] = 64 * 1024 * 1024
     """Refuse new log entries while less disk space than this is free; 0 disables the check."""
+    content_bytes_max: Annotated[int, AtLeast(1024 * 1024)] = CONTENT_BYTES_MAX
+    """Disk space for the projects and files of jobs, in bytes; at least 1 MiB. One job, and all
+    jobs of one user, may take a quarter. Give all masters the same value.
+    """
     backup_dir: Path | None = None
     """Directory into which this master writes scheduled backups while it leads.
 

@@ -1,29 +1,57 @@
 """The HTTP API for uploading the files of jobs."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import Annotated, Any, Final, TypeVar
 
 import aiohttp
+import msgspec
 from aiohttp import web
 
 from trimast.auth.http_guard import identity_headers
 from trimast.auth.principal import current_principal
-from trimast.master.api.router import ApiError, Call, route
+from trimast.master.api.router import ApiError, Body, Call, Count, route
 from trimast.master.auth.interceptor import Caller, CallLimits
-from trimast.master.content.service import store_upload
+from trimast.master.content.service import recording_refusal, store_upload
 from trimast.master.content.store import ContentStore, NoSpace
 from trimast.master.server.peers import PeerDirectory
 from trimast.model.access import Verb
-from trimast.model.command import content_name
+from trimast.model.command import URIS_MAX, content_name
 from trimast.net.content import PIECE_BYTES
-from trimast.net.http_peer import detail_in
-from trimast.net.uploads import FILES_PATH
+from trimast.net.http_peer import HttpPeer, detail_in
+from trimast.net.uploads import BYTES_MAX_IN_1_0, FILES_PATH, MISSING_PATH, NEEDS_UPGRADE
 
-COPY_MAX_S: Final = 60.0
 IDLE_MAX_S: Final = 30.0
 """An upload without new data for this long is discarded, which frees its share of the store."""
+
+T = TypeVar("T")
+_Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
+
+
+class FileQuery(Body, frozen=True):
+    """The files that a job will need.
+
+    Attributes:
+        sha256: Their digests.
+        total_bytes: Their size. The request is refused if a job may not have that much.
+    """
+
+    sha256: Annotated[tuple[_Digest, ...], msgspec.Meta(max_length=URIS_MAX)]
+    total_bytes: Count = 0
+
+
+@dataclass(frozen=True, slots=True)
+class MissingFiles:
+    """The files that have to be uploaded.
+
+    Attributes:
+        missing: Their digests.
+    """
+
+    missing: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,64 +80,126 @@ class FileRoutes:
         Args:
             replicate: Let this master send it to the others, and respond once a majority has it.
         """
+        with self._admit(call, call.request.content_length or 0):
+            sha256 = await store_upload(self.store, _read_chunks(call.request))
+            if replicate:
+                await self._ask_majority(call.request, partial(self._copy, sha256))
+            return UploadedFile(sha256)
+
+    @route("POST", MISSING_PATH, Verb.RUN, is_local=True)
+    async def find_missing_files(
+        self, call: Call, body: FileQuery, *, replicate: bool = False
+    ) -> MissingFiles:
+        """List the files that you still have to send to this master.
+
+        The others are kept as if you had just uploaded them. Files of other users do not count.
+
+        Args:
+            replicate: Ask a majority of the masters, and list what any of them lacks.
+        """
+        principal = current_principal()
+        digests = {content_name(sha256, principal.uploader): sha256 for sha256 in body.sha256}
+        with self._admit(call, body.total_bytes):
+            stored = await self.store.renew(digests, self.store.budget_for(principal))
+            missing = {digests[name] for name in digests.keys() - stored}
+            if replicate:
+                for report in await self._ask_majority(call.request, partial(_find_missing, body)):
+                    missing.update(report.missing)
+        return MissingFiles(sorted(missing))
+
+    @contextmanager
+    def _admit(self, call: Call, size_bytes: int) -> Iterator[None]:
+        """Apply the limits to a call about this many bytes, and convert the store's errors."""
         open_now = self.limits.count_open(Caller.OPERATOR)
         refusal = self.limits.refusal(Caller.OPERATOR, open_now, call.request.remote or "")
         if refusal is not None:
             raise ApiError(503, refusal)
+        # An older master could not copy the file, and would not be ready while a job needs it.
+        if size_bytes > BYTES_MAX_IN_1_0 and not call.registry.has_rules_of_1_1:
+            raise ApiError(413, NEEDS_UPGRADE)
         try:
-            with self.limits.counting(Caller.OPERATOR):
-                sha256 = await store_upload(self.store, _read_chunks(call.request))
-                if replicate:
-                    await self._copy_to_majority(call.request, sha256)
-                return UploadedFile(sha256)
+            with self.limits.counting(Caller.OPERATOR), recording_refusal():
+                self.store.check_size(size_bytes)
+                yield
         except NoSpace as error:
             raise ApiError(413, str(error)) from None
         except OSError as error:
             raise ApiError(503, f"cannot store the file: {error.strerror}") from None
 
-    async def _copy_to_majority(self, request: web.Request, sha256: str) -> None:
-        """Upload a stored file to the other masters as the caller, or raise ApiError."""
-        name = content_name(sha256, current_principal().uploader)
+    async def _ask_majority(
+        self,
+        request: web.Request,
+        ask: Callable[[aiohttp.ClientSession, HttpPeer], Coroutine[Any, Any, T]],
+    ) -> list[T]:
+        """Ask the other masters as the caller, until they are a majority with this one."""
         masters = self.directory.masters
-        missing = len(masters) // 2
+        needed = len(masters) // 2
+        results: list[T] = []
         errors = []
-        timeout = aiohttp.ClientTimeout(total=COPY_MAX_S)
         async with aiohttp.ClientSession(
-            headers=identity_headers(request), timeout=timeout
+            headers=identity_headers(request), timeout=aiohttp.ClientTimeout(total=None)
         ) as session:
             pending = {
-                asyncio.create_task(self._copy(session, master.http, name))
+                asyncio.create_task(ask(session, self.directory.master_at(master.http)))
                 for master_id, master in masters.items()
                 if master_id != self.directory.own_id
             }
             try:
-                while pending and missing > 0:
+                while pending and len(results) < needed:
                     done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-                    for copy in done:
-                        if error := copy.result():
-                            errors.append(error)
-                        else:
-                            missing -= 1
+                    for task in done:
+                        try:
+                            results.append(task.result())
+                        except ApiError as error:
+                            errors.append(str(error))
             finally:
-                for copy in pending:  # These masters fetch the file when a job needs it.
-                    copy.cancel()
+                for task in pending:  # These masters fetch a file when a job needs it.
+                    task.cancel()
                 await asyncio.gather(*pending, return_exceptions=True)
-        if missing > 0:
+        if len(results) < needed:
             raise ApiError(503, f"too few masters have stored the file: {'; '.join(errors)}")
+        return results
 
-    async def _copy(self, session: aiohttp.ClientSession, address: str, name: str) -> str | None:
-        """Upload a stored file to one master. Return the reason if that fails."""
-        master = self.directory.master_at(address)
-        chunks = self.store.read(name)
-        try:
-            async with session.post(
-                master.url(FILES_PATH), data=chunks, **master.options
-            ) as response:
-                if response.status != 200:
-                    return f"{address}: {detail_in(await response.read())}"
-        except (aiohttp.ClientError, OSError):
-            return f"{address} does not respond"
-        return None
+    async def _copy(self, sha256: str, session: aiohttp.ClientSession, master: HttpPeer) -> None:
+        """Upload a stored file of the caller to one master, or raise ApiError."""
+        name = content_name(sha256, current_principal().uploader)
+        stall = asyncio.timeout(IDLE_MAX_S)
+
+        async def read() -> AsyncIterator[bytes]:
+            async for chunk in self.store.read(name):
+                with suppress(RuntimeError):  # The request has ended meanwhile.
+                    stall.reschedule(asyncio.get_running_loop().time() + IDLE_MAX_S)
+                yield chunk
+
+        body = await _post(session, master, FILES_PATH, read(), stall)
+        if msgspec.json.decode(body, type=UploadedFile).sha256 != sha256:
+            raise ApiError(503, f"{master} has received a corrupt copy")
+
+
+async def _find_missing(
+    query: FileQuery, session: aiohttp.ClientSession, master: HttpPeer
+) -> MissingFiles:
+    data = msgspec.json.encode(query)
+    body = await _post(session, master, MISSING_PATH, data, asyncio.timeout(IDLE_MAX_S))
+    return msgspec.json.decode(body, type=MissingFiles)
+
+
+async def _post(
+    session: aiohttp.ClientSession,
+    master: HttpPeer,
+    path: str,
+    data: bytes | AsyncIterator[bytes],
+    limit: asyncio.Timeout,
+) -> bytes:
+    """Return the body of another master's response, or raise ApiError."""
+    try:
+        async with limit, session.post(master.url(path), data=data, **master.options) as response:
+            body = await response.read()
+    except (aiohttp.ClientError, OSError):
+        raise ApiError(503, f"{master} does not respond") from None
+    if response.status != 200:
+        raise ApiError(503, f"{master}: {detail_in(body)}")
+    return body
 
 
 async def _read_chunks(request: web.Request) -> AsyncIterator[bytes]:

@@ -10,13 +10,7 @@ from urllib.parse import unquote
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from trimast.master.content.store import (
-    ALL_BYTES_MAX,
-    ContentStore,
-    NoSpace,
-    files_of,
-    find_references,
-)
+from trimast.master.content.store import ContentStore, NoSpace, files_of, find_references
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import SubmitJob
@@ -31,6 +25,8 @@ log = structlog.get_logger()
 
 SCAN_INTERVAL_S: Final = 60.0
 RETRY_INTERVAL_S: Final = 1.0
+NO_SPACE_PAUSE_FACTOR: Final = 10
+"""After a copy has run out of space, the next try waits for this multiple of its duration."""
 POLL_S: Final = 0.05
 
 
@@ -54,6 +50,7 @@ class ContentReplicator:
         self._status = status
         self._missing: dict[str, str] = {}
         """The last error of each file that is still to be copied."""
+        self._paused_until_s: dict[str, float] = {}
         self._is_scanned = False
         self._is_watching = False
         self._snapshots = 0
@@ -125,8 +122,12 @@ class ContentReplicator:
         for name in missing:
             self._missing.setdefault(name, "it is being copied")
         self._is_scanned = snapshots == self._snapshots
+        now_s = time.monotonic()
+        pauses = self._paused_until_s.items()
+        self._paused_until_s = {name: until_s for name, until_s in pauses if until_s > now_s}
         for name in missing:
-            await self._copy(name, references.jobs[name])
+            if name not in self._paused_until_s:
+                await self._copy(name, references.jobs[name])
         if collect and self._is_scanned:
             await self._store.collect(needed.keys() | references.earlier)
             await self._copy_earlier(references.earlier)
@@ -134,7 +135,7 @@ class ContentReplicator:
     async def _copy_earlier(self, names: set[str]) -> None:
         """Copy the files of earlier versions, while there is room and nothing more urgent."""
         for name in names:
-            if self._missing or self._store.held_bytes > ALL_BYTES_MAX // 2:
+            if self._missing or self._store.held_bytes > self._store.bytes_max // 2:
                 return
             await self.obtain(name)
 
@@ -174,12 +175,16 @@ class ContentReplicator:
                 await channel.close()
 
     async def _copy(self, name: str, job: JobName) -> None:
+        began_s = time.monotonic()
         try:
             await self._fetch(name)
         except ContentMissing:
             # Waiting cannot help, and must not keep all masters from being ready.
             log.error("content_lost", job=job, remedy="submit the job again")
         except (ContentUnavailable, NoSpace, OSError) as error:
+            if isinstance(error, NoSpace):
+                now_s = time.monotonic()
+                self._paused_until_s[name] = now_s + NO_SPACE_PAUSE_FACTOR * (now_s - began_s)
             # The path in an OSError has the file's hash, which would confirm a guess of its bytes.
             if isinstance(error, OSError):
                 reason = str(error.strerror)

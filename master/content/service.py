@@ -1,6 +1,7 @@
 """Serves the input files of jobs."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import grpc
@@ -9,7 +10,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
-from trimast.master.content.store import ContentStore, NoSpace, budget_for
+from trimast.master.content.store import ContentStore, NoSpace
 from trimast.net.content import NOT_COPIED_YET
 from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
@@ -19,8 +20,14 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 async def store_upload(store: ContentStore, chunks: AsyncIterator[bytes]) -> str:
     """Store a file within the caller's share, and return its SHA-256. Raises NoSpace, OSError."""
     principal = current_principal()
+    return await store.put(chunks, store.budget_for(principal), principal.uploader)
+
+
+@contextmanager
+def recording_refusal() -> Iterator[None]:
+    """Write to the access log if the block raises NoSpace."""
     try:
-        return await store.put(chunks, budget_for(principal), principal.uploader)
+        yield
     except NoSpace as error:
         record_refused("files of a job", str(error))
         raise
@@ -43,8 +50,8 @@ class ContentService(content_pb2_grpc.ContentServicer):
         self._store = store
         Gauge(
             "trimast_master_content_bytes",
-            "Size of the files uploaded with jobs, at least 16 KiB each. At 1 GiB, unused files "
-            "are evicted for new ones.",
+            "Size of the files uploaded with jobs, at least 16 KiB each. At content_bytes_max, "
+            "unused files are evicted for new ones.",
             registry=registry,
         ).set_function(lambda: store.held_bytes)
 
@@ -53,7 +60,8 @@ class ContentService(content_pb2_grpc.ContentServicer):
     ) -> content_pb2.PutContentReply:
         chunks = (chunk.data async for chunk in request_iterator)
         try:
-            sha256 = await store_upload(self._store, chunks)
+            with recording_refusal():
+                sha256 = await store_upload(self._store, chunks)
         except NoSpace as error:
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error))
         except OSError as error:

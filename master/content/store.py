@@ -12,6 +12,7 @@ from collections.abc import (
     AsyncIterable,
     AsyncIterator,
     Callable,
+    Collection,
     Container,
     Iterable,
     Iterator,
@@ -24,21 +25,31 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
+import structlog
+
 from trimast.auth.call_limits import is_limited, usable_limit
 from trimast.auth.principal import Principal, current_user
+from trimast.master.config import CONTENT_BYTES_MAX
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.net.content import PIECE_BYTES
-from trimast.net.uploads import CONTENT_BYTES_MAX
 from trimast.process.durable_files import sync_directory, write_all
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 
-ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
-USER_BYTES_MAX: Final = ALL_BYTES_MAX // 4
+log = structlog.get_logger()
+
+_MIB: Final = 1024 * 1024
+USER_SHARES: Final = 4
+"""One user, and so one job, may fill one of this many parts of the store."""
+EVICTED_AHEAD_BYTES: Final = 64 * _MIB
+HEADROOM_BYTES_MAX: Final = 1024 * _MIB
+"""The store leaves as much of the disk free as it uses, up to this, so that the log can grow."""
+UNSYNCED_BYTES_MAX: Final = 16 * _MIB
+"""Flushing a large file at once would stall the log, which shares the disk."""
 FILE_BYTES_MIN: Final = 16 * 1024
 """What a smaller file counts as, so that the limits also bound the number of files."""
 
@@ -56,15 +67,6 @@ class ContentBudget:
     user: str
     user_bytes: int
     bytes: int
-
-
-REPLICA_BUDGET: Final = ContentBudget("", ALL_BYTES_MAX, ALL_BYTES_MAX)
-"""The budget for copies of files that another master has accepted."""
-
-
-def budget_for(principal: Principal) -> ContentBudget:
-    user_bytes = USER_BYTES_MAX if is_limited(principal) else ALL_BYTES_MAX
-    return ContentBudget(principal.by, user_bytes, usable_limit(principal, ALL_BYTES_MAX))
 
 
 JOBS_PER_BATCH: Final = 1_000
@@ -90,16 +92,22 @@ class ContentReferences:
 
 async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
     references = ContentReferences()
-    for number, job in enumerate(list(jobs.values())):
+    visited = 0  # Jobs and their files.
+    for job in list(jobs.values()):
+        visited += 1
         for name in content_of(job):
+            visited += 1
             latest_ms = references.submitted_ms.get(name, 0)
             references.submitted_ms[name] = max(latest_ms, job.submitted_at_ms)
             if job.ended_at_ms is None:
                 references.owners.setdefault(name, set()).add(job.owner)
                 references.jobs[name] = job.info.name
         if job.history and job.ended_at_ms is None:
-            references.earlier.update(uri.content_name for uri in job.earlier_uris)
-        if number % JOBS_PER_BATCH == 0:
+            earlier_uris = job.earlier_uris
+            visited += len(earlier_uris)
+            references.earlier.update(uri.content_name for uri in earlier_uris)
+        if visited >= JOBS_PER_BATCH:
+            visited = 0
             await asyncio.sleep(0)
     return references
 
@@ -122,7 +130,6 @@ SUBMITTED_WITHIN_S: Final = 60.0
 """How long a new file is protected from eviction while its job has not been submitted."""
 THREADS: Final = 4
 """The number of threads that read files, and of those that write files."""
-_MIB: Final = 1024 * 1024
 _NAME: Final = re.compile(r"[0-9a-f]{64}(\.[A-Za-z0-9_.~%-]{1,190})?")
 
 
@@ -145,6 +152,7 @@ class _PartialFile:
         self._lock = Lock()
         self._is_discarded = False
         self._create_flag = os.O_CREAT
+        self._unsynced_bytes = 0
 
     def append(self, chunk: bytes, *, sync: bool = False) -> None:
         self.digest.update(chunk)
@@ -157,8 +165,10 @@ class _PartialFile:
             self._create_flag = 0
             try:
                 write_all(file, chunk)
-                if sync:
+                self._unsynced_bytes += len(chunk)
+                if sync or self._unsynced_bytes >= UNSYNCED_BYTES_MAX:
                     os.fsync(file)
+                    self._unsynced_bytes = 0
             finally:
                 os.close(file)
 
@@ -179,6 +189,7 @@ class ContentStore:
     Args:
         free_bytes_min: The disk space to keep free for the log.
         jobs: Returns the current jobs, whose owners are charged for their files.
+        bytes_max: The limit for all files together.
 
     Attributes:
         held_bytes: The size of all files, including partial uploads. It is exact after each
@@ -190,7 +201,11 @@ class ContentStore:
         directory: Path,
         free_bytes_min: int,
         jobs: Callable[[], Mapping[JobName, JobRecord]] = dict,
+        *,
+        bytes_max: int = CONTENT_BYTES_MAX,
     ) -> None:
+        self.bytes_max: Final = bytes_max
+        self._share_bytes = bytes_max // USER_SHARES
         self._directory = directory
         self._free_bytes_min = free_bytes_min
         self._free_bytes = 0  # It is measured before each chunk of an upload.
@@ -211,13 +226,32 @@ class ContentStore:
         self.held_bytes = self._count_bytes()
         self._names = {name for name, _ in self._files()}
 
+    def budget_for(self, principal: Principal) -> ContentBudget:
+        user_bytes = self._share_bytes if is_limited(principal) else self.bytes_max
+        return ContentBudget(principal.by, user_bytes, usable_limit(principal, self.bytes_max))
+
+    def check_size(self, size_bytes: int) -> None:
+        """Raise NoSpace if the files of one job may not have this size."""
+        if size_bytes > self._share_bytes:
+            raise NoSpace(
+                f"the files of a job may have {self._share_bytes // _MIB} MiB in all, a quarter of"
+                " the masters' content_bytes_max; put larger ones into a directory that the agents"
+                " share, or name them with `uris`"
+            )
+
     async def put(
         self,
         chunks: AsyncIterable[bytes],
-        budget: ContentBudget = REPLICA_BUDGET,
+        budget: ContentBudget | None = None,
         uploader: str = "",
     ) -> str:
-        """Store a user's file and return its SHA-256. Raises NoSpace, OSError."""
+        """Store a user's file and return its SHA-256. Raises NoSpace, OSError.
+
+        Args:
+            budget: None for the copy of a file that another master has accepted.
+        """
+        is_copy = budget is None
+        budget = budget or ContentBudget("", self.bytes_max, self.bytes_max)
         file = _PartialFile(self._directory)
         user = budget.user
         size = 0
@@ -225,6 +259,8 @@ class ContentStore:
             received = 0
             async for chunk in chunks:
                 received += len(chunk)
+                if not is_copy:
+                    self.check_size(received)
                 more = max(received, FILE_BYTES_MIN) - size
                 # Count a chunk only once it is accepted, so that refused uploads do not use up
                 # space for others.
@@ -253,6 +289,38 @@ class ContentStore:
         await self._writers.run(sync_directory, self._directory)
         return file.digest.hexdigest()
 
+    async def renew(self, names: Collection[str], budget: ContentBudget) -> set[str]:
+        """Treat those files that are stored as if they were uploaded again, and return them.
+
+        Raises NoSpace, OSError.
+        """
+        if not any(map(self.has, names)):
+            return set()
+        user = budget.user
+        async with self._counting.hold(user):
+            sizes = await self._writers.run(self._touch_and_measure, names)
+            earlier = {name: self._uploads[name] for name in sizes if name in self._uploads}
+            for name in sizes:
+                self._record_upload(name, user)
+            self._charged[user] += sum(sizes.values())
+            if self._charged[user] > budget.user_bytes:
+                await self._recount()
+            if self._charged[user] > budget.user_bytes:
+                for name in sizes:
+                    self._uploads.pop(name, None)
+                self._uploads.update(earlier)
+                raise NoSpace(
+                    f"the files for this job and the open jobs of {user} take"
+                    f" {_mib(self._charged[user])}, and {_mib(budget.user_bytes)} are allowed"
+                )
+        # The upload that has created a file may not have made its name durable yet.
+        await self._writers.run(sync_directory, self._directory)
+        return set(sizes)
+
+    def _touch_and_measure(self, names: Iterable[str]) -> dict[str, int]:
+        present = filter(self._touch, names)
+        return {name: _size_of((self._directory / name).stat()) for name in present}
+
     def _discard(self, file: _PartialFile) -> asyncio.Task[None]:
         cleanup = start_critical_task(self._writers.run(file.discard))
         self._cleanups.add(cleanup)
@@ -267,13 +335,23 @@ class ContentStore:
         """Yield the file's chunks from `offset`, or raise FileNotFoundError."""
         if not _NAME.fullmatch(name):
             raise FileNotFoundError(name)
-        while chunk := await self._readers.run(self._read_chunk, name, offset):
+        is_whole = offset == 0
+        digest = hashlib.sha256()
+
+        def read_chunk() -> bytes:
+            with (self._directory / name).open("rb") as file:
+                chunk = os.pread(file.fileno(), PIECE_BYTES, offset)
+            digest.update(chunk)
+            return chunk
+
+        while chunk := await self._readers.run(read_chunk):
             offset += len(chunk)
             yield chunk
-
-    def _read_chunk(self, name: str, offset: int) -> bytes:
-        with (self._directory / name).open("rb") as file:
-            return os.pread(file.fileno(), PIECE_BYTES, offset)
+        if is_whole and not is_name_of(name, digest.hexdigest()):
+            # Neither clients nor other masters replace a file that this master seems to have.
+            log.error("content_corrupt", remedy="check the disk of this master")
+            with suppress(OSError):
+                await self._writers.run(self._unlink, name)
 
     async def missing(self, needed: Iterable[str]) -> list[str]:
         """Refresh the timestamps of the needed files, and return those that this master lacks."""
@@ -291,7 +369,8 @@ class ContentStore:
 
     async def collect(self, needed: Container[str]) -> None:
         """Remove the files that have been unused for too long."""
-        await self._writers.run(self._remove_expired, needed)
+        async with self._counting.hold(""):  # A file that was just renewed must not be removed.
+            await self._writers.run(self._remove_expired, needed)
         self.held_bytes = await self._writers.run(self._count_bytes)
 
     def _remove_expired(self, needed: Container[str]) -> None:
@@ -329,20 +408,15 @@ class ContentStore:
             size: The size of the upload so far.
             more: The size of its next chunk.
         """
-        if size + more > CONTENT_BYTES_MAX:
-            raise NoSpace(
-                f"the files of a job may have {CONTENT_BYTES_MAX >> 20} MiB in all; put larger ones"
-                " into a directory that the agents share, or name them with `uris`"
-            )
         await self._measure_free_space()
         user = budget.user
         counts = self._counts
         is_exceeded = self._charged[user] + more > budget.user_bytes
-        if is_exceeded or self._excess(size, more, budget) > 0:
+        if is_exceeded or self._excess(more, budget) > 0:
             async with self._counting.hold(user):
                 # Another upload may have recounted in the meantime.
-                if counts == self._counts or self._excess(size, more, budget) > 0:
-                    await self._evict_unused(size, more, budget)
+                if counts == self._counts or self._excess(more, budget) > 0:
+                    await self._evict_unused(more, budget)
         if self._charged[user] + more > budget.user_bytes:
             raise NoSpace(
                 f"the files for open jobs of {user} take {_mib(self._charged[user] - size)},"
@@ -354,20 +428,32 @@ class ContentStore:
                 "the masters have no space for more files: those for open jobs of all users take"
                 f" {_mib(self.held_bytes - size)}, and {_mib(budget.bytes)} are allowed"
             )
-        if self._excess(size, more, budget) > 0:
+        if self._excess(more, budget) > 0:
             raise NoSpace("the masters have no space for more files: the log needs the disk")
 
     async def _measure_free_space(self) -> None:
         usage = await self._writers.run(shutil.disk_usage, self._directory)
         self._free_bytes = usage.free
 
-    def _excess(self, size: int, more: int, budget: ContentBudget) -> int:
+    def _excess(self, more: int, budget: ContentBudget) -> int:
         """Return the number of bytes that must be evicted."""
-        short = self._free_bytes_min + size + more - self._free_bytes
+        headroom = min(self.held_bytes, HEADROOM_BYTES_MAX)
+        short = self._free_bytes_min + headroom + more - self._free_bytes
         return max(self.held_bytes + more - budget.bytes, short)
 
-    async def _evict_unused(self, size: int, more: int, budget: ContentBudget) -> None:
-        """Recount the bytes charged to each user, and evict unused files if space is short."""
+    async def _evict_unused(self, more: int, budget: ContentBudget) -> None:
+        """Recount, and evict unused files if space is short."""
+        unused = await self._recount()
+        excess = self._excess(more, budget)
+        if excess > 0:
+            # Make room for further chunks too, so that not each of them triggers a scan.
+            excess += min(EVICTED_AHEAD_BYTES, self._share_bytes)
+            removed_bytes = await self._writers.run(self._remove, unused, excess)
+            self.held_bytes -= removed_bytes
+            await self._measure_free_space()
+
+    async def _recount(self) -> list[tuple[float, str, int]]:
+        """Recount the bytes of each user, and return the unused files in the order of eviction."""
         self._counts += 1
         references = await find_references(self._jobs())
         files = await self._writers.run(lambda: list(self._files()))
@@ -386,14 +472,7 @@ class ContentStore:
                 unused.append((file_stat.st_mtime, name, _size_of(file_stat)))
         self._charged = charged
         self.held_bytes = held
-        excess = self._excess(size, more, budget)
-        if excess > 0:
-            # Make room for the rest of the file too, so that not every chunk triggers a scan.
-            excess += CONTENT_BYTES_MAX - size - more
-            unused.sort(key=lambda file: (file[1] in references.earlier, file))
-            removed_bytes = await self._writers.run(self._remove, unused, excess)
-            self.held_bytes -= removed_bytes
-            await self._measure_free_space()
+        return sorted(unused, key=lambda file: (file[1] in references.earlier, file))
 
     def _pending_uploader(self, name: str, references: ContentReferences) -> set[str]:
         """Return the user who has just uploaded the file and not yet submitted its job, if any."""

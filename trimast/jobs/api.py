@@ -62,11 +62,9 @@ class JobApi:
         refuse_directives(fields)
         body = dict(resolve_client_fields(fields, is_local=self._is_local))
         if fields.get("files"):
-            from trimast.jobs.bundle import bundle_of_job
+            from trimast.jobs.bundle import upload_files
 
-            uri = self.api.upload(bundle_of_job(fields))
-            packed = {"value": uri, "output_file": "files.tar.gz", "cache": True}
-            body["uris"] = [*(fields.get("uris") or ()), packed]
+            body["uris"] = [*(fields.get("uris") or ()), *upload_files(self.api, fields)]
             if volumes := fields.get("volumes"):
                 body["volumes"] = [_mark_if_sent(volume, fields["files"]) for volume in volumes]
         name = fields.get("name", "")

@@ -1,103 +1,176 @@
-"""Packs the files that are uploaded with a job."""
+"""Collects the project and the `files` of a job, and uploads them."""
 
-import gzip
-import io
 import logging
 import os
 import stat
-import tarfile
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from fnmatch import fnmatchcase
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
+from trimast.jobs import packs
 from trimast.jobs.description import BadDescription
+from trimast.jobs.packs import Entry, count_bytes
+from trimast.jobs.progress import ProgressBar
+from trimast.jobs.project_files import (
+    ProjectWalk,
+    find_fullest,
+    format_largest,
+    is_excluded,
+    select_implicit,
+    warn_once,
+)
 from trimast.model.command import Uri, is_link_inside, is_output_name, redact_uri
-from trimast.net.uploads import CONTENT_BYTES_MAX
+from trimast.net.api_client import ApiClient
+from trimast.net.errors import InvalidRequest, NotFound
+from trimast.net.uploads import BYTES_MAX_IN_1_0, MISSING_PATH, NEEDS_UPGRADE, ContentChanged
 
 ENTRIES_MAX: Final = 100_000
 """The number of files that an agent extracts by default."""
+ATTEMPTS_MAX: Final = 3
+"""How often the files are collected, if they change during the upload."""
 _EXCLUDE: Final = "leave files out with --exclude PATTERN (`exclude` in Python)"
 _log: Final = logging.getLogger("trimast")
-"""Without any configuration, its warnings are printed on stderr."""
 
 
-class _Entry(NamedTuple):
-    """A file, directory or link, with its name in the sandbox and its path on this machine."""
-
-    name: str
-    path: str
-    info: os.stat_result
-
-
-def bundle_of_job(fields: Mapping[str, Any]) -> bytes:
-    """Return the bundle for the `files` of a job. Raises BadDescription."""
-    taken: dict[str, str] = {}
-    if fields.get("gang"):
-        taken["hostfile"] = "the list of the gang's hosts"
-    for entry in fields.get("uris") or ():
-        given = {"value": entry} if isinstance(entry, str) else entry
-        uri = Uri(str(given.get("value", "")), output_file=str(given.get("output_file") or ""))
-        taken[uri.path] = f"uri {redact_uri(uri.value)}"
-    return bundle(_as_list(fields["files"]), _as_list(fields.get("exclude") or ()), taken)
-
-
-def bundle(
-    paths: Iterable[str | os.PathLike[str]],
-    exclude: Sequence[str] = (),
-    taken: Mapping[str, str] | None = None,
-) -> bytes:
-    """Return a compressed tar archive of files and directory trees, with their modes and mtimes.
-
-    Paths below the current directory are preserved, so that a command can use them. Other paths are
-    shortened to their base name. Links are followed if they lead to a file or another directory.
+def upload_files(
+    api: ApiClient, fields: Mapping[str, Any], *, is_implicit: bool = False, is_engine: bool = False
+) -> list[dict[str, Any]]:
+    """Upload what the masters lack of a job's `project` and `files`. Return new entries of `uris`.
 
     Args:
-        exclude: Patterns for the names or paths to omit from directories.
-        taken: What else the sandbox will have, by its path there.
+        is_implicit: The user has not named the project, so it has lower limits, and gives way to
+            other files of the same name.
+        is_engine: Of an implicit project that is too large, send the Python files.
 
     Raises:
         BadDescription: A file cannot be read, two have the same name, or they are too large.
+        ClusterError: Too few masters have stored them.
     """
-    patterns = [os.path.normpath(pattern).strip("/") for pattern in exclude]
-    archive = io.BytesIO()
+    entries: list[Entry] = []
+    for attempt in range(1, ATTEMPTS_MAX + 1):
+        try:
+            entries = collect_entries(fields, is_implicit=is_implicit, is_engine=is_engine)
+            if fields.get("project") or count_bytes(entries) > packs.PACK_BYTES:
+                return _upload_packs(api, entries, may_recall=attempt == 1)
+            if not fields.get("files"):
+                return []
+            # These are the bytes and the name of release 1.0. Others would update a service.
+            return [_describe_uri(api.upload(packs.compress(entries)), "files.tar.gz")]
+        except ContentChanged:
+            continue
+        except OSError as error:
+            if attempt == ATTEMPTS_MAX or not isinstance(error, FileNotFoundError):
+                path = error.filename or "a file cannot be read"
+                raise BadDescription(f"files: {path}: {error.strerror}") from None
+    newest = max(entries, key=lambda entry: (not entry.is_directory, entry.stamp))
+    raise BadDescription(
+        f"files: a file has changed while it was read, probably {newest.path}; wait until it is "
+        f"complete, or {_EXCLUDE}"
+    )
+
+
+def _upload_packs(
+    api: ApiClient, entries: Sequence[Entry], *, may_recall: bool
+) -> list[dict[str, Any]]:
+    _check_size(api, entries)
+    with ProgressBar("reading files", count_bytes(entries)) as bar:
+        uploads = [
+            packs.prepare_pack(pack, bar.advance, may_recall=may_recall)
+            for pack in packs.divide(entries)
+        ]
+    with ProgressBar("uploading", sum(upload.size for upload in uploads)) as bar:
+        api.upload_all(uploads, bar.move_to)
+    return [
+        _describe_uri(upload.uri, f"files-{number}.tar") for number, upload in enumerate(uploads)
+    ]
+
+
+def _describe_uri(value: str, name: str) -> dict[str, Any]:
+    return {"value": value, "output_file": name, "cache": True}
+
+
+def _check_size(api: ApiClient, entries: Sequence[Entry]) -> None:
+    """Ask a master about large files, before time is spent on reading them."""
+    total_bytes = count_bytes(entries)
+    if total_bytes <= BYTES_MAX_IN_1_0:
+        return
     try:
-        entries = _collect(sorted({os.path.abspath(path) for path in paths}), patterns)
-        _check_names(entries, taken or {})
-        _check_size(entries)
-        with (
-            gzip.GzipFile(fileobj=archive, mode="wb", compresslevel=1, mtime=0) as packed,
-            tarfile.open(fileobj=packed, mode="w") as tar,
-        ):
-            for entry in entries:
-                _add(tar, entry)
-    except OSError as error:
-        if error.filename is None:
-            raise BadDescription(f"files: a file has changed while it was read: {error}") from None
-        raise BadDescription(f"files: {error.filename}: {error.strerror}") from None
-    return archive.getvalue()
+        api.query(MISSING_PATH, {"sha256": [], "total_bytes": total_bytes})
+    except (InvalidRequest, NotFound) as error:
+        reason = NEEDS_UPGRADE if isinstance(error, NotFound) else error
+        raise BadDescription(
+            f"files: the total size is {total_bytes / packs.MIB:.1f} MiB, and {reason}; the "
+            f"largest are {format_largest(entries)}; {_EXCLUDE}"
+        ) from None
 
 
-def _as_list(value: str | Sequence[str]) -> Sequence[str]:
-    if isinstance(value, str):
-        return [value]
-    return value
-
-
-def _collect(paths: Sequence[str], patterns: Sequence[str]) -> list[_Entry]:
-    entries: dict[str, _Entry] = {}
-    sources: dict[str, str] = {}  # The path on this machine of each name at the top of the sandbox.
-    here = Path.cwd()
-    for path in paths:
-        if Path(path).is_relative_to(here):
-            base = here
+def collect_entries(
+    fields: Mapping[str, Any], *, is_implicit: bool = False, is_engine: bool = False
+) -> list[Entry]:
+    """Return what `upload_files` sends. Raises BadDescription, OSError."""
+    exclude = [os.path.normpath(text).strip("/") for text in _as_list(fields.get("exclude"))]
+    paths = {Path(os.path.abspath(path)) for path in _as_list(fields.get("files"))}
+    bases = [Path.cwd()]
+    project: list[Entry] = []
+    if given := fields.get("project"):
+        root = Path(os.path.realpath(given))
+        if not root.is_dir():
+            raise BadDescription(f"project: {given} is not a directory")
+        if is_implicit:
+            project = select_implicit(root, exclude, is_engine=is_engine)
         else:
-            base = Path(path).parent
-        root = _Entry(str(Path(path).relative_to(base)), path, os.stat(path))
-        if not (stat.S_ISREG(root.info.st_mode) or stat.S_ISDIR(root.info.st_mode)):
+            project = list(islice(ProjectWalk(root, exclude), ENTRIES_MAX + 1))
+        # A user who has neither named the project nor works in it expects the usual paths.
+        if not is_implicit or Path.cwd().is_relative_to(root):
+            bases = [root, Path(given), *bases]
+        links = {Path(entry.path) for entry in project if entry.link}
+        paths = {_bypass_links(path, links) for path in paths}
+    named = _collect_named(sorted(paths, key=str), bases, exclude)
+    names = _SandboxNames(fields)
+    for entry in named:
+        if problem := names.validate(entry):
+            raise BadDescription(f"files: {problem}; rename it, or {_EXCLUDE}")
+    names.add_files(named)
+    entries: dict[str, Entry] = {}
+    for entry in project:
+        problem = names.validate(entry)
+        if problem is None:
+            entries[entry.name] = entry
+        elif is_implicit:
+            warn_once(f"{problem}, so it is not sent")
+        else:
+            raise BadDescription(f"project: {problem}; rename it, or {_EXCLUDE}")
+    entries.update((entry.name, entry) for entry in named)
+    _check_count(entries.values())
+    return list(entries.values())
+
+
+def _as_list(value: str | Sequence[str] | None) -> Sequence[str]:
+    if value and isinstance(value, str):
+        return [value]
+    return value or ()
+
+
+def _bypass_links(path: Path, links: set[Path]) -> Path:
+    """Resolve the parents of a path if one is among these links. Agents write through no link."""
+    if links.isdisjoint(path.parents):
+        return path
+    return path.parent.resolve() / path.name
+
+
+def _collect_named(
+    paths: Sequence[Path], bases: Sequence[Path], exclude: Sequence[str]
+) -> list[Entry]:
+    """Collect `files`. Each keeps its path from the first base above it, or else only its name."""
+    entries: dict[str, Entry] = {}
+    sources: dict[str, str] = {}  # The path on this machine of each name at the top of the sandbox.
+    for path in paths:
+        base = next(filter(path.is_relative_to, bases), path.parent)
+        info = path.stat()
+        if not (stat.S_ISREG(info.st_mode) or stat.S_ISDIR(info.st_mode)):
             raise BadDescription(f"files: {path} is neither a regular file nor a directory")
-        for entry in _walk(root, patterns, frozenset()):
+        for entry in _walk(str(path.relative_to(base)), str(path), info, exclude, frozenset()):
             top = entry.name.partition("/")[0]
             source = os.path.join(base, top)
             other = sources.setdefault(top, source)
@@ -107,27 +180,27 @@ def _collect(paths: Sequence[str], patterns: Sequence[str]) -> list[_Entry]:
                     "one of them, or submit from a directory that contains both"
                 )
             entries.setdefault(entry.name, entry)
-            if len(entries) > ENTRIES_MAX:
-                most = Counter(name.partition("/")[0] for name in entries).most_common(1)[0][0]
-                raise BadDescription(
-                    f"files: there are more than {ENTRIES_MAX}, most of them in {most}; {_EXCLUDE}"
-                )
+            _check_count(entries.values())
     return list(entries.values())
 
 
 def _walk(
-    entry: _Entry, patterns: Sequence[str], parents: frozenset[tuple[int, int]]
-) -> Iterator[_Entry]:
+    top_name: str,
+    top_path: str,
+    top_info: os.stat_result,
+    exclude: Sequence[str],
+    parents: frozenset[tuple[int, int]],
+) -> Iterator[Entry]:
     """Yield an entry and everything below it. `parents` has the devices and inodes above it."""
-    if entry.name != ".":
-        yield entry
-    if not stat.S_ISDIR(entry.info.st_mode):
+    if top_name != ".":
+        yield Entry.from_stat(top_name, top_path, top_info)
+    if not stat.S_ISDIR(top_info.st_mode):
         return
-    parents |= {(entry.info.st_dev, entry.info.st_ino)}
-    for child in sorted(os.listdir(entry.path)):
-        name = os.path.normpath(f"{entry.name}/{child}")
-        path = os.path.join(entry.path, child)
-        if any(fnmatchcase(f"/{name}", f"*/{pattern}") for pattern in patterns):
+    parents |= {(top_info.st_dev, top_info.st_ino)}
+    for child in sorted(os.listdir(top_path)):
+        name = os.path.normpath(f"{top_name}/{child}")
+        path = os.path.join(top_path, child)
+        if is_excluded(name, exclude):
             continue
         if os.path.exists(path):
             info = os.stat(path)
@@ -138,60 +211,61 @@ def _walk(
         if stat.S_ISLNK(info.st_mode) and not is_link_inside(name, target := os.readlink(path)):
             _log.warning("warning: %s is not sent: its link to %s cannot be followed", name, target)
         elif stat.S_IFMT(info.st_mode) in (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK):
-            yield from _walk(_Entry(name, path, info), patterns, parents)
+            yield from _walk(name, path, info, exclude, parents)
         else:
             _log.warning("warning: %s is not sent: it is a socket, a pipe or a device", name)
 
 
-def _check_names(entries: Sequence[_Entry], taken: Mapping[str, str]) -> None:
-    parents = {str(parent): what for path, what in taken.items() for parent in Path(path).parents}
-    for name, path, info in entries:
-        top = name.partition("/")[0]
-        other = taken.get(name, taken.get(top))
-        if is_output_name(top):
-            other = f"the task's own {top}"
-        if other is None and not stat.S_ISDIR(info.st_mode):
-            other = parents.get(name)
-        if other is not None:
-            raise BadDescription(
-                f"files: {path} would be {name!r} in the sandbox, where it collides with {other}; "
-                f"rename it, or {_EXCLUDE}"
-            )
+def _check_count(entries: Collection[Entry]) -> None:
+    if len(entries) > ENTRIES_MAX:
+        raise BadDescription(
+            f"files: there are more than {ENTRIES_MAX}, most of them in {find_fullest(entries)}; "
+            f"{_EXCLUDE}"
+        )
 
 
-def _check_size(entries: Sequence[_Entry]) -> None:
-    sizes = Counter[str]()
-    for name, _, info in entries:
-        sizes[name] = info.st_size if stat.S_ISREG(info.st_mode) else 0
-    if sizes.total() <= CONTENT_BYTES_MAX:
-        return
-    groups = Counter[str]()
-    for depth in range(1, max(name.count("/") for name in sizes) + 2):
-        groups.clear()
-        for name, size in sizes.items():
-            groups["/".join(name.split("/")[:depth])] += size
-        if len(groups) > 1:
-            break
-    largest = ", ".join(f"{name} ({size / 2**20:.1f} MiB)" for name, size in groups.most_common(3))
-    raise BadDescription(
-        f"files: the total size is {sizes.total() / 2**20:.1f} MiB, and at most "
-        f"{CONTENT_BYTES_MAX >> 20} MiB can be sent; the largest are {largest}; {_EXCLUDE}, put "
-        "them in a directory that the agents share, or list them in `uris`"
-    )
+class _SandboxNames:
+    """The paths that a sandbox will have, each with a description of its source."""
+
+    def __init__(self, fields: Mapping[str, Any]) -> None:
+        self._files: dict[str, str] = {}
+        self._directories: dict[str, str] = {}
+        self._local_paths: dict[str, str] = {}
+        if fields.get("gang"):
+            self._add("hostfile", "the list of the gang's hosts")
+        for entry in fields.get("uris") or ():
+            given = {"value": entry} if isinstance(entry, str) else entry
+            uri = Uri(str(given.get("value", "")), output_file=str(given.get("output_file") or ""))
+            self._add(uri.path, f"uri {redact_uri(uri.value)}")
+
+    def add_files(self, entries: Iterable[Entry]) -> None:
+        for entry in entries:
+            self._local_paths[entry.name] = entry.path
+            self._add(entry.name, entry.path, is_directory=entry.is_directory)
+
+    def _add(self, name: str, source: str, *, is_directory: bool = False) -> None:
+        sources = self._directories if is_directory else self._files
+        sources[name] = source
+        self._directories.update(dict.fromkeys(_parents_of(name), source))
+
+    def validate(self, entry: Entry) -> str | None:
+        """Return an error if something else takes the place of the entry, or None."""
+        local_path = self._local_paths.get(entry.name)
+        if local_path and os.path.realpath(local_path) == os.path.realpath(entry.path):
+            return None
+        lineage = (entry.name, *_parents_of(entry.name))
+        other = next(filter(None, map(self._files.get, lineage)), None)
+        if is_output_name(lineage[-1]):
+            other = f"the task's own {lineage[-1]}"
+        if other is None and not entry.is_directory:
+            other = self._directories.get(entry.name)
+        if other is None:
+            return None
+        return (
+            f"{entry.path} would be {entry.name!r} in the sandbox, where it collides with {other}"
+        )
 
 
-def _add(tar: tarfile.TarFile, entry: _Entry) -> None:
-    member = tarfile.TarInfo(entry.name)
-    member.mode = entry.info.st_mode & 0o777
-    member.mtime = entry.info.st_mtime
-    if stat.S_ISREG(entry.info.st_mode):
-        with open(entry.path, "rb") as file:
-            member.size = os.fstat(file.fileno()).st_size
-            tar.addfile(member, file)
-        return
-    if stat.S_ISDIR(entry.info.st_mode):
-        member.type = tarfile.DIRTYPE
-    else:
-        member.type = tarfile.SYMTYPE
-        member.linkname = os.readlink(entry.path)
-    tar.addfile(member)
+def _parents_of(name: str) -> Iterator[str]:
+    while name := name.rpartition("/")[0]:
+        yield name

@@ -5,6 +5,7 @@ masters for it.
 """
 
 import json
+import math
 import os
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -32,7 +33,7 @@ from trimast.net.master_locator import MasterConnection, MasterLocator
 from trimast.net.responses import MasterStatus, Membership
 from trimast.net.short_http import HttpResponse
 from trimast.net.time_budget import TimeBudget, time_left_s
-from trimast.net.uploads import store_on_majority, store_through
+from trimast.net.uploads import Destination, Upload, store_on_majority
 
 RETRY_S: Final = 0.02
 ELECTION_MAX_S: Final = 2.0
@@ -202,17 +203,34 @@ class ApiClient:
             raise _leaders_failed(failed, is_known=outcome is False)
 
     def upload(self, data: bytes) -> str:
-        """Store a file on the masters, and return its URI; see `store_on_majority`."""
+        """Store a file on the masters, and return its URI; see `upload_all`."""
+        upload = Upload.from_bytes(data)
+        self.upload_all([upload])
+        return upload.uri
+
+    def upload_all(
+        self, uploads: Sequence[Upload], on_progress: Callable[[int], None] = lambda _bytes: None
+    ) -> None:
+        """Store files on the masters; see `store_on_majority`.
+
+        The timeout applies to each pause of a master. Only the budget limits the whole upload.
+        """
         try:
             membership: Membership = self.get("/v1/masters")
         except NoLeader as error:
             raise NoLeader(f"{error}; {NO_EFFECT}") from None
-        members = membership["members"]
-        with self._budget.spend(self._timeout_s) as timeout_s:
-            patience_s = max(timeout_s, RESPONSE_MIN_S)
-            if balancer := self._find_balancer([member["http"] for member in members]):
-                return store_through(self._locator, balancer, data, patience_s)
-            return store_on_majority(self._locator, members, data, patience_s)
+        masters = [Destination(member["http"], member["grpc"]) for member in membership["members"]]
+        with self._budget.spend(math.inf) as left_s:
+            if balancer := self._find_balancer([master.http for master in masters]):
+                masters = [Destination(balancer, replicates=True)]
+            store_on_majority(
+                self._locator,
+                masters,
+                uploads,
+                stall_s=max(self._timeout_s, RESPONSE_MIN_S),
+                deadline_s=time.monotonic() + max(left_s, RESPONSE_MIN_S),
+                on_progress=on_progress,
+            )
 
     def _find_balancer(self, members: Sequence[str]) -> str | None:
         """Return the address in use, if no master can be reached at its own address."""

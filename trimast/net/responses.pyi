@@ -577,6 +577,10 @@ class MissingAgent(TypedDict):
     state: str
     stall: NotRequired[str]
 
+# trimast.master.api.file_routes.MissingFiles
+class MissingFiles(TypedDict):
+    missing: list[str]
+
 # trimast.master.views.rows.OfferRow
 class OfferRow(TypedDict):
     id: str

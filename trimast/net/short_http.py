@@ -6,7 +6,7 @@ supports what masters and agents send: responses that have a Content-Length or a
 
 import select
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 from trimast.model.addresses import split_host_port
@@ -45,6 +45,7 @@ class ShortConnection:
     ) -> None:
         self._address = address
         self.authorization = ""
+        self._has_responded = False
         host, port = split_host_port(address)
         encoding = "ascii" if host.isascii() else "idna"
         # Pass bytes, since Python imports `encodings.idna` for a string.
@@ -95,18 +96,38 @@ class ShortConnection:
         headers: Mapping[str, str] | None = None,
     ) -> None:
         """Send a request, with any additional headers; see `ask`."""
+        self.set_timeout(timeout_s)
+        head = self._encode_head(method, path, len(body), headers or {})
+        # A small request is one write, and a large body is not copied.
+        self._socket.sendall(head + body[:FIRST_WRITE_BYTES])
+        if len(body) > FIRST_WRITE_BYTES:
+            self._socket.sendall(memoryview(body)[FIRST_WRITE_BYTES:])
+
+    def post_chunks(
+        self, path: str, chunks: Iterable[bytes], size: int, *, timeout_s: float
+    ) -> None:
+        """Send a body of `size` bytes, with a timeout for each chunk. An early response ends it."""
+        self.set_timeout(timeout_s)
+        self._socket.sendall(self._encode_head("POST", path, size, {}))
+        for chunk in chunks:
+            # Before the first response, the session tickets of TLS make the socket readable too.
+            if self._has_responded and self.is_readable(0):
+                return
+            self._socket.sendall(chunk)
+
+    def set_timeout(self, timeout_s: float) -> None:
+        """Set the timeout of each further read and write."""
         self._socket.settimeout(timeout_s)
-        head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}"
-        for name, value in (headers or {}).items():
+
+    def _encode_head(self, method: str, path: str, size: int, headers: Mapping[str, str]) -> bytes:
+        head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {size}"
+        for name, value in headers.items():
             if not value.isprintable():
                 raise ValueError(f"the header {name} has a control character")
             head += f"\r\n{name}: {value}"
         if self.authorization:
             head += f"\r\nAuthorization: {self.authorization}"
-        # A small request is one write, and a large body is not copied.
-        self._socket.sendall(f"{head}\r\n\r\n".encode("ascii") + body[:FIRST_WRITE_BYTES])
-        if len(body) > FIRST_WRITE_BYTES:
-            self._socket.sendall(memoryview(body)[FIRST_WRITE_BYTES:])
+        return f"{head}\r\n\r\n".encode("ascii")
 
     def is_readable(self, timeout_s: float) -> bool:
         """Wait until a response begins or the server closes the connection."""
@@ -122,6 +143,7 @@ class ShortConnection:
     def receive_head(self) -> tuple[int, Mapping[str, str]]:
         """Read the status and the headers of a response; see `ask`."""
         _, status, *_ = self._line().split()
+        self._has_responded = True
         headers = dict[str, str]()
         while line := self._line():
             name, _, value = line.partition(":")

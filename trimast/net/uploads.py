@@ -1,106 +1,274 @@
-"""Uploads the files of a job to a majority of the masters."""
+"""Uploads the files of a job to a majority of the masters, except those that they have."""
 
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from queue import Empty, SimpleQueue
-from threading import Thread
-from typing import Final
+from threading import Event, Thread
+from typing import Final, NamedTuple
 
 from trimast.net.coroutine_thread import run_in_thread
 from trimast.net.errors import NO_EFFECT, ClusterError, Denied, error_from_response
 from trimast.net.master_locator import MasterLocator
-from trimast.net.responses import Member, UploadedFile
-from trimast.net.short_http import HttpResponse
+from trimast.net.responses import MissingFiles, UploadedFile
+from trimast.net.short_http import HttpResponse, ShortConnection
 
 FILES_PATH: Final = "/v1/files"
-CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The maximum size of one file."""
+MISSING_PATH: Final = "/v1/files/missing"
+CHUNK_BYTES: Final = 256 * 1024
+BYTES_MAX_IN_1_0: Final = 64 * 1024 * 1024
+NEEDS_UPGRADE: Final = "more than 64 MiB of files need release 1.1 on all masters; upgrade them"
 OTHERS_S: Final = 0.2
-"""How long to wait for the other masters once a majority has a file. They fetch it later."""
+OTHERS_SHARE: Final = 0.1
+"""Once a majority has the files, the other masters get `OTHERS_S` and this share of the time so
+far. After that, they fetch the files from their peers.
+"""
+RENEW_AFTER_S: Final = 20.0
+"""Masters protect a file without a job for a minute, so a slower upload is confirmed at its end."""
+COPY_BYTES_PER_S: Final = 4 * 1024 * 1024
+"""The lowest rate that is expected of a master that passes a file on."""
+POLL_S: Final = 0.1
+
+
+class ContentChanged(Exception):
+    """The content of an upload is no longer that from which its digest was computed."""
+
+
+class Upload(NamedTuple):
+    """A file for the masters.
+
+    Attributes:
+        read: Returns its chunks, once for each master that lacks it. They raise ContentChanged.
+    """
+
+    sha256: str
+    size: int
+    read: Callable[[], Iterable[bytes]]
+
+    @classmethod
+    def from_bytes(cls, data: bytes) -> "Upload":
+        import hashlib  # Most commands upload nothing.
+
+        def read() -> Iterator[bytes]:
+            for begin in range(0, len(data), CHUNK_BYTES):
+                yield data[begin : begin + CHUNK_BYTES]
+
+        return cls(hashlib.sha256(data).hexdigest(), len(data), read)
+
+    @property
+    def uri(self) -> str:
+        return f"trimast:#sha256={self.sha256}"
+
+
+class Destination(NamedTuple):
+    """The addresses of a master.
+
+    Attributes:
+        replicates: It stands for a majority, to which it passes files on, as behind a balancer.
+    """
+
+    http: str
+    grpc: str = ""
+    replicates: bool = False
 
 
 def store_on_majority(
-    locator: MasterLocator, members: Sequence[Member], data: bytes, timeout_s: float
-) -> str:
-    """Store a file so that it outlives each master, and return its URI for agents.
+    locator: MasterLocator,
+    masters: Sequence[Destination],
+    uploads: Sequence[Upload],
+    *,
+    stall_s: float,
+    deadline_s: float,
+    on_progress: Callable[[int], None],
+) -> None:
+    """Store files so that they outlive each master.
 
-    Masters delete it an hour after the last job that needs it has finished, or when space is short.
+    Masters delete one an hour after the last job that needs it has finished, or for lack of space.
 
     Args:
-        members: The members of the quorum, from `GET /v1/masters`.
+        stall_s: How long a master may make no progress.
+        deadline_s: The monotonic time at which to give up; it may be infinite.
+        on_progress: Receives the number of bytes that a majority has, in the caller's thread.
 
     Raises:
-        ClusterError: Too few masters have stored the file.
+        ClusterError: Too few masters have stored a file.
+        ContentChanged: A file does not have its digest.
     """
-    results: SimpleQueue[str | ClusterError] = SimpleQueue()
 
-    def store(member: Member) -> None:
+    def store() -> None:
+        transfers = [_Transfer(locator, master, uploads, stall_s) for master in masters]
+        _run_transfers(transfers, uploads, deadline_s, on_progress)
+        if not _is_on_majority(uploads, transfers):
+            raise _explain_failure(transfers)
+
+    began_s = time.monotonic()
+    store()
+    if time.monotonic() - began_s > RENEW_AFTER_S:
+        store()
+
+
+class _Transfer:
+    """Sends one master the files that it lacks. Another thread watches the attributes.
+
+    Attributes:
+        stored: The digests of the files that the master has confirmed.
+        done_bytes: The size of those files, and what was sent of the next one.
+    """
+
+    def __init__(
+        self, locator: MasterLocator, master: Destination, uploads: Sequence[Upload], stall_s: float
+    ) -> None:
+        self.stored: Final[set[str]] = set()
+        self.done_bytes = 0
+        self.error: Exception | None = None
+        self.is_running = True
+        self.is_cancelled = False
+        self._locator = locator
+        self._master = master
+        self._uploads = uploads
+        self._stall_s = stall_s
+        self._connection: ShortConnection | None = None
+
+    def run(self, finished: Event) -> None:
         try:
-            results.put(_store(locator, member, data, timeout_s))
+            self._send_missing()
         except ClusterError as error:
-            results.put(error)
+            self.error = error
+        except (OSError, ValueError) as error:
+            self.error = ClusterError(f"{self._master.http} cannot be reached ({error})")
+        except Exception as error:  # The caller's thread raises it.
+            self.error = error
+        finally:
+            self._disconnect()
+            self.is_running = False
+            finished.set()
 
-    for member in members:
-        Thread(target=store, args=(member,), daemon=True).start()
-    majority = len(members) // 2 + 1
-    deadline_s = time.monotonic() + timeout_s
-    digests: list[str] = []
-    errors: list[ClusterError] = []
-    for _ in members:
-        wait_s = max(0.0, deadline_s - time.monotonic())
-        if len(digests) >= majority:
-            wait_s = OTHERS_S
-        try:
-            result = results.get(timeout=wait_s)
-        except Empty:
-            errors.append(ClusterError("the upload has not finished within the timeout"))
-            break
-        if isinstance(result, ClusterError):
-            errors.append(result)
-        else:
-            digests.append(result)
-    if len(digests) >= majority:
-        return f"trimast:#sha256={digests[0]}"
-    reasons = "; ".join(dict.fromkeys(map(str, errors)))
-    problem = f"too few masters have stored the files of the job: {reasons}"
-    if any(isinstance(error, Denied) for error in errors):
-        raise Denied(problem)
-    raise ClusterError(f"{problem}; {NO_EFFECT}")
+    def _send_missing(self) -> None:
+        missing = [upload.sha256 for upload in self._uploads]
+        query = json.dumps({"sha256": missing}).encode()
+        response = self._post(MISSING_PATH, [query], len(query))
+        is_old = response.status == 404
+        if not is_old:
+            report: MissingFiles = json.loads(_body_of(response))
+            missing = report["missing"]
+        for upload in self._uploads:
+            if upload.sha256 not in missing:
+                self.stored.add(upload.sha256)
+                self.done_bytes += upload.size
+        send = self._send_over_grpc if is_old else self._send
+        for upload in self._uploads:
+            if upload.sha256 not in self.stored:
+                if send(upload) != upload.sha256:
+                    raise ContentChanged
+                self.stored.add(upload.sha256)
 
+    def _send(self, upload: Upload) -> str:
+        """Send a file, and return the digest of what has arrived."""
+        response = self._post(FILES_PATH, self._read(upload), upload.size)
+        uploaded: UploadedFile = json.loads(_body_of(response))
+        return uploaded["sha256"]
 
-def store_through(locator: MasterLocator, address: str, data: bytes, timeout_s: float) -> str:
-    """Like `store_on_majority`, but through one master, such as that behind a load balancer."""
-    response = _post(locator, address, f"{FILES_PATH}?replicate=true", data, timeout_s)
-    return f"trimast:#sha256={_digest_in(response)}"
-
-
-def _store(locator: MasterLocator, member: Member, data: bytes, timeout_s: float) -> str:
-    """Store a file on one master, and return its SHA-256. Raises ClusterError."""
-    response = _post(locator, member["http"], FILES_PATH, data, timeout_s)
-    if response.status == 404:
+    def _send_over_grpc(self, upload: Upload) -> str:
         from trimast.net.compat.grpc_transfers import put_file
 
-        return run_in_thread(put_file(member["grpc"], locator.identity, data, timeout_s), timeout_s)
-    return _digest_in(response)
+        if self._master.replicates:
+            raise ClusterError("uploads through a load balancer need release 1.1 on all masters")
+        if upload.size > BYTES_MAX_IN_1_0:
+            raise ClusterError(NEEDS_UPGRADE)
+        data = b"".join(self._read(upload))
+        work = put_file(self._master.grpc, self._locator.identity, data, self._stall_s)
+        return run_in_thread(work, self._stall_s)
+
+    def _read(self, upload: Upload) -> Iterator[bytes]:
+        left = upload.size
+        for chunk in upload.read():
+            if self.is_cancelled:
+                raise ClusterError(f"the upload to {self._master.http} has not finished in time")
+            left -= len(chunk)
+            if left < 0:
+                break
+            yield chunk
+            self.done_bytes += len(chunk)
+        if left:
+            raise ContentChanged
+
+    def _post(self, target: str, chunks: Iterable[bytes], size: int) -> HttpResponse:
+        patience_s = self._stall_s
+        if self._master.replicates:
+            target += "?replicate=true"
+            patience_s += size / COPY_BYTES_PER_S
+        if self._connection is None:
+            self._connection = self._locator.peer(self._master.http).connect(self._stall_s)
+        # A master that refuses the file may stop reading it. Its response has the reason.
+        with suppress(ConnectionError):
+            self._connection.post_chunks(target, chunks, size, timeout_s=self._stall_s)
+        self._connection.set_timeout(patience_s)
+        response = self._connection.receive()
+        if response.headers.get("connection") == "close":
+            self._disconnect()
+        return response
+
+    def _disconnect(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
 
 
-def _post(
-    locator: MasterLocator, address: str, target: str, data: bytes, timeout_s: float
-) -> HttpResponse:
+def _run_transfers(
+    transfers: Sequence[_Transfer],
+    uploads: Sequence[Upload],
+    deadline_s: float,
+    on_progress: Callable[[int], None],
+) -> None:
+    """Run the transfers until shortly after their outcome is certain."""
+    began_s = time.monotonic()
+    finished = Event()
     try:
-        with locator.peer(address).connect(timeout_s) as connection:
-            # A master that refuses the file may stop reading it. Its response has the reason.
-            with suppress(OSError):
-                connection.send("POST", target, data, timeout_s=timeout_s)
-            return connection.receive()
-    except (OSError, ValueError) as error:
-        raise ClusterError(f"{address} cannot be reached ({error})") from error
+        for transfer in transfers:
+            Thread(target=transfer.run, args=(finished,), daemon=True).start()
+        while any(transfer.is_running for transfer in transfers):
+            now_s = time.monotonic()
+            if now_s >= deadline_s:
+                return
+            may_succeed = _is_on_majority(uploads, transfers, counts_running=True)
+            if not may_succeed or _is_on_majority(uploads, transfers):
+                deadline_s = min(deadline_s, now_s + OTHERS_S + OTHERS_SHARE * (now_s - began_s))
+            finished.wait(min(POLL_S, deadline_s - now_s))
+            finished.clear()
+            done = sorted((transfer.done_bytes for transfer in transfers), reverse=True)
+            on_progress(done[len(transfers) // 2])
+    finally:
+        for transfer in transfers:
+            transfer.is_cancelled = True
 
 
-def _digest_in(response: HttpResponse) -> str:
+def _is_on_majority(
+    uploads: Sequence[Upload], transfers: Sequence[_Transfer], *, counts_running: bool = False
+) -> bool:
+    """Return whether each file is on a majority, which need not be the same for all of them."""
+
+    def has(transfer: _Transfer, upload: Upload) -> bool:
+        return (counts_running and transfer.is_running) or upload.sha256 in transfer.stored
+
+    copies = (sum(has(transfer, upload) for transfer in transfers) for upload in uploads)
+    return all(count > len(transfers) // 2 for count in copies)
+
+
+def _explain_failure(transfers: Sequence[_Transfer]) -> Exception:
+    errors = [transfer.error for transfer in transfers if transfer.error is not None]
+    for error in errors:
+        if not isinstance(error, ClusterError):
+            return error
+    reasons = dict.fromkeys(map(str, errors))
+    if len(transfers) - len(errors) > len(transfers) // 2:
+        reasons["the upload has not finished within the timeout"] = None
+    problem = f"too few masters have stored the files of the job: {'; '.join(reasons)}"
+    if any(isinstance(error, Denied) for error in errors):
+        return Denied(problem)
+    return ClusterError(f"{problem}; {NO_EFFECT}")
+
+
+def _body_of(response: HttpResponse) -> bytes:
     if response.status != 200:
         raise error_from_response(response.status, response.body)
-    uploaded: UploadedFile = json.loads(response.body)
-    return uploaded["sha256"]
+    return response.body

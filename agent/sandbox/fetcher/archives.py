@@ -5,7 +5,6 @@ one that exceeds a limit, is refused.
 """
 
 import bz2
-import contextlib
 import gzip
 import lzma
 import os
@@ -153,13 +152,11 @@ def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
             budget.entry()
             if member.isreg():
                 _refuse_special(member.name, member.mode)
-                data = archive.extractfile(member)
-                assert data is not None
                 _write(
                     tree=tree,
                     path=member.name,
                     mode=member.mode,
-                    data=data,
+                    chunks=_read_member(archive, member, file.fileno()),
                     budget=budget,
                     mtime_s=member.mtime,
                 )
@@ -177,6 +174,28 @@ def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
                 )
     for path, mtime_s in directories:  # Creating their files has changed these times.
         tree.set_directory_mtime(path, mtime_s)
+
+
+def _read_member(archive: tarfile.TarFile, member: tarfile.TarInfo, source: int) -> Iterator[bytes]:
+    """Yield the data of a regular file. The buffers of `tarfile` would copy it twice more."""
+    if member.issparse():
+        data = archive.extractfile(member)
+        assert data is not None
+        yield from _read_all(data)
+        return
+    offset = member.offset_data
+    end = offset + member.size
+    while offset < end:
+        chunk = os.pread(source, min(CHUNK_BYTES, end - offset), offset)
+        if not chunk:
+            raise tarfile.ReadError("unexpected end of data")
+        offset += len(chunk)
+        yield chunk
+
+
+def _read_all(data: IO[bytes]) -> Iterator[bytes]:
+    while chunk := data.read(CHUNK_BYTES):
+        yield chunk
 
 
 def _members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
@@ -206,7 +225,7 @@ def _unpack_zip(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
             elif kind in {0, stat.S_IFREG}:
                 _refuse_special(entry.filename, mode)
                 with archive.open(entry) as data:
-                    _write(tree, entry.filename, mode & 0o777 or 0o644, data, budget)
+                    _write(tree, entry.filename, mode & 0o777 or 0o644, _read_all(data), budget)
             else:
                 raise FetchFailed(
                     f"{entry.filename[:200]!r} is a device, a pipe or another special file"
@@ -217,20 +236,19 @@ def _write(
     tree: SandboxTree,
     path: str,
     mode: int,
-    data: IO[bytes],
+    chunks: Iterator[bytes],
     budget: _Budget,
     mtime_s: float | None = None,
 ) -> None:
     target = tree.file(path, mode)
-    with contextlib.closing(data):
-        try:
-            while chunk := data.read(CHUNK_BYTES):
-                budget.spend(len(chunk))
-                write_all(target, chunk)
-            if mtime_s is not None:
-                set_mtime(target, mtime_s)
-        finally:
-            os.close(target)
+    try:
+        for chunk in chunks:
+            budget.spend(len(chunk))
+            write_all(target, chunk)
+        if mtime_s is not None:
+            set_mtime(target, mtime_s)
+    finally:
+        os.close(target)
 
 
 def _refuse_special(name: str, mode: int) -> None:

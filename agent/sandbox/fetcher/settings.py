@@ -31,7 +31,7 @@ class FetchRules:
     stall_ms: int = 60_000
     timeout_ms: int = 900_000
     parallel_max: int = 32
-    cache_bytes_max: int = 2048 * MIB
+    cache_bytes_max: int = 8192 * MIB
     file_roots: tuple[Path, ...] = ()
     allow_loopback: bool = False
     stores: tuple[str, ...] = ()

@@ -52,6 +52,7 @@ CHECKS_PER_START: Final = 7
 """The costs of examining one job and of starting one instance, in comparisons."""
 PARTS_PER_CHECK: Final = 25
 """Copying this many variables or arguments into a task counts as one comparison."""
+URIS_PER_CHECK: Final = 8
 SAMPLE: Final = 64
 """A search ends when it has found this many agents with room, or one for each instance."""
 TURNS_PER_CLUSTER: Final = 64
@@ -108,6 +109,7 @@ def take_turn(
             if scheduler.queue.has_role(role):
                 state.allocator.wake(jobs_of(role))
             start_checks = CHECKS_PER_START + count_copied_parts(job.info) // PARTS_PER_CHECK
+            start_checks += len(job.info.run.template.command.uris) // URIS_PER_CHECK
             return [propose(state, result, now_ms)], checks + start_checks * len(result.numbers)
         current.skipped.add(name)
         if result not in _QUOTAS:

@@ -2,8 +2,9 @@
 
 import asyncio
 import hashlib
+import math
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from random import Random
@@ -30,8 +31,7 @@ from trimast.net.content import ContentMissing, read_content
 from trimast.net.errors import ClusterError
 from trimast.net.leader_finder import LeaderFinder
 from trimast.net.master_locator import MasterLocator
-from trimast.net.responses import Member
-from trimast.net.uploads import store_on_majority
+from trimast.net.uploads import ContentChanged, Destination, Upload, store_on_majority
 from trimast.protos.trimast.v1 import content_pb2_grpc
 from trimast.replication.membership import BLANK
 from trimast.replication.replicated_log import LogStatus
@@ -63,20 +63,30 @@ async def masters(
         yield addresses, [*servers]
 
 
-def file_routes(store: ContentStore) -> FileRoutes:
+def file_routes(store: ContentStore, *peers: str) -> FileRoutes:
+    named = {MasterId(peer): MasterAddress(raft="", grpc="", http=peer) for peer in (M2, *peers)}
     limits = CallLimits(
         "m1", agents_max=1, frameworks_max=1, operator_calls_max=1, registry=CollectorRegistry()
     )
-    return FileRoutes(store, limits, PeerDirectory(M2, {}, lambda: BLANK))
+    return FileRoutes(store, limits, PeerDirectory(M2, named, lambda: BLANK))
 
 
-def a_member(http: str, grpc_address: str = "") -> Member:
-    return {"id": "", "raft": "", "grpc": grpc_address, "http": http, "disk_id": ""}
+async def upload(*members: Destination, data: bytes = DATA) -> str:
+    file = Upload.from_bytes(data)
+    await upload_all(members, file)
+    return file.uri
 
 
-async def upload(*members: Member, data: bytes = DATA) -> str:
-    locator = MasterLocator([], None, {})
-    return await asyncio.to_thread(store_on_majority, locator, members, data, 10)
+async def upload_all(members: Sequence[Destination], *files: Upload) -> None:
+    await asyncio.to_thread(
+        store_on_majority,
+        MasterLocator([], None, {}),
+        members,
+        files,
+        stall_s=10,
+        deadline_s=math.inf,
+        on_progress=lambda _: None,
+    )
 
 
 async def put_over_grpc(address: str) -> str:
@@ -93,9 +103,9 @@ def test_an_upload_needs_a_majority_of_old_or_new_masters(tmp_path: Path) -> Non
             http_port() as old_http,
             http_port(file_routes(ContentStore(tmp_path / "m2", 0))) as new_http,
         ):
-            old = a_member(old_http, addresses["m1"])
-            new = a_member(new_http)
-            down = a_member("127.0.0.1:1")
+            old = Destination(old_http, addresses["m1"])
+            new = Destination(new_http)
+            down = Destination("127.0.0.1:1")
             assert await upload(old, new, down, data=data) == f"trimast:#sha256={sha256}"
             with pytest.raises(ClusterError, match=r"too few masters .* cannot be reached"):
                 await upload(new, down, down)
@@ -105,14 +115,12 @@ def test_an_upload_needs_a_majority_of_old_or_new_masters(tmp_path: Path) -> Non
         assert (tmp_path / master / sha256).read_bytes() == data
 
 
-def test_a_refused_upload_names_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("trimast.master.content.store.CONTENT_BYTES_MAX", 1024 * 1024)
-
+def test_a_refused_upload_names_the_limit(tmp_path: Path) -> None:
     async def story() -> None:
-        store = ContentStore(tmp_path, 0)
+        store = ContentStore(tmp_path, 0, bytes_max=4 * 1024 * 1024)
         async with http_port(file_routes(store)) as address:
             with pytest.raises(ClusterError, match="may have 1 MiB in all"):
-                await upload(a_member(address))
+                await upload(Destination(address))
         assert store.held_bytes == 0
 
     asyncio.run(story())
@@ -131,6 +139,88 @@ def test_an_upload_is_stored_as_it_arrives_and_discarded_if_interrupted(tmp_path
     asyncio.run(story())
 
 
+def test_a_file_that_the_master_has_is_not_sent_again(tmp_path: Path) -> None:
+    file = Upload.from_bytes(b"old")
+    changed = file._replace(read=lambda: [b"new"])
+
+    async def story() -> None:
+        (tmp_path / f"{file.sha256}.bob").write_bytes(b"old")  # This copy is another user's.
+        async with http_port(file_routes(ContentStore(tmp_path, 0))) as address:
+            with pytest.raises(ContentChanged):
+                await upload_all([Destination(address)], changed)
+            await upload_all([Destination(address)], file)
+            await upload_all([Destination(address)], changed)
+
+    asyncio.run(story())
+
+
+def test_each_file_needs_a_majority_of_its_own(tmp_path: Path) -> None:
+    files = [Upload.from_bytes(data) for data in (b"0", b"1", b"2")]
+
+    async def story() -> None:
+        async with AsyncExitStack() as stack:
+            members = []
+            for lacking in files:
+                directory = tmp_path / lacking.sha256
+                directory.mkdir()
+                for file in set(files) - {lacking}:
+                    (directory / file.sha256).write_bytes(b"".join(file.read()))
+                full = file_routes(ContentStore(directory, 2**62))
+                members.append(Destination(await stack.enter_async_context(http_port(full))))
+            await upload_all(members, *files)
+            with pytest.raises(ClusterError, match="no space"):
+                await upload_all([*members[:2], Destination("127.0.0.1:1")], *files)
+
+    asyncio.run(story())
+
+
+def test_a_slow_upload_repeats_what_was_evicted_meanwhile(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.net.uploads.RENEW_AFTER_S", 0)
+    first = Upload.from_bytes(b"first")
+
+    def evict_and_read() -> list[bytes]:
+        (tmp_path / first.sha256).unlink()
+        return [b"second"]
+
+    async def story() -> None:
+        second = Upload.from_bytes(b"second")._replace(read=evict_and_read)
+        async with http_port(file_routes(ContentStore(tmp_path, 0))) as address:
+            await upload_all([Destination(address)], first, second)
+        assert set(os.listdir(tmp_path)) == {first.sha256, second.sha256}
+
+    asyncio.run(story())
+
+
+def test_behind_a_balancer_one_copy_is_not_enough(tmp_path: Path) -> None:
+    async def story() -> None:
+        peer = ContentStore(tmp_path / "m1", 0)
+        async with AsyncExitStack() as stack:
+            async with http_port(file_routes(peer)) as peer_address:
+                routes = file_routes(ContentStore(tmp_path / "m2", 0), peer_address, "127.0.0.1:1")
+                address = await stack.enter_async_context(http_port(routes))
+                await upload(Destination(address), data=b"x")
+                uri = await upload(Destination(address, replicates=True), data=b"x")
+                assert peer.has(uri[-64:])
+            with pytest.raises(ClusterError, match="does not respond"):
+                await upload(Destination(address, replicates=True), data=b"x")
+
+    asyncio.run(story())
+
+
+def test_a_large_file_needs_all_masters_upgraded(tmp_path: Path) -> None:
+    large = Upload("0" * 64, 1_000 * len(DATA), lambda: [DATA] * 1_000)
+
+    async def story() -> None:
+        async with http_port() as old, http_port(file_routes(ContentStore(tmp_path, 0))) as new:
+            for address in (old, new):
+                with pytest.raises(ClusterError, match="on all masters; upgrade them"):
+                    await upload_all([Destination(address)], large)
+
+    asyncio.run(story())
+
+
 def test_uploads_count_as_operator_calls(tmp_path: Path) -> None:
     async def story() -> None:
         routes = file_routes(ContentStore(tmp_path, 0))
@@ -139,10 +229,10 @@ def test_uploads_count_as_operator_calls(tmp_path: Path) -> None:
             writer.write(HALF_AN_UPLOAD)
             await until(lambda: routes.store.held_bytes > 0)
             with pytest.raises(ClusterError, match="raise operator_calls_max"):
-                await upload(a_member(address), data=b"x")
+                await upload(Destination(address), data=b"x")
             writer.close()
             await until(lambda: routes.limits.count_open(Caller.OPERATOR) == 0)
-            await upload(a_member(address), data=b"x")
+            await upload(Destination(address), data=b"x")
 
     asyncio.run(story())
 

@@ -14,13 +14,7 @@ from tests.harness.leader.job_cluster import JobCluster
 from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.master.content import store as content_store
 from trimast.master.content.service import ContentService
-from trimast.master.content.store import (
-    ALL_BYTES_MAX,
-    ContentBudget,
-    ContentStore,
-    NoSpace,
-    budget_for,
-)
+from trimast.master.content.store import ContentBudget, ContentStore, NoSpace
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.access import Grant, Level
 from trimast.model.command import content_name
@@ -65,13 +59,13 @@ def test_a_file_is_found_by_its_hash(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_space_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_space_is_limited(tmp_path: Path) -> None:
     async def story() -> None:
         with pytest.raises(NoSpace, match="no space"):
             await ContentStore(tmp_path, 2**62).put(pieces(DATA))
-        monkeypatch.setattr(content_store, "CONTENT_BYTES_MAX", len(DATA))
+        store = ContentStore(tmp_path, 0, bytes_max=4 * len(DATA))
         with pytest.raises(NoSpace, match="uris"):
-            await ContentStore(tmp_path, 0).put(pieces(DATA, DATA))
+            await store.put(pieces(DATA, DATA), store.budget_for(DEVELOPER))
         store, small = ContentStore(tmp_path, 0), ContentBudget("alice", 100, len(DATA) + 3)
         await store.put(pieces(DATA))
         with pytest.raises(NoSpace, match=r"no space.* take 0.0 MiB, and 0.0 MiB are allowed"):
@@ -99,7 +93,7 @@ def test_a_client_has_a_limit_for_the_files_of_its_open_jobs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Others can store files meanwhile, and the files of finished jobs make room at once."""
-    monkeypatch.setattr(content_store, "CONTENT_BYTES_MAX", 10)
+    monkeypatch.setattr(content_store, "EVICTED_AHEAD_BYTES", 0)
     monkeypatch.setattr(content_store, "SUBMITTED_WITHIN_S", 0.0)
     cluster = JobCluster()
     mine, other = ContentBudget("", 20, 40), ContentBudget("bob", 20, 40)
@@ -147,28 +141,52 @@ class Context:
         raise NoSpace(f"{code.name}: {text}")
 
 
-def test_the_service_limits_the_client_that_calls(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(content_store, "USER_BYTES_MAX", len(DATA))
-
+def test_the_service_limits_the_client_that_calls(tmp_path: Path) -> None:
     async def story(principal: Principal) -> None:
-        async def messages() -> AsyncIterator[content_pb2.ContentChunk]:
-            for _ in range(2):
-                yield content_pb2.ContentChunk(data=DATA)
+        async def messages(data: bytes) -> AsyncIterator[content_pb2.ContentChunk]:
+            yield content_pb2.ContentChunk(data=data)
 
-        service = ContentService(ContentStore(tmp_path, 0), CollectorRegistry())
+        store = ContentStore(tmp_path, 0, bytes_max=4 * len(DATA))
+        service = ContentService(store, CollectorRegistry())
         with acting_for(principal):
-            await service.Put(messages(), Context())  # type: ignore[arg-type]
+            for data in (DATA, DATA.upper()):
+                await service.Put(messages(data), Context())  # type: ignore[arg-type]
 
     asyncio.run(story(unrestricted("")))
     with pytest.raises(NoSpace, match="RESOURCE_EXHAUSTED: the files for open jobs of alice take"):
         asyncio.run(story(DEVELOPER))
 
 
-def test_a_part_is_left_to_operators() -> None:
-    limited, free = budget_for(DEVELOPER), budget_for(unrestricted(""))
-    assert limited.user_bytes < limited.bytes < free.user_bytes == free.bytes == ALL_BYTES_MAX
+def test_a_part_is_left_to_operators(tmp_path: Path) -> None:
+    store = ContentStore(tmp_path, 0)
+    limited = store.budget_for(DEVELOPER)
+    free = store.budget_for(unrestricted(""))
+    assert limited.user_bytes < limited.bytes < free.user_bytes == free.bytes == store.bytes_max
+
+
+def test_a_renewed_file_is_protected_and_charged_like_a_new_one(tmp_path: Path) -> None:
+    (tmp_path / SHA256).write_bytes(DATA)
+    os.utime(tmp_path / SHA256, (0, 0))
+
+    async def story() -> None:
+        store = ContentStore(tmp_path, 0)
+        with pytest.raises(NoSpace, match="open jobs of alice"):
+            await store.renew([SHA256], ContentBudget("alice", 5, 10))
+        for _ in range(3):
+            assert await store.renew([SHA256, "0" * 64], ContentBudget("alice", 10, 10)) == {SHA256}
+        await store.collect(set())
+        with pytest.raises(NoSpace, match="no space"):
+            await store.put(pieces(b"other"), ContentBudget("bob", 10, 10))
+        assert os.listdir(tmp_path) == [SHA256]
+
+    asyncio.run(story())
+
+
+def test_a_corrupt_file_counts_as_missing_once_it_was_read(tmp_path: Path) -> None:
+    (tmp_path / SHA256).write_bytes(DATA.upper())
+    store = ContentStore(tmp_path, 0)
+    asyncio.run(contents(store, SHA256))
+    assert asyncio.run(store.missing([SHA256])) == [SHA256]
 
 
 def test_many_small_files_use_up_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.clients.upload_sink import UploadSink
 from trimast.jobs import bundle as job_bundle
-from trimast.jobs.bundle import bundle, bundle_of_job
+from trimast.jobs.bundle import upload_files
 from trimast.jobs.description import check_description
 
 
@@ -19,6 +20,17 @@ def _some_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "here" / "data" / "a").write_text("a")
     (tmp_path / "other").write_text("other")
     monkeypatch.chdir(tmp_path / "here")
+
+
+def bundle_of_job(fields: dict[str, object]) -> bytes:
+    sink = UploadSink()
+    (uri,) = upload_files(sink, fields)
+    assert uri["output_file"] == "files.tar.gz"
+    return sink.stored[uri["value"]]
+
+
+def bundle(paths: list[str | Path]) -> bytes:
+    return bundle_of_job({"files": paths})
 
 
 def names_in(archive: bytes) -> list[str]:
@@ -42,7 +54,8 @@ def test_unchanged_files_make_equal_bundles() -> None:
 def test_missing_and_large_files_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ValueError, match=r"files: .*nothing: No such file"):
         bundle(["nothing"])
-    monkeypatch.setattr(job_bundle, "CONTENT_BYTES_MAX", 3)
+    monkeypatch.setattr(job_bundle, "BYTES_MAX_IN_1_0", 3)
+    monkeypatch.setattr("trimast.jobs.packs.PACK_BYTES", 3)
     with pytest.raises(ValueError, match=r"the largest are run.py \(0.0 MiB\), data .*--exclude"):
         bundle(["."])
     monkeypatch.setattr(job_bundle, "ENTRIES_MAX", 1)

@@ -18,7 +18,7 @@ import cloudpickle
 from trimast.jobs.calls import worker
 from trimast.jobs.calls.worker import CRASHED, RETURNED, Outcome, indexes_of, summarize
 from trimast.jobs.errors import CallFailed
-from trimast.net.uploads import CONTENT_BYTES_MAX
+from trimast.net.uploads import BYTES_MAX_IN_1_0 as CONTENT_BYTES_MAX
 
 START: Final = (
     "import os, runpy; runpy.run_path(os.environ['MESOS_SANDBOX'] + '/calls', run_name='__main__')"

@@ -15,7 +15,8 @@ from tests.harness.agent.fetcher_rig import Rig, fetching
 from tests.harness.agent.hostile_archives import a_file, tar
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.auth.authority import Authority
-from trimast.jobs.bundle import bundle
+from trimast.jobs.bundle import collect_entries
+from trimast.jobs.packs import divide, prepare_pack
 from trimast.model.command import Uri
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind
 
@@ -220,7 +221,10 @@ def test_files_of_jobs_come_from_the_masters(tmp_path: Path) -> None:
     tell(tmp_path, story)
 
 
-def test_uploaded_files_keep_their_modes_and_times(tmp_path: Path) -> None:
+def test_uploaded_files_keep_their_modes_and_times(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.jobs.packs.PACK_BYTES", 1)
     source = tmp_path / "source"
     source.mkdir()
     for number, mode in enumerate((0o444, 0o775, 0o600)):
@@ -234,9 +238,10 @@ def test_uploaded_files_keep_their_modes_and_times(tmp_path: Path) -> None:
         return [(path.stat().st_mode, path.stat().st_mtime) for path in paths]
 
     async def story(rig: Rig) -> None:
-        sha256 = hashlib.sha256(archive := bundle([source])).hexdigest()
-        rig.content[sha256] = archive
-        await rig.fetch(Uri(f"trimast:#sha256={sha256}", output_file="a.tgz", cache=True))
+        for pack in divide(collect_entries({"files": str(source)})):
+            upload = prepare_pack(pack, lambda _: None, may_recall=False)
+            rig.content[upload.sha256] = b"".join(upload.read())
+            await rig.fetch(Uri(upload.uri, output_file="a.tar", cache=True))
         assert describe(rig.box / "source") == describe(source)
 
     tell(tmp_path, story)

@@ -1,0 +1,54 @@
+"""An API client that keeps uploads in memory."""
+
+import hashlib
+import io
+import tarfile
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from trimast.jobs.bundle import upload_files
+from trimast.net.api_client import ApiClient, Document
+from trimast.net.errors import NotFound
+from trimast.net.uploads import ContentChanged, Upload
+
+
+class UploadSink(ApiClient):
+    """Like a master of release 1.0, it responds to no query about the size of files.
+
+    Attributes:
+        stored: The content of each URI.
+        before_upload: Runs between the computation of the digests and the transfer.
+    """
+
+    def __init__(self) -> None:
+        super().__init__([], 1)
+        self.stored: dict[str, bytes] = {}
+        self.before_upload: Callable[[], object] = lambda: None
+
+    def query(self, path: str, _body: Document, /, **_query: Any) -> Document:
+        raise NotFound(path)
+
+    def upload_all(
+        self, uploads: Sequence[Upload], on_progress: Callable[[int], None] = lambda _bytes: None
+    ) -> None:
+        self.before_upload()
+        for upload in uploads:
+            if upload.uri not in self.stored:
+                data = b"".join(upload.read())
+                if (hashlib.sha256(data).hexdigest(), len(data)) != (upload.sha256, upload.size):
+                    raise ContentChanged
+                self.stored[upload.uri] = data
+        on_progress(sum(upload.size for upload in uploads))
+
+    def send(self, fields: dict[str, Any], **options: bool) -> dict[str, str]:
+        """Upload the files of a job, and return the text of each file and the target of links."""
+        files = {}
+        for uri in upload_files(self, fields, **options):
+            with tarfile.open(fileobj=io.BytesIO(self.stored[uri["value"]])) as tar:
+                for member in tar:
+                    assert member.name not in files
+                    if member.issym():
+                        files[member.name] = f"-> {member.linkname}"
+                    elif data := tar.extractfile(member):
+                        files[member.name] = data.read().decode()
+        return files

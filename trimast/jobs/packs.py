@@ -1,0 +1,223 @@
+"""Divides the files of a job into packs: tar archives of which an edit changes only one.
+
+A pack is generated anew for each reader, so that it needs neither memory nor a temporary file.
+See docs/decisions/0113-projects-travel-in-packs.md.
+"""
+
+import gzip
+import hashlib
+import io
+import os
+import stat
+import tarfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from trimast.net.uploads import CHUNK_BYTES, ContentChanged, Upload
+
+MIB: Final = 1024 * 1024
+PACK_BYTES: Final = 4 * MIB
+SINGLES_MAX: Final = 64
+"""The number of large files that get a pack of their own."""
+DEPTH_MAX: Final = 6
+"""How often the other files are halved at most."""
+REMEMBERED_BYTES_MIN: Final = MIB
+REMEMBERED_MAX: Final = 2_000
+SETTLED_NS: Final = 2_000_000_000
+"""A younger file could change again without a new timestamp, on a file system with coarse ones."""
+_HEADER_BYTES: Final = 3 * tarfile.BLOCKSIZE
+_END_OF_ARCHIVE: Final = bytes(2 * tarfile.BLOCKSIZE)
+
+
+class Entry(NamedTuple):
+    """A file, directory or link, with its name in the sandbox and its path on this machine.
+
+    Attributes:
+        size: The bytes of a regular file; otherwise 0.
+        link: The target of a link; otherwise "".
+        stamp: The ctime in nanoseconds and the inode, which reveal an edit that keeps the mtime.
+    """
+
+    name: str
+    path: str
+    mode: int
+    size: int
+    mtime_s: float
+    link: str
+    stamp: tuple[int, ...]
+
+    @classmethod
+    def from_stat(cls, name: str, path: str, info: os.stat_result) -> "Entry":
+        return cls(
+            name=name,
+            path=path,
+            mode=info.st_mode,
+            size=info.st_size if stat.S_ISREG(info.st_mode) else 0,
+            mtime_s=info.st_mtime,
+            link=os.readlink(path) if stat.S_ISLNK(info.st_mode) else "",
+            stamp=(info.st_ctime_ns, info.st_ino),
+        )
+
+    @property
+    def is_directory(self) -> bool:
+        return stat.S_ISDIR(self.mode)
+
+    def refreshed(self) -> "Entry":
+        """Return a regular file as it is now, and any other entry unchanged. Raises OSError."""
+        if not stat.S_ISREG(self.mode):
+            return self
+        return Entry.from_stat(self.name, self.path, os.stat(self.path))
+
+
+def count_bytes(entries: Iterable[Entry]) -> int:
+    return sum(entry.size for entry in entries)
+
+
+def divide(entries: Iterable[Entry]) -> list[list[Entry]]:
+    """Return the entries of each pack, in the order in which agents must unpack them."""
+    ordered = sorted(entries)
+    large = [entry for entry in ordered if entry.size > PACK_BYTES]
+    large.sort(key=lambda entry: -entry.size)
+    singles = {entry.name: [entry] for entry in large[:SINGLES_MAX]}
+    rest = [entry for entry in ordered if not entry.is_directory and entry.name not in singles]
+    shared = _halve(rest, depth=0)
+    # Directories come last, because creating their files changes their times.
+    shared[-1] += [entry for entry in ordered if entry.is_directory]
+    return [pack for pack in (*singles.values(), *shared) if pack]
+
+
+def _halve(entries: list[Entry], depth: int) -> list[list[Entry]]:
+    """Split by the hashes of the names, so that a new file does not shift all others."""
+    if depth == DEPTH_MAX or count_bytes(entries) + len(entries) * _HEADER_BYTES <= PACK_BYTES:
+        return [entries]
+    halves: list[list[Entry]] = [[], []]
+    for entry in entries:
+        bits = hashlib.sha256(os.fsencode(entry.name)).digest()[0]
+        halves[(bits >> depth) & 1].append(entry)
+    return [pack for half in halves for pack in _halve(half, depth + 1)]
+
+
+def prepare_pack(
+    entries: Sequence[Entry], on_read: Callable[[int], None], *, may_recall: bool
+) -> Upload:
+    """Find the digest and the size of a pack. Raises OSError, ContentChanged.
+
+    Args:
+        on_read: Receives the size of each part that is done.
+        may_recall: Use the result of an earlier call, if no file has changed since.
+    """
+    if may_recall and (upload := _recall(entries)):
+        on_read(upload.size)
+        return upload
+    current: list[Entry] = []
+
+    def refresh() -> Iterator[Entry]:
+        # A file that was rewritten since the walk must not be cut off at its former size.
+        for entry in entries:
+            current.append(entry.refreshed())
+            yield current[-1]
+
+    settled_ns = time.time_ns() - SETTLED_NS
+    digest = hashlib.sha256()
+    size = 0
+    for part in _generate_parts(refresh()):
+        digest.update(part)
+        size += len(part)
+        on_read(len(part))
+    upload = Upload(digest.hexdigest(), size, partial(_read_again, current))
+    is_settled = all(entry.stamp[0] < settled_ns for entry in current if entry.size)
+    if is_settled and size >= REMEMBERED_BYTES_MIN:
+        with suppress(OSError):  # The cache only saves time.
+            _remember(current, upload)
+    return upload
+
+
+def _read_again(entries: Sequence[Entry]) -> Iterator[bytes]:
+    """Yield a pack in chunks that are worth a write each. Raises ContentChanged."""
+    chunk = bytearray()
+    try:
+        for part in _generate_parts(entries):
+            chunk += part
+            if len(chunk) >= CHUNK_BYTES:
+                yield bytes(chunk)
+                chunk.clear()
+    except OSError as error:
+        raise ContentChanged from error
+    if chunk:
+        yield bytes(chunk)
+
+
+def _generate_parts(entries: Iterable[Entry]) -> Iterator[bytes]:
+    for entry in entries:
+        yield _header_of(entry).tobuf()
+        if entry.size:
+            yield from _read_file(entry)
+            yield bytes(-entry.size % tarfile.BLOCKSIZE)
+    yield _END_OF_ARCHIVE
+
+
+def _read_file(entry: Entry) -> Iterator[bytes]:
+    """Yield as many bytes as the entry has, so that a growing log is the same for all readers."""
+    left = entry.size
+    with open(entry.path, "rb", buffering=0) as file:
+        while left:
+            data = file.read(min(left, CHUNK_BYTES))
+            if not data:
+                raise ContentChanged
+            left -= len(data)
+            yield data
+
+
+def _header_of(entry: Entry) -> tarfile.TarInfo:
+    header = tarfile.TarInfo(entry.name)
+    header.mode = entry.mode & 0o777
+    header.mtime = entry.mtime_s
+    header.size = entry.size
+    if entry.is_directory:
+        header.type = tarfile.DIRTYPE
+    elif entry.link:
+        header.type = tarfile.SYMTYPE
+        header.linkname = entry.link
+    return header
+
+
+def compress(entries: Iterable[Entry]) -> bytes:
+    """Return one compressed archive of a few files. Raises OSError, ContentChanged."""
+    archive = io.BytesIO()
+    with (
+        gzip.GzipFile(fileobj=archive, mode="wb", compresslevel=1, mtime=0) as packed,
+        tarfile.open(fileobj=packed, mode="w") as tar,
+    ):
+        for entry in map(Entry.refreshed, entries):
+            data = b"".join(_read_file(entry)) if entry.size else b""
+            tar.addfile(_header_of(entry), io.BytesIO(data))
+    return archive.getvalue()
+
+
+def _locate_note(entries: Sequence[Entry]) -> Path:
+    """Return the path of the link whose target has the digest and the size of this pack."""
+    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    return Path(cache, "trimast", "packs", hashlib.sha256(ascii(entries).encode()).hexdigest())
+
+
+def _recall(entries: Sequence[Entry]) -> Upload | None:
+    try:
+        sha256, size = os.readlink(_locate_note(entries)).split()
+        return Upload(sha256, int(size), partial(_read_again, entries))
+    except (OSError, ValueError):
+        return None
+
+
+def _remember(entries: Sequence[Entry], upload: Upload) -> None:
+    note = _locate_note(entries)
+    note.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    note.unlink(missing_ok=True)
+    note.symlink_to(f"{upload.sha256} {upload.size}")  # Unlike a file, a link is never partial.
+    if len(os.listdir(note.parent)) > REMEMBERED_MAX:
+        notes = sorted(note.parent.iterdir(), key=lambda path: path.lstat().st_mtime)
+        for oldest in notes[: REMEMBERED_MAX // 2]:
+            oldest.unlink()
