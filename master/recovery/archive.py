@@ -6,6 +6,7 @@ files of jobs. If the cluster has a recovery key, the whole file is encrypted.
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,9 @@ NO_SECRETS_KEY: Final = (
     " (--secrets-key), or set the secrets again"
 )
 _PIECE_BYTES: Final = 1024 * 1024
+SCHEDULED_JOB_BYTES_MAX: Final = 128 * 1024 * 1024
+SCHEDULED_BYTES_MAX: Final = 1024 * 1024 * 1024
+"""The limits for files in scheduled backups, of which many are kept on the disk of the log."""
 _NAMED_MAX: Final = 20
 
 
@@ -52,6 +56,7 @@ class ArchiveWriter:
     Attributes:
         recipient: The key for which the backup is encrypted, or "".
         incomplete_jobs: The jobs whose files this master lacks, known once all parts are read.
+        omitted_jobs: The jobs whose files are too large for a scheduled backup, known then too.
 
     Raises:
         BackupRefused: A backup of this cluster could not be restored.
@@ -74,6 +79,7 @@ class ArchiveWriter:
         self._content = data_dir / CONTENT_DIRECTORY
         self.recipient: Final = snapshot.backups.recipient
         self.incomplete_jobs: list[JobName] = []
+        self.omitted_jobs: list[JobName] = []
         if snapshot.access.has_authority and not self.recipient:
             raise BackupRefused(
                 "the cluster has no recovery key to encrypt backups for; create one: "
@@ -84,9 +90,9 @@ class ArchiveWriter:
                 "the backup needs registry.key from the identity directory of a master"
             )
 
-    def parts(self) -> Iterator[bytes]:
+    def parts(self, *, is_scheduled: bool = False) -> Iterator[bytes]:
         """Return the bytes of the file. Read them in a thread, since that blocks."""
-        parts = backup_parts(self._header, self._chunks())
+        parts = backup_parts(self._header, self._chunks(is_scheduled=is_scheduled))
         if not self.recipient:
             return parts
         from trimast.master.recovery.encryption import (
@@ -95,8 +101,10 @@ class ArchiveWriter:
 
         return encrypt_parts(parts, self.recipient)
 
-    def _chunks(self) -> Iterator[bytes]:
+    def _chunks(self, *, is_scheduled: bool) -> Iterator[bytes]:
         needed = files_needed_by(job for job, _ in self._snapshot.jobs)
+        if is_scheduled:
+            needed = self._omit_large_jobs(needed)
         yield from snapshot_chunks(self._snapshot)
         if self._seal_key is not None:
             yield msgpack.encode(SealKey(self._seal_key))
@@ -112,6 +120,26 @@ class ArchiveWriter:
                 while data := file.read(_PIECE_BYTES):
                     yield msgpack.encode(FilePiece(name, data))
         self.incomplete_jobs = sorted(lacking)
+
+    def _omit_large_jobs(self, needed: dict[str, list[JobName]]) -> dict[str, list[JobName]]:
+        """Return the files of the jobs that fit into the limits, beginning with the smallest."""
+        sizes_by_job: dict[JobName, dict[str, int]] = {}
+        for name, jobs in needed.items():
+            size = 0
+            with suppress(FileNotFoundError):
+                size = (self._content / name).stat().st_size
+            for job in jobs:
+                sizes_by_job.setdefault(job, {})[name] = size
+        kept: dict[str, list[JobName]] = {}
+        left_bytes = SCHEDULED_BYTES_MAX
+        for job, sizes in sorted(sizes_by_job.items(), key=lambda item: sum(item[1].values())):
+            added_bytes = sum(size for name, size in sizes.items() if name not in kept)
+            if added_bytes > min(left_bytes, SCHEDULED_JOB_BYTES_MAX):
+                self.omitted_jobs.append(job)
+            else:
+                left_bytes -= added_bytes
+                kept.update((name, needed[name]) for name in sizes)
+        return kept
 
 
 def files_needed_by(jobs: Iterable[JobRecord]) -> dict[str, list[JobName]]:

@@ -261,7 +261,10 @@ class BackupScheduler:
         directory = BackupDirectory(self._directory)
         delete_drafts(directory, header)
         path = self._directory / name_backup(header)
-        write_backup(path, writer.parts(), overwrite=True, on_progress=self._check_progress)
+        parts = writer.parts(is_scheduled=True)
+        write_backup(path, parts, overwrite=True, on_progress=self._check_progress)
+        if writer.omitted_jobs:
+            log.warning("backup_omits_large_files", detail=format_incomplete(writer.omitted_jobs))
         if writer.incomplete_jobs:
             # Keep the newest of these, but do not let them displace complete backups.
             path.replace(path.with_name(name_failed_backup(header, "incomplete")))

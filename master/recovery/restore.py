@@ -382,7 +382,7 @@ def _write_secrets_key(backup: VerifiedBackup, path: Path | None) -> None:
 
 def _write_files(backup: VerifiedBackup, directory: Path) -> None:
     for name, pieces in groupby(backup.read_files(), attrgetter("name")):
-        write_private(directory / name, b"".join(piece.data for piece in pieces))
+        write_private(directory / name, (piece.data for piece in pieces))
     OsDirectory(directory.parent).sync()
 
 

@@ -3,7 +3,7 @@
 import json
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -82,7 +82,7 @@ def balancer_in(directory: Path) -> str:
     return next(iter(_read_addresses(directory, BALANCER_FILE)), "")
 
 
-def write_private(path: Path, content: bytes) -> None:
+def write_private(path: Path, content: bytes | Iterable[bytes]) -> None:
     """Replace a file atomically with one that only its owner can read. Raises OSError.
 
     A master and the commands of root share an identity directory. So each process has its own
@@ -106,13 +106,14 @@ def _remove(directory: int, name: str) -> None:
         os.unlink(name, dir_fd=directory)
 
 
-def _write_new(directory: int, name: str, content: bytes) -> None:
+def _write_new(directory: int, name: str, content: bytes | Iterable[bytes]) -> None:
+    chunks = [content] if isinstance(content, bytes) else content
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     with open(os.open(name, flags, 0o600, dir_fd=directory), "wb") as file:
         parent = os.fstat(directory)
         if os.geteuid() == 0 and parent.st_uid != 0 and not parent.st_mode & 0o077:
             os.fchown(file.fileno(), parent.st_uid, parent.st_gid)
-        file.write(content)
+        file.writelines(chunks)
         file.flush()
         os.fsync(file.fileno())
 

@@ -258,3 +258,16 @@ def test_the_url_of_a_store_means_the_newest_backup_of_its_only_cluster(site: Si
     (site.root / "test-20270103T000000Z.backup").touch()
     site.assert_refused(run("inspect", store), "has backups of prod, test; name one")
     assert "intact" in run("inspect", f"{store}/{newest}", stdin=KEY.secret).out
+
+
+@pytest.mark.parametrize("limit", ["SCHEDULED_JOB_BYTES_MAX", "SCHEDULED_BYTES_MAX"])
+@pytest.mark.parametrize("is_scheduled", [True, False])
+def test_only_scheduled_backups_leave_large_files_out(
+    site: Site, monkeypatch: pytest.MonkeyPatch, limit: str, is_scheduled: bool
+) -> None:
+    monkeypatch.setattr(f"trimast.master.recovery.archive.{limit}", len(CONTENT) - 1)
+    header = BackupHeader("prod", THREE, 9, 2, 1_000, "m1", {})
+    writer = ArchiveWriter(header, capture(a_registry()), SEAL.key, site.root / "lost")
+    size = sum(map(len, writer.parts(is_scheduled=is_scheduled)))
+    assert (size < len(CONTENT)) == (writer.omitted_jobs == ["job"]) == is_scheduled
+    assert writer.incomplete_jobs == []
