@@ -2,11 +2,16 @@
 
 import os
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from trimast.jobs.description import check_description
-from trimast.jobs.environment import resolve_client_fields
+from trimast.jobs.environments.attachment import attach_sources, detach_environment
+from trimast.jobs.environments.sources import (
+    choose_for_command,
+    describe_defaults,
+    is_environment_optional,
+)
 from trimast.jobs.errors import JobFailed
 from trimast.jobs.script_files import refuse_directives
 from trimast.model.identity import IdentityKind
@@ -20,7 +25,7 @@ from trimast.net.api_client import (
     Document,
     quote_name,
 )
-from trimast.net.errors import NoLeader, NotFound
+from trimast.net.errors import ClusterError, InvalidRequest, NoLeader, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import (
     AgentRow,
@@ -39,6 +44,9 @@ from trimast.net.responses import (
 
 ROLLOUT_POLL_MS: Final = 500
 """A rollout can become complete by the passing of time alone."""
+_REFUSALS_OF_OLD_MASTERS: Final = ("unknown field 'environment'", "not support it; ")
+"""Parts of the errors of a leader of release 1.0, and of a later leader with such a follower."""
+_UPGRADE_MASTERS: Final = "environments need release 1.1 on all masters"
 
 
 class JobApi:
@@ -50,24 +58,40 @@ class JobApi:
 
     def __init__(self, api: ApiClient, *, is_local: bool = False) -> None:
         self.api: Final = api
-        self._is_local = is_local
+        self.is_local: Final = is_local
 
-    def submit(self, fields: Mapping[str, Any]) -> Submission:
-        """Upload the job's files, submit it exactly once, and return the `Submission`.
+    def submit(
+        self, fields: Mapping[str, Any], notify: Callable[[str], None] | None = None
+    ) -> Submission:
+        """Upload the job's files and environment, submit it exactly once, and return the result.
+
+        Args:
+            notify: Receives a line about a project or requirements that the job does not name.
 
         Raises:
-            BadDescription: The job is invalid. Nothing was sent.
+            BadDescription: The job is invalid. It was not submitted.
         """
         check_description(fields)
         refuse_directives(fields)
-        body = dict(resolve_client_fields(fields, is_local=self._is_local))
-        if fields.get("files"):
-            from trimast.jobs.bundle import upload_files
+        sources = choose_for_command(fields, is_local=self.is_local)
+        if notify is not None and (line := describe_defaults(fields, sources)):
+            notify(line)
+        body = attach_sources(self.api, fields, sources, is_local=self.is_local)
+        try:
+            return self._submit_once(body)
+        except ClusterError as error:
+            is_too_old = any(text in str(error) for text in _REFUSALS_OF_OLD_MASTERS)
+            if not (is_too_old and body.get("environment")):
+                raise
+            if not is_environment_optional(fields):
+                raise InvalidRequest(f"requirements: {_UPGRADE_MASTERS} ({error})") from None
+        submission = self._submit_once(detach_environment(body))
+        note = f"its packages are not installed, because {_UPGRADE_MASTERS}"
+        submission["notes"] = [*submission.get("notes", ()), note]
+        return submission
 
-            body["uris"] = [*(fields.get("uris") or ()), *upload_files(self.api, fields)]
-            if volumes := fields.get("volumes"):
-                body["volumes"] = [_mark_if_sent(volume, fields["files"]) for volume in volumes]
-        name = fields.get("name", "")
+    def _submit_once(self, body: dict[str, Any]) -> Submission:
+        name = body.get("name", "")
         request_id = os.urandom(12).hex()
 
         def find_outcome(api: ApiClient) -> Document:
@@ -324,13 +348,3 @@ def _path(name: str, number: int | None = None) -> str:
     if number is None:
         return job_path
     return f"{job_path}/instances/{number}"
-
-
-def _mark_if_sent(volume: str, files: Iterable[object]) -> str:
-    """Prefix a volume with ./ if it names a file that is sent, and so cannot be a named volume."""
-    source = volume.partition(":")[0]
-    for file in files:
-        path = os.path.normpath(str(file))
-        if source == os.path.basename(path) and os.path.isfile(path):
-            return f"./{volume}"
-    return volume

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from trimast.jobs import packs
-from trimast.jobs.description import BadDescription
+from trimast.jobs.description import BadDescription, as_list
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import ProgressBar
 from trimast.jobs.project_files import (
@@ -109,8 +109,8 @@ def collect_entries(
     fields: Mapping[str, Any], *, is_implicit: bool = False, is_engine: bool = False
 ) -> list[Entry]:
     """Return what `upload_files` sends. Raises BadDescription, OSError."""
-    exclude = [os.path.normpath(text).strip("/") for text in _as_list(fields.get("exclude"))]
-    paths = {Path(os.path.abspath(path)) for path in _as_list(fields.get("files"))}
+    exclude = [os.path.normpath(text).strip("/") for text in as_list(fields.get("exclude"))]
+    paths = {Path(os.path.abspath(path)) for path in as_list(fields.get("files"))}
     bases = [Path.cwd()]
     project: list[Entry] = []
     if given := fields.get("project"):
@@ -122,7 +122,8 @@ def collect_entries(
         else:
             project = list(islice(ProjectWalk(root, exclude), ENTRIES_MAX + 1))
         # A user who has neither named the project nor works in it expects the usual paths.
-        if not is_implicit or Path.cwd().is_relative_to(root):
+        # A command gets no implicit project in that case; see `moves_files`.
+        if not (is_implicit and is_engine) or Path.cwd().is_relative_to(root):
             bases = [root, Path(given), *bases]
         links = {Path(entry.path) for entry in project if entry.link}
         paths = {_bypass_links(path, links) for path in paths}
@@ -144,12 +145,6 @@ def collect_entries(
     entries.update((entry.name, entry) for entry in named)
     _check_count(entries.values())
     return list(entries.values())
-
-
-def _as_list(value: str | Sequence[str] | None) -> Sequence[str]:
-    if value and isinstance(value, str):
-        return [value]
-    return value or ()
 
 
 def _bypass_links(path: Path, links: set[Path]) -> Path:

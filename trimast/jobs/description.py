@@ -15,6 +15,8 @@ _SURROGATE_OFFSET: Final = 0xDC00
 """The offset of the surrogates with which Python represents bytes that are not UTF-8."""
 _CHARS_SHOWN: Final = 40
 _COMMAND: Final = "a string, or a list of strings that begins with the program"
+NONE: Final = "none"
+"""The value that turns off the default of `project` or `requirements`."""
 FILE_NAME_HINT: Final = (
     "if it is the name of a file, let a shell on the agent find it: sh -c 'cat caf?.txt'"
 )
@@ -53,15 +55,22 @@ def check_description(fields: Mapping[str, Any]) -> None:
         _check_command(fields["command"])
     elif not fields.get("image"):
         raise BadDescription(_describe_missing_command(fields))
+    check_client_fields(fields)
+
+
+def check_client_fields(fields: Mapping[str, Any]) -> None:
+    """Raise BadDescription if a field that clients rewrite or remove has the wrong type."""
     for name, (is_valid, expected) in _CLIENT_RULES.items():
         value = fields.get(name)
         if value is not None and not is_valid(value):
             raise BadDescription(f"{name}: must be {expected}, not {reprlib.repr(value)}")
-    if fields.get("exclude") and not fields.get("files"):
-        raise BadDescription(
-            "exclude: applies to uploaded directories, so it needs --file (`files` in Python); to "
-            "avoid agents, use --constraint ATTRIBUTE!=VALUE"
-        )
+
+
+def as_list(value: str | Sequence[str] | None) -> list[str]:
+    """Return the entries of a field in which one string may stand for a list."""
+    if isinstance(value, str):
+        return [value]
+    return list(value or ())
 
 
 def _describe_missing_command(fields: Mapping[str, Any]) -> str:
@@ -96,6 +105,10 @@ _CLIENT_RULES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "uris": (lambda value: _is_list_of(value, str | dict), "a list of strings or mappings"),
     "files": (_is_paths, "a list of paths such as ['run.sh', 'data/']"),
     "exclude": (_is_paths, "a list of patterns such as ['.git', '*.pyc']"),
+    "project": (lambda value: isinstance(value, str), "the path of a directory as a string"),
+    "requirements": (_is_paths, "a list such as ['requirements.txt', 'numpy>=2']"),
+    "python_version": (lambda value: isinstance(value, str), "a string such as '3.12'"),
+    "environment": (lambda value: isinstance(value, dict), "a mapping (for variables, use `env`)"),
     "clean": (lambda value: isinstance(value, bool), "true or false"),
 }
 """A test and a description of the valid values of each field that clients use.

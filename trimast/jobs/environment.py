@@ -7,7 +7,8 @@ import os
 from collections.abc import Mapping
 from typing import Any, Final
 
-from trimast.jobs.description import validate_utf8
+from trimast.jobs.description import NONE, validate_utf8
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.threads import OPENMP_LIMIT, THREAD_VARIABLES
 from trimast.model.strings import validate_argument
 
@@ -27,18 +28,41 @@ def resolve_client_fields(fields: Mapping[str, Any], *, is_local: bool) -> Mappi
     Args:
         is_local: The cluster is local, so `inherit_environment` may apply.
     """
-    client_fields = {"files", "exclude", "clean"}
+    client_fields = {"files", "exclude", "project", "requirements", "python_version", "clean"}
     rest = {name: value for name, value in fields.items() if name not in client_fields}
     if inherits_environment(fields, is_local=is_local):
         return inherit_environment(rest)
-    if fields.get("cwd") and not any(fields.get(name) for name in ("files", "uris", "image")):
+    if fields.get("cwd") and not brings_files(fields):
         rest["cwd"] = resolve_cwd(fields)
     return rest
 
 
 def inherits_environment(fields: Mapping[str, Any], *, is_local: bool) -> bool:
     """Return whether the job runs in the submitter's directory and environment."""
-    return is_local and not any(fields.get(name) for name in ("clean", "files", "image", "user"))
+    if not is_local or has_project(fields):
+        return False
+    return not any(fields.get(name) for name in ("clean", "files", "image", "user"))
+
+
+def has_project(fields: Mapping[str, Any]) -> bool:
+    """Return whether the job names a directory as its `project`."""
+    return fields.get("project") not in (None, "", NONE)
+
+
+def brings_files(fields: Mapping[str, Any]) -> bool:
+    """Return whether the job has files of its own, so that a relative `cwd` is in its sandbox."""
+    if fields.get("files") or fields.get("image"):
+        return True
+    return has_project(fields) or bool(list_task_uris(fields))
+
+
+def list_task_uris(fields: Mapping[str, Any]) -> list[Any]:
+    """Return the `uris` of a job, except the archive of its Python environment."""
+    return [
+        uri
+        for uri in fields.get("uris") or ()
+        if isinstance(uri, str) or uri.get("output_file") != ENVIRONMENT_ARCHIVE
+    ]
 
 
 def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:

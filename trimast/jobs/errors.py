@@ -4,6 +4,7 @@ import warnings
 from collections.abc import Mapping
 from typing import Final
 
+from trimast.model.jobs.choices import BUILD_FAILED
 from trimast.net.responses import Submission
 
 COMMAND_NOT_FOUND: Final = 127
@@ -53,6 +54,8 @@ def warn_about(submission: Submission) -> None:
 
 def find_remedy(message: str, exit_code: int) -> str | None:
     """Return the remedy for a failed task, unless its message has one or none is known."""
+    if BUILD_FAILED in message:
+        return None
     if message.startswith("its health check has failed"):
         return "check the path in --health, or allow more time with the job's field `health`"
     if "output file" in message:

@@ -14,6 +14,7 @@ from trimast.jobs import outputs
 from trimast.jobs.api import JobApi
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
+from trimast.jobs.environments.build_log import append_build_log
 from trimast.jobs.errors import FailedInstances, JobFailed, PartialResults, find_remedy, warn_about
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report
@@ -129,7 +130,8 @@ class Job:
             remedies = {find_remedy(attempt.message, attempt.exit_code or 0) for attempt in failed}
             reason = "; ".join(filter(None, (row["reason"], *messages, *remedies)))
             reason = reason or f"{row['cancelled']} of its instances did not run to the end"
-            raise JobFailed(f"{row['name']} {row['state']}: {reason}")
+            message = f"{row['name']} {row['state']}: {reason}"
+            raise JobFailed(append_build_log(self._client, row["name"], message))
 
     @property
     def state(self) -> str:
@@ -299,11 +301,15 @@ class Job:
             TimeoutError: The rollout is not over after `timeout` seconds. It continues.
         """
         began_s = time.monotonic()
-        for shown in self._checked.follow_rollout(self.name):
-            is_late = timeout is not None and time.monotonic() - began_s > timeout
-            rollout = shown["rollout"]
-            if is_late and rollout is not None and rollout["state"] == "progressing":
-                raise TimeoutError(f"the rollout of {self.name} is not over after {timeout:g} s")
+        try:
+            for shown in self._checked.follow_rollout(self.name):
+                is_late = timeout is not None and time.monotonic() - began_s > timeout
+                rollout = shown["rollout"]
+                if is_late and rollout is not None and rollout["state"] == "progressing":
+                    message = f"the rollout of {self.name} is not over after {timeout:g} s"
+                    raise TimeoutError(message)
+        except JobFailed as error:
+            raise JobFailed(append_build_log(self._client, self.name, str(error))) from None
 
     def forget(self) -> None:
         """Remove the job, which must have finished, so that its name can be used again."""

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from trimast.jobs.description import new_name, validate_utf8
 from trimast.jobs.environment import (
+    brings_files,
     escape_placeholders,
     inherit_environment,
     inherits_environment,
@@ -196,7 +197,7 @@ class BatchJob:
         fields = self.fields
         if inherits_environment(fields, is_local=self._is_local):
             return not stays_in_sandbox(fields)
-        return "cwd" in fields and not fields.keys() & {"files", "uris", "image"}
+        return "cwd" in fields and not brings_files(fields)
 
     def _describe_job(self) -> dict[str, str]:
         variables = {"SLURM_JOB_NAME": self._job_name, "SLURM_SUBMIT_HOST": os.uname().nodename}

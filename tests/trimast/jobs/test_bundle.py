@@ -10,7 +10,6 @@ import pytest
 from tests.harness.clients.upload_sink import UploadSink
 from trimast.jobs import bundle as job_bundle
 from trimast.jobs.bundle import upload_files
-from trimast.jobs.description import check_description
 
 
 @pytest.fixture(autouse=True)
@@ -94,11 +93,6 @@ def test_names_that_collide_are_refused(fields: dict[str, object], error: str) -
 )
 def test_names_and_paths_can_be_excluded(pattern: str, left: str) -> None:
     assert names_in(bundle_of_job({"files": ".", "exclude": pattern})) == left.split()
-
-
-def test_exclude_needs_files() -> None:
-    with pytest.raises(ValueError, match=r"needs --file.*--constraint"):
-        check_description({"command": "true", "exclude": ["node1"]})
 
 
 def test_links_that_cannot_be_followed_are_kept_or_named(caplog: pytest.LogCaptureFixture) -> None:

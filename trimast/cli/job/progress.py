@@ -15,6 +15,7 @@ from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import COMMAND_NOT_FOUND, JobFailed, ResultsMissing, find_remedy
 from trimast.jobs.report import describe_group, describe_time_left
+from trimast.model.jobs.choices import BUILD_FAILED
 from trimast.model.strings import printable, printable_lines
 from trimast.net.responses import Calls, JobDetails, JobRow
 
@@ -99,6 +100,7 @@ class JobWatch:
             _print_message(str(error))
             for group in self._client.report(self._name)["failure_groups"][:FAILURES_SHOWN]:
                 _print_message(describe_group(self._name, group))
+            self._print_build_log()
             return 1
         assert job is not None
         click.echo(f"{job['name']}: version {job['version']} is rolled out", err=True)
@@ -260,12 +262,20 @@ class JobWatch:
             remedy = find_remedy(message, exit_code)
             if remedy and not (is_missing and self._masters.is_local):
                 remedies[remedy] = None
+        if any(BUILD_FAILED in failure["message"] for failure in failures):
+            self._print_build_log()
         for remedy in remedies:
             _print_message(remedy)
         if job["cancelled"] and not job["reason"]:
             _print_message(f"{job['cancelled']} of {job['count']} instances were cancelled")
         if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):
             _print_message(f"{self._name} was cancelled: {job['reason']}")
+
+    def _print_build_log(self) -> None:
+        from trimast.jobs.environments.build_log import read_build_log
+
+        if log := read_build_log(self._client, self._name):
+            _print_message(f"the output of the failed build:\n{log}")
 
     def _show_counts(self, job: JobRow, calls: Calls | None) -> None:
         progress = calls or job

@@ -11,6 +11,9 @@ from trimast.jobs.environment import (
     resolve_cwd,
     stays_in_sandbox,
 )
+from trimast.jobs.environments.layout import find_sandbox_path, find_task_path
+from trimast.jobs.environments.programs import is_on_path, names_python
+from trimast.jobs.environments.sources import Sources, choose_for_command, choose_from_fields
 from trimast.jobs.script_files import find_script, has_directives, read_job_script, read_script
 from trimast.slurm.batch import SUFFIXES, BatchJob, Script, describe_array
 from trimast.slurm.request import Layout, Request
@@ -61,14 +64,17 @@ def prepare_job(
             # Only a program that the command starts may read the index. These variables alone
             # make no library believe that it runs under Slurm.
             job["env"] = describe_array(job) | job.get("env", {})
-        if fields["command"]:
+        # A Python script with a project or an environment is sent together with those.
+        is_sent = choose_for_command(job, is_local=is_local).script_position is not None
+        if fields["command"] and not is_sent:
             job = with_script(job, is_local=is_local)
         return PreparedJob(job, request.warnings, job.get("output", ""))
     batch = BatchJob(script, terms, fields, is_local=is_local)
     if script.is_for_sbatch and not is_interactive:
         batch.add_default_output()
     if script.is_for_sbatch and script.can_be_copied:
-        interpreter = command[:position] or _choose_interpreter(script.path, script.text)
+        sources = choose_from_fields(fields)
+        interpreter = command[:position] or _choose_interpreter(script.path, script.text, sources)
         job = {**batch.fields, "command": [*interpreter, *command[position:]]}
         job = batch.wrap(job, script_position=len(interpreter))
     else:
@@ -87,7 +93,7 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     is_script = (
         text.startswith("#!") or program.endswith((*_SUFFIXES, ".py")) or has_directives(text)
     )
-    if not text or not is_script or _is_on_path(program):
+    if not text or not is_script or is_on_path(program):
         return job
     in_cwd = os.path.join(fields.get("cwd", ""), program)
     if os.path.exists(in_cwd) and not os.path.samefile(in_cwd, program):
@@ -95,39 +101,36 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     is_visible = inherits_environment(fields, is_local=is_local)
     if not is_visible and _may_exist_on_agent(program, fields):
         return job
-    interpreter = _choose_interpreter(program, text)
+    sources = choose_from_fields(fields)
+    interpreter = _choose_interpreter(program, text, sources)
     path = os.path.abspath(program)
     if is_visible:
         is_elsewhere = "cwd" in job or stays_in_sandbox(job)
         script = path if is_elsewhere else program
         return {**job, "command": [*interpreter, script, *arguments]}
-    uploaded = os.path.relpath(path)
-    if uploaded.startswith("../"):
-        uploaded = os.path.basename(path)
     job["files"] = [*fields.get("files", ()), program]
     if "cwd" not in job:
-        return {**job, "command": [*interpreter, uploaded, *arguments]}
-    if not fields.get("files"):
+        script = find_task_path(fields, program, sources.project)
+        return {**job, "command": [*interpreter, script, *arguments]}
+    if not fields.get("files") and sources.project is None:
         job["cwd"] = resolve_cwd(fields)
+    uploaded = find_sandbox_path(program, sources.project)
     line = f'exec {shlex.join(interpreter)} "$MESOS_SANDBOX/$0" "$@"'
     return {**job, "command": ["/bin/sh", "-c", line, uploaded, *arguments]}
 
 
-def _choose_interpreter(program: str, text: str) -> list[str]:
+def _choose_interpreter(program: str, text: str, sources: Sources) -> list[str]:
     """Return the interpreter in the `#!` line of a script, or else the one for its suffix."""
     if text.startswith("#!"):
         shebang = text[2:].partition("\n")[0].strip()
+        if sources.requirements is not None and names_python(shebang):
+            return ["python3"]  # This finds the interpreter of the environment.
         if shebang:
             # Like Linux, pass everything after the interpreter as a single argument.
             return shebang.split(maxsplit=1)
     if program.endswith(".py"):
         return ["python3"]
     return ["/bin/sh"]
-
-
-def _is_on_path(program: str) -> bool:
-    paths = (os.path.join(directory, program) for directory in os.get_exec_path())
-    return "/" not in program and any(os.access(path, os.X_OK) for path in paths)
 
 
 def _may_exist_on_agent(program: str, fields: Mapping[str, Any]) -> bool:

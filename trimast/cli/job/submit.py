@@ -197,7 +197,7 @@ def _read_lines(file: BinaryIO) -> list[str]:
 
 
 def _submit(client: JobApi, fields: Mapping[str, Any]) -> Submission:
-    submission = client.submit(fields)
+    submission = client.submit(fields, _print_note)
     name = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)
@@ -208,6 +208,10 @@ def _submit(client: JobApi, fields: Mapping[str, Any]) -> Submission:
         click.echo(f"trimast: warning: {printable(note)}", err=True)
     _note_numbering(name, fields)
     return submission
+
+
+def _print_note(line: str) -> None:
+    click.echo(f"trimast: {printable(line)}", err=True)
 
 
 def _note_numbering(name: str, fields: Mapping[str, Any]) -> None:
@@ -292,7 +296,7 @@ def run(
         fields["name"] = new_name([options["name"]])
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client:
         try:
-            name = client.submit(fields)["name"]
+            name = client.submit(fields, _print_note)["name"]
         except KeyboardInterrupt:
             with suppress(Failed), cli_errors():  # The masters may not have the job yet.
                 client.cancel(fields["name"], "interrupted")

@@ -1,0 +1,50 @@
+"""The command line sends projects and environments, and a real agent builds them."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.harness.clients.python_projects import enter_project, run_uv
+from tests.harness.cluster.local_cluster import StartCluster
+
+pytestmark = pytest.mark.long
+
+
+def trimast(line: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "trimast.cli", *line.split()]
+    return subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False
+    )
+
+
+def test_commands_run_with_their_packages_and_failures_are_explained(
+    start_cluster: StartCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project = enter_project(tmp_path, monkeypatch)
+    run_uv("lock")
+    cluster = start_cluster(masters=1)
+    monkeypatch.setenv("TRIMAST_MASTERS", ",".join(cluster.master_addresses))
+    monkeypatch.chdir(project / "tools")
+
+    versions = {
+        "run ../inline.py": "2.0",
+        "run --clean train.py": "1.0",
+        "run --project .. lab-tool": "1.0",
+        "run --requirements beta<2 ../inline.py": "1.0",
+    }
+    for line, version in versions.items():
+        result = trimast(line)
+        assert result.stdout == f"beta {version}\n", result.stderr
+
+    conflict = trimast("run --requirements alpha --requirements beta>=2 true")
+    assert conflict.returncode == 2
+    assert "No solution found" in conflict.stderr
+
+    (tmp_path / "index/alpha/index.html").write_text("")
+    unbuilt = "--project .. --python-version >=3.11,<4"
+    for kind in ("--count 3", "--service"):
+        failed = trimast(f"submit --wait {kind} {unbuilt} -- lab-tool")
+        assert failed.returncode == 1
+        assert failed.stderr.count("the output of the failed build") == 1, failed.stderr

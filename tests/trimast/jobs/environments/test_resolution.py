@@ -1,0 +1,190 @@
+"""The real uv turns each kind of source into pins and wheels."""
+
+import io
+import os
+import shutil
+import subprocess
+import sys
+import zipfile
+from importlib.metadata import requires, version
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+
+from tests.harness.clients.python_projects import (
+    a_pyproject,
+    a_script,
+    list_packages,
+    publish,
+    run_uv,
+    unpack,
+    write_files,
+)
+from trimast.jobs.description import BadDescription
+from trimast.jobs.environments import archives
+from trimast.jobs.environments.archives import Archive, obtain_archive
+from trimast.jobs.environments.contents import Contents, Pin
+from trimast.jobs.environments.inputs import OWN_PYTHON, Request
+from trimast.jobs.environments.python_versions import intersect, list_lower_bounds
+
+OF_PROJECT = ["alpha==1.0", "beta==1.0", "wheels/lab"]
+
+
+def obtain(*requirements: str) -> Archive:
+    """Return the archive that a new process would get for the current project."""
+    archives._in_use.clear()
+    return obtain_archive(Request(requirements, Path.cwd()))
+
+
+def test_a_lock_needs_no_index_and_an_edit_no_new_environment(project: Path) -> None:
+    run_uv("lock")
+    shutil.rmtree("../index")
+    archive = obtain("uv.lock")
+    assert list_packages(archive.data) == OF_PROJECT
+    assert (archive.python, archive.import_paths) == (">=3.11", ["src"])
+    assert b"--hash=sha256:" in archive.data
+
+    write_files(project, {"src/lab/__init__.py": "EDITED = True"})
+    shutil.rmtree("../cache/trimast")
+    assert obtain("uv.lock").digest == archive.digest
+
+    write_files(project, {".python-version": "3.12.4\n"})
+    assert obtain("uv.lock").python == "3.12"
+
+    write_files(project, {"pyproject.toml": a_pyproject("lab", "alpha>1")})
+    with pytest.raises(BadDescription, match="run: uv lock"):
+        obtain("uv.lock")
+
+
+def test_a_conflict_has_the_explanation_of_uv() -> None:
+    with pytest.raises(BadDescription, match="depends on beta<2"):
+        obtain("alpha", "beta>=2")
+
+
+@pytest.mark.parametrize("entry", ["missing.txt", "numpy pandas", "--no-index", "tools/train.py"])
+def test_an_invalid_entry_is_named(entry: str) -> None:
+    with pytest.raises(BadDescription, match=entry):
+        obtain(entry)
+
+
+@pytest.mark.parametrize("user", ["ann:hidden", "hidden"])
+def test_credentials_are_neither_sent_nor_shown(user: str) -> None:
+    with pytest.raises(BadDescription, match="credentials") as caught:
+        Contents().add_pin(Pin(Requirement(f"a @ git+https://{user}@example.com/a")))
+    assert "hidden" not in str(caught.value)
+
+
+def test_versions_of_python_are_combined() -> None:
+    assert intersect(["3.12", "", ">=3.10"]) == "3.12"
+    assert list_lower_bounds(">=3.8")[0] == "3.11"
+    assert list_lower_bounds(">=3.12.3")[0] == "3.12.3"
+    assert list_lower_bounds("<3.11") == ["3.10"]
+    with pytest.raises(BadDescription, match="no supported version"):
+        intersect(["3.11", ">=3.12"])
+
+
+@pytest.mark.long
+def test_versions_are_kept_until_an_input_changes(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = obtain("inline.py")
+    assert list_packages(first.data) == ["beta==2.0"]
+    publish(project.parent / "index", "beta", "3.0")
+    write_files(project, {"inline.py": a_script("beta") + "edited = True"})
+    assert obtain("inline.py") == first
+
+    [entry] = Path("../cache/trimast/environments").iterdir()
+    os.truncate(entry, entry.stat().st_size - 1)
+    monkeypatch.setattr(archives, "LIFETIME_S", -1)
+    assert list_packages(obtain("inline.py").data) == ["beta==3.0"]
+    publish(project.parent / "index", "beta", "4.0")
+    assert list_packages(obtain("inline.py").data) == ["beta==4.0"]
+
+
+@pytest.mark.long
+def test_a_requirements_file_may_include_others_and_local_packages(project: Path) -> None:
+    wheel = publish(project / "my wheels", "gamma", "1.0")
+    write_files(project, {"requirements.txt": "-r more.txt", "more.txt": "beta"})
+    assert list_packages(obtain("requirements.txt").data) == ["beta==2.0"]
+    write_files(project, {"more.txt": f"-e .\ngamma @ {wheel.as_uri()}"})
+    assert set(list_packages(obtain("requirements.txt").data)) == {*OF_PROJECT, "wheels/gamma"}
+    assert list_packages(obtain(str(wheel)).data) == ["wheels/gamma"]
+
+
+@pytest.mark.long
+def test_an_added_package_keeps_the_locked_versions(project: Path) -> None:
+    run_uv("lock")
+    publish(project.parent / "index", "beta", "1.5")
+    publish(project.parent / "index", "gamma", "1.0", "beta")
+    assert set(list_packages(obtain("uv.lock", "gamma").data)) == {*OF_PROJECT, "gamma==1.0"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_member_of_a_workspace_gets_its_local_dependencies(
+    project: Path, is_locked: bool
+) -> None:
+    sources = '[tool.uv.sources]\nlab = {workspace = true}\nfar = {path = "../../far"}\n'
+    files = {
+        "pyproject.toml": a_pyproject("lab", "alpha") + '[tool.uv.workspace]\nmembers = ["app"]',
+        "app/pyproject.toml": a_pyproject("app", "lab", "far") + sources,
+        "app/src/app/__init__.py": "",
+        "../far/pyproject.toml": a_pyproject("far"),
+        "../far/src/far/__init__.py": "",
+    }
+    write_files(project, files)
+    if is_locked:
+        run_uv("lock")
+    archive = obtain("app/pyproject.toml")
+    assert set(list_packages(archive.data)) == {*OF_PROJECT, "wheels/app", "wheels/far"}
+    assert sorted(archive.import_paths) == ["app/src", "src"]
+    write_files(project, {"../far/src/far/__init__.py": "EDITED = True"})
+    assert obtain("app/pyproject.toml").digest != archive.digest
+
+
+@pytest.mark.long
+def test_installed_packages_can_be_installed_again(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wheel = publish(project / "wheels", "gamma", "7.0")
+    site = project.parent / "site"
+    run_uv("pip", "install", "--target", site, "-e", ".", wheel)
+    wheel.unlink()
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
+        archive = obtain("current")
+    assert set(list_packages(archive.data)) == {*OF_PROJECT, "wheels/gamma"}
+
+    for name, data in unpack(archive.data).items():
+        Path(name).write_bytes(data)
+    wheels = Path("wheels").glob("*.whl")
+    run_uv("pip", "install", "--target", "copy", "--no-deps", "-r", "requirements.txt", *wheels)
+    output = subprocess.check_output(["copy/bin/lab-tool"], env={"PYTHONPATH": "src:copy"})
+    assert output == b"beta 1.0\n"
+    assert "7.0" in Path("copy/gamma.py").read_text()
+
+
+@pytest.mark.long
+def test_workers_get_the_cloudpickle_and_the_trimast_of_their_caller(project: Path) -> None:
+    publish(project.parent / "index", "cloudpickle", "0.1")
+    request = Request(("cloudpickle", "beta"), python=OWN_PYTHON, needs=("cloudpickle",))
+    archive = obtain_archive(request)
+    packages = list_packages(archive.data)
+    assert {f"{name}=={version(name)}" for name in ("cloudpickle", "yarl")} < set(packages)
+    assert "cloudpickle==0.1" not in packages
+    assert archive.python == OWN_PYTHON
+    [wheel] = (data for name, data in unpack(archive.data).items() if name.endswith(".whl"))
+    with zipfile.ZipFile(io.BytesIO(wheel)) as files:
+        assert "trimast/master/config.py" in files.namelist()
+        assert "hydra_plugins/trimast_launcher/__init__.py" in files.namelist()
+
+
+@pytest.mark.long
+def test_no_index_is_asked_for_trimast(project: Path) -> None:
+    for requirement in map(Requirement, requires("trimast") or ()):
+        if requirement.marker is None:
+            publish(project.parent / "index", requirement.name, version(requirement.name))
+    assert "wheels/trimast" in list_packages(obtain("trimast").data)
+    wheel = publish(project / "wheels", "trimast", "0.1")
+    assert "wheels/trimast" in list_packages(obtain(str(wheel)).data)

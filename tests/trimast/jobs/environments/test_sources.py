@@ -1,0 +1,114 @@
+"""A job gets the project and the requirements that docs/environments.md promises."""
+
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.harness.clients.python_projects import a_script, write_files
+from tests.harness.clients.submission import prepare_submission
+from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.programs import MainProgram
+from trimast.jobs.environments.sources import Sources, choose_for_command, choose_for_engine
+
+
+def summarize(sources: Sources) -> str:
+    paths = [sources.project or "none", *(sources.requirements or ["none"])]
+    return " ".join(os.path.relpath(path) for path in paths)
+
+
+def choose(line: str, *, is_local: bool = False) -> str:
+    fields = prepare_submission(*line.split(), is_local=is_local).fields
+    return summarize(choose_for_command(fields, is_local=is_local))
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("inline.py", "none inline.py"),
+        ("-- python -u inline.py", "none inline.py"),
+        ("tools/train.py", ". pyproject.toml"),
+        ("-- python3 -m lab.train", ". pyproject.toml"),
+        ("lab-tool", ". pyproject.toml"),
+        ("--project . hostname", ". pyproject.toml"),
+        ("--project . inline.py", ". inline.py"),
+        ("--project . --image alpine hostname", ". none"),
+        ("--project none tools/train.py", "none pyproject.toml"),
+        ("--requirements beta tools/train.py", ". beta"),
+        ("--project none --requirements none tools/train.py", "none none"),
+        ("hostname", "none none"),
+        ("-- python3 -c pass", "none none"),
+        ("-- python3 -m http.server", "none none"),
+        ("--cwd . tools/train.py", "none none"),
+        ("--image alpine inline.py", "none none"),
+        ("/shared/bin/python tools/train.py", "none none"),
+        ("python3 {}/tools/train.py", "none none"),
+    ],
+)
+def test_the_defaults_of_a_command(project: Path, line: str, expected: str) -> None:
+    assert choose(line.format(project)) == expected
+
+
+@pytest.mark.parametrize(
+    ("head", "expected"),
+    [
+        ("#!/usr/bin/env -S uv run --script", "none tool"),
+        ("#!/usr/bin/python3", "none tool"),
+        ("#!/shared/venv/bin/python", "none none"),
+        ("#!/usr/bin/python3\n#SBATCH --time=5", "none none"),
+    ],
+)
+def test_the_first_lines_of_a_script_count(project: Path, head: str, expected: str) -> None:
+    write_files(project, {"tool": f"{head}\n{a_script('beta')}"})
+    assert choose("./tool") == expected
+
+
+def test_a_local_cluster_builds_only_what_is_missing(project: Path) -> None:
+    write_files(project, {"plain.py": a_script()})
+    assert choose("tools/train.py", is_local=True) == "none none"
+    assert choose_for_command({"command": ["plain.py"]}, is_local=True) == Sources()
+    assert choose_for_command({"command": ["inline.py"]}, is_local=True).requirements
+
+
+def test_a_default_project_moves_no_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir("tools")
+    assert choose("--file train.py train.py") == ".. ../pyproject.toml"
+    assert choose("--file ../inline.py train.py") == "none none"
+
+
+def test_a_shell_script_is_found_in_its_project(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir("tools")
+    Path("job.sh").write_text("true")
+    job = prepare_submission("--project", "..", "--outputs", "a", "job.sh")
+    assert job.fields["command"] == ["/bin/sh", "tools/job.sh"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"requirements": "beta", "image": "alpine"}, "install the packages in the image"),
+        ({"requirements": ["beta", "none"]}, "`none` cannot be combined"),
+        ({"python_version": "new"}, "not a valid version"),
+        ({"project": "missing"}, "must be a directory"),
+    ],
+)
+def test_invalid_fields_are_refused(fields: dict[str, Any], message: str) -> None:
+    with pytest.raises(BadDescription, match=message):
+        choose_for_command({"command": "true", **fields}, is_local=False)
+
+
+def test_the_defaults_of_an_engine(project: Path) -> None:
+    def choose_for(main: MainProgram | None, **changes: bool) -> str:
+        usual = {"is_local": False, "has_python": False, "sends_project": True}
+        return summarize(choose_for_engine({}, main, **usual | changes))
+
+    notebook = MainProgram(project / "tools", None)
+    assert choose_for(notebook) == ". current"
+    (project / "uv.lock").touch()
+    assert choose_for(notebook) == ". uv.lock"
+    assert choose_for(MainProgram(project, project / "inline.py")) == ". inline.py"
+    assert choose_for(None) == "none current"
+    assert choose_for(notebook, has_python=True) == ". none"
+    assert choose_for(notebook, sends_project=False) == "none uv.lock"
+    assert choose_for(notebook, is_local=True) == "none none"

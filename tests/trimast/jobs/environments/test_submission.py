@@ -1,0 +1,135 @@
+"""Commands and engines submit their sources in a form that masters accept."""
+
+import sys
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.clients.python_projects import a_script, write_files
+from tests.harness.clients.served_cluster import ServedCluster
+from trimast import jobs
+from trimast.jobs.api import JobApi
+from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
+from trimast.model.ids import TaskId
+from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG, ENVIRONMENT_ARCHIVE
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.api_client import ApiClient
+
+
+class AcceptingApi(ApiClient):
+    """Validates jobs as a master does, and keeps the last one."""
+
+    def __init__(self, *, is_old: bool = False) -> None:
+        super().__init__([], 1)
+        self.job: dict[str, Any] = {}
+        self._is_old = is_old
+
+    def upload_all(self, *_: Any, **__: Any) -> None:
+        pass
+
+    def write(self, method: str, path: str, body: Any = None, **_: Any) -> Any:
+        if self._is_old and "environment" in body:
+            raise jobs.InvalidRequest("unknown field 'environment'; did you mean 'env'?")
+        job_from_fields(body)
+        self.job = body
+        return {}
+
+
+def prepare(client: JobApi, **fields: Any) -> WorkerSetup:
+    return prepare_workers(client, fields, python=None, needs=["cloudpickle"])
+
+
+@pytest.fixture
+def main(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the test run as the project's script."""
+    module = ModuleType("__main__")
+    module.__file__ = str(project / "tools/train.py")
+    monkeypatch.setitem(sys.modules, "__main__", module)
+
+
+def test_a_script_runs_in_the_same_subdirectory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir("tools")
+    api = AcceptingApi()
+    notes: list[str] = []
+    JobApi(api).submit({"command": ["./train.py", "1"]}, notes.append)
+    assert (api.job["command"], api.job["cwd"]) == (["python3", "train.py", "1"], "tools")
+    assert api.job["environment"]["import_paths"] == ["src"]
+    assert notes[0].endswith("--project none --requirements none")
+
+
+def test_an_environment_does_not_move_a_shared_directory(project: Path) -> None:
+    api = AcceptingApi()
+    JobApi(api).submit({"command": "true", "cwd": ".", "python_version": "3.12"})
+    assert (api.job["cwd"], api.job["environment"]["python"]) == (str(project), "3.12")
+
+
+def test_exclude_needs_something_to_upload() -> None:
+    with pytest.raises(BadDescription, match="needs --file or --project"):
+        JobApi(AcceptingApi()).submit({"command": "true", "exclude": ["node1"]})
+
+
+def test_masters_of_release_1_0_still_take_what_they_took() -> None:
+    api = AcceptingApi(is_old=True)
+    assert "not installed" in JobApi(api).submit({"command": ["inline.py"]})["notes"][0]
+    assert ENVIRONMENT_ARCHIVE not in str(api.job)
+    with pytest.raises(jobs.InvalidRequest, match="on all masters"):
+        JobApi(api).submit({"command": "true", "python_version": "3.12"})
+
+
+@pytest.mark.usefixtures("main")
+def test_local_workers_need_nothing() -> None:
+    client = JobApi(AcceptingApi(), is_local=True)
+    fields = {"masters": "a:1", "project": "none", "requirements": "none"}
+    assert prepare(client, masters="a:1") == WorkerSetup([sys.executable], fields, ())
+    assert prepare(client, files=["inline.py"], requirements="none").fields["clean"]
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("main")
+def test_only_a_default_environment_yields_to_a_shared_interpreter() -> None:
+    api = AcceptingApi()
+    client = JobApi(api)
+    setup = prepare(client)
+    client.submit({**setup.fields, "command": [*setup.python, "-c", "pass"]})
+    assert api.job["environment"]["shared_python"] == sys.executable
+    assert api.job["uris"] == setup.fields["uris"]
+    assert "tools" in setup.import_paths
+    assert "shared_python" not in prepare(client, requirements="beta").fields["environment"]
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("main")
+def test_only_a_conflict_stops_an_engine_that_has_asked_for_nothing(
+    project: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    info = project.parent / "site/mkl-1.dist-info"
+    write_files(info, {"METADATA": "Name: mkl\nVersion: 1\n", "INSTALLER": "conda"})
+    monkeypatch.syspath_prepend(info.parent)
+    client = JobApi(AcceptingApi())
+    for _ in range(2):
+        assert prepare(client).python == [sys.executable]
+    assert caplog.text.count("installed by conda") == 1
+    with pytest.raises(BadDescription, match="installed by conda"):
+        prepare(client, requirements="current")
+    write_files(project, {"tools/train.py": a_script("alpha", "beta>=2")})
+    with pytest.raises(BadDescription, match="No solution found"):
+        prepare(client)
+
+
+def test_a_failed_job_shows_the_log_of_its_build_once(served: ServedCluster) -> None:
+    served.core.submit(count=3)
+    for number in range(3):
+        task_id = TaskId(f"job.{number}.0")
+        served.write(task_id, **{BUILD_LOG: "gcc is missing\n"})
+        agent_id = served.agent_of(task_id)
+        report = served.core.ended(task_id, TaskState.FAILED, agent_id)
+        served.core.report_from(agent_id, replace(report, message=BUILD_FAILED))
+    served.core.wait(30)
+    with pytest.raises(jobs.JobFailed) as caught:
+        jobs.Job("job").wait()
+    assert str(caught.value).count("gcc is missing") == 1

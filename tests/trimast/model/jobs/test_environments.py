@@ -1,0 +1,48 @@
+"""Masters validate the environment of a job, and keep it from releases that would ignore it."""
+
+from typing import Any
+
+import pytest
+
+from tests.harness.agent.job_tasks import ENVIRONMENT, ENVIRONMENT_URI, a_job, order_for
+from trimast.link.compat.option_variables import downgrade_order
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.model.jobs.info import JobInfo
+
+
+def a_job_with(**changes: Any) -> JobInfo:
+    return a_job(uris=[ENVIRONMENT_URI], environment={**ENVIRONMENT, **changes})
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        ("digest", "cd" * 32),
+        ("digest", "../other"),
+        ("python", "--help"),
+        ("python", "/bin/true"),
+        ("python", ""),
+        ("import_paths", ["/srv"]),
+        ("import_paths", ["a/../.."]),
+        ("import_paths", ["a:/srv"]),
+        ("shared_python", "python3"),
+        ("shared_module", "a, b"),
+    ],
+)
+def test_an_invalid_value_is_refused(field: str, value: object) -> None:
+    valid = {"shared_python": "/bin/python3", "shared_module": "json"}
+    with pytest.raises(ValueError, match=f"environment.{field}: "):
+        a_job_with(**{**valid, field: value})
+
+
+def test_an_image_has_no_environment() -> None:
+    with pytest.raises(ValueError, match="install the packages in the image"):
+        a_job(uris=[ENVIRONMENT_URI], environment=ENVIRONMENT, image="alpine")
+
+
+def test_release_1_0_runs_only_tasks_that_can_do_without_a_build() -> None:
+    assert SubmitJob(a_job_with()).since == 2
+    with pytest.raises(ValueError, match="upgrade the agent"):
+        downgrade_order(order_for(a_job_with()))
+    optional = a_job_with(shared_python="/bin/python3", shared_module="json")
+    assert downgrade_order(order_for(optional)) == downgrade_order(order_for(a_job()))

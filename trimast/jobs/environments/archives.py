@@ -1,0 +1,118 @@
+"""Caches the archives of environments, so that an unchanged job is submitted without running uv."""
+
+import json
+import os
+import sys
+import time
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from trimast.jobs.environments.inputs import Fingerprint, Request
+from trimast.model.version import VERSION
+
+LIFETIME_S: Final = 24 * 3600
+"""The time after which requirements without a lock file get newer versions."""
+ENTRIES_MAX: Final = 32
+
+
+class Archive(NamedTuple):
+    """A resolved environment.
+
+    Attributes:
+        data: The tar file from which agents build it.
+        python: The version of Python, or a range.
+        import_paths: The directories with the project's own packages, relative to the project.
+        built_directories: The packages that are wheels, and must not be imported from their source.
+        expires_at_s: In seconds since the Unix epoch; None if no index was asked.
+    """
+
+    data: bytes
+    digest: str
+    python: str
+    import_paths: list[str]
+    built_directories: list[str]
+    fingerprints: list[Fingerprint]
+    expires_at_s: float | None
+
+    def is_current(self) -> bool:
+        if self.expires_at_s is not None and self.expires_at_s < time.time():
+            return False
+        return all(fingerprint.is_current() for fingerprint in self.fingerprints)
+
+
+_in_use: Final[dict[Path, Archive]] = {}
+"""The archives of this process. They do not expire, so that all its workers get equal versions."""
+
+
+def obtain_archive(request: Request) -> Archive:
+    """Return the archive for a request, from the cache unless one of its inputs has changed.
+
+    Raises:
+        BadDescription: The requirements are invalid or conflict, or see `CannotDescribe`.
+    """
+    path = _choose_path(request)
+    archive = _in_use.get(path) or _load(path)
+    if archive is None or not archive.is_current():
+        archive = _resolve(request)
+        with suppress(OSError):  # The home directory may be read-only or full.
+            _store(path, archive)
+    if len(_in_use) >= ENTRIES_MAX:
+        _in_use.clear()
+    _in_use[path] = archive._replace(expires_at_s=None)
+    return archive
+
+
+def _resolve(request: Request) -> Archive:
+    from trimast.jobs.environments.resolution import resolve  # It is slow to import.
+
+    contents = resolve(request)
+    data = contents.pack()
+    return Archive(
+        data=data,
+        digest=sha256(data).hexdigest(),
+        python=contents.python,
+        import_paths=contents.import_paths,
+        built_directories=contents.built_directories,
+        fingerprints=contents.fingerprints,
+        expires_at_s=None if contents.is_locked else time.time() + LIFETIME_S,
+    )
+
+
+def _choose_path(request: Request) -> Path:
+    settings = sorted(item for item in os.environ.items() if item[0].startswith(("UV_", "PIP_")))
+    key = ascii((VERSION, request, os.getcwd(), sys.version, sys.path, settings))
+    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    return Path(cache, "trimast", "environments", sha256(key.encode()).hexdigest())
+
+
+def _load(path: Path) -> Archive | None:
+    """Return the archive in a file of the cache, or None if that is missing or damaged."""
+    try:
+        with path.open("rb") as file:
+            header = json.loads(file.readline())
+            header["fingerprints"] = [Fingerprint(*row) for row in header["fingerprints"]]
+            archive = Archive(data=file.read(), **header)
+    except (OSError, ValueError, TypeError, KeyError):
+        return None
+    if sha256(archive.data).hexdigest() != archive.digest:
+        return None
+    return archive
+
+
+def _store(path: Path, archive: Archive) -> None:
+    header = archive._asdict()
+    del header["data"]
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    temporary = path.with_suffix(f".{os.urandom(8).hex()}")
+    try:
+        with temporary.open("wb") as file:
+            file.write(json.dumps(header).encode() + b"\n")
+            file.write(archive.data)
+        temporary.replace(path)
+    finally:
+        temporary.unlink(missing_ok=True)
+    entries = sorted(path.parent.iterdir(), key=os.path.getmtime)
+    for old_entry in entries[:-ENTRIES_MAX]:
+        old_entry.unlink()

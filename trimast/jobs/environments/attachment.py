@@ -1,0 +1,150 @@
+"""Uploads the files, the project and the environment of a job, and adds them to its fields.
+
+Every submission passes through here, so slow modules are imported only for jobs that need them.
+"""
+
+import io
+import os
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from trimast.jobs.description import BadDescription, as_list
+from trimast.jobs.environment import (
+    escape_placeholders,
+    inherits_environment,
+    list_task_uris,
+    resolve_client_fields,
+    stays_in_sandbox,
+)
+from trimast.jobs.environments.layout import find_start_directory, find_task_path
+from trimast.jobs.environments.sources import Sources
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
+from trimast.net.api_client import ApiClient
+
+if TYPE_CHECKING:
+    from trimast.jobs.environments.archives import Archive
+
+
+def attach_sources(
+    api: ApiClient, fields: Mapping[str, Any], sources: Sources, *, is_local: bool
+) -> dict[str, Any]:
+    """Upload what a job with a command needs, and return the job as the masters take it.
+
+    Raises:
+        BadDescription, ClusterError
+    """
+    if fields.get("exclude") and not fields.get("files") and sources.project is None:
+        raise BadDescription(
+            "exclude: applies to uploaded directories, so it needs --file or --project (`files` or"
+            " `project` in Python); to avoid agents, use --constraint ATTRIBUTE!=VALUE"
+        )
+    archive = None
+    if sources.requirements is not None:  # This comes first, so that a conflict costs no upload.
+        from trimast.jobs.environments.archives import obtain_archive
+        from trimast.jobs.environments.inputs import Request
+
+        python = fields.get("python_version") or ""
+        archive = obtain_archive(Request(sources.requirements, sources.project, python))
+    job = _add_script(fields, sources, is_local=is_local)
+    job = attach_files(api, job, sources.project, is_local=is_local, is_engine=False)
+    if archive is not None:
+        job = attach_environment(api, job, archive)
+    return dict(resolve_client_fields(job, is_local=is_local))
+
+
+def attach_files(
+    api: ApiClient,
+    fields: Mapping[str, Any],
+    project: Path | None,
+    *,
+    is_local: bool,
+    is_engine: bool,
+) -> dict[str, Any]:
+    """Upload the project and the `files` of a job, and return the job with their `uris`."""
+    job = dict(fields)
+    files = as_list(fields.get("files"))
+    if project is None and not files:
+        return job
+    from trimast.jobs.bundle import upload_files
+
+    selection = {name: value for name, value in fields.items() if name != "project"}
+    if project is not None:
+        selection["project"] = str(project)
+    is_implicit = project is not None and not fields.get("project")
+    uris = upload_files(api, selection, is_implicit=is_implicit, is_engine=is_engine)
+    start = find_start_directory(fields, project)
+    if start != "." and not inherits_environment(fields, is_local=is_local):
+        job["cwd"] = escape_placeholders(fields, start)
+        uris = [_upload_directory(api, start), *uris]
+    job["uris"] = [*(fields.get("uris") or ()), *uris]
+    if volumes := fields.get("volumes"):
+        job["volumes"] = [_mark_if_sent(volume, files) for volume in volumes]
+    return job
+
+
+def attach_environment(
+    api: ApiClient, fields: Mapping[str, Any], archive: "Archive"
+) -> dict[str, Any]:
+    """Upload an archive, and return the job with its `environment`."""
+    uri = {
+        "value": api.upload(archive.data),
+        "output_file": ENVIRONMENT_ARCHIVE,
+        "extract": False,
+        "cache": True,
+    }
+    environment = {
+        "digest": archive.digest,
+        "python": archive.python,
+        "import_paths": archive.import_paths,
+    }
+    return {**fields, "uris": [*(fields.get("uris") or ()), uri], "environment": environment}
+
+
+def detach_environment(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Undo `attach_environment`."""
+    job = {**fields, "uris": list_task_uris(fields)}
+    del job["environment"]
+    return job
+
+
+def _add_script(fields: Mapping[str, Any], sources: Sources, *, is_local: bool) -> dict[str, Any]:
+    """Return a job that finds its Python script, and runs it with the `python3` on its PATH."""
+    job = dict(fields)
+    position = sources.script_position
+    if position is None:
+        return job
+    command = fields["command"]
+    script = command[position]
+    if not inherits_environment(fields, is_local=is_local):
+        job["files"] = [*as_list(fields.get("files")), script]  # .gitignore may name it.
+        script = find_task_path(fields, script, sources.project)
+    elif stays_in_sandbox(fields):
+        script = os.path.abspath(script)
+    interpreter = command[:position] or ["python3"]
+    job["command"] = [*interpreter, script, *command[position + 1 :]]
+    return job
+
+
+def _upload_directory(api: ApiClient, path: str) -> dict[str, Any]:
+    """Return a URI that creates a directory, which the project lacks if .gitignore names it."""
+    import tarfile
+
+    member = tarfile.TarInfo(path)
+    member.type = tarfile.DIRTYPE
+    member.mode = 0o755
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        tar.addfile(member)
+    uri = api.upload(archive.getvalue())
+    return {"value": uri, "output_file": ".trimast-cwd.tar", "cache": True}
+
+
+def _mark_if_sent(volume: str, files: Iterable[str]) -> str:
+    """Prefix a volume with ./ if it names a file that is sent, and so cannot be a named volume."""
+    source = volume.partition(":")[0]
+    for file in files:
+        path = os.path.normpath(file)
+        if source == os.path.basename(path) and os.path.isfile(path):
+            return f"./{volume}"
+    return volume

@@ -1,0 +1,90 @@
+"""The inputs of a resolution, with fingerprints that tell whether its result is still valid."""
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+from typing import Final, Literal, NamedTuple
+
+from trimast.jobs.environments.declarations import read_inline_metadata, read_text
+
+OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
+_BUILD_OUTPUT: Final = ("build", "dist", "target")
+
+Aspect = Literal["text", "inline metadata", "presence", "tree", "installed packages"]
+"""The property of a path on which a resolution depends."""
+
+
+class Request(NamedTuple):
+    """The arguments of a resolution.
+
+    Attributes:
+        requirements: Entries as in the job's field of that name.
+        project: The directory that is uploaded with the job. Its packages are imported from there.
+        python: A version or a range; "" for the one that the requirements declare.
+        needs: For an engine, the distributions that its workers import.
+        is_optional: The job may work without the environment, so uv is given little time.
+    """
+
+    requirements: tuple[str, ...]
+    project: Path | None = None
+    python: str = ""
+    needs: tuple[str, ...] = ()
+    is_optional: bool = False
+
+
+class Fingerprint(NamedTuple):
+    aspect: Aspect
+    path: str
+    digest: str
+
+    def is_current(self) -> bool:
+        return self == take_fingerprint(self.aspect, Path(self.path))
+
+
+def take_fingerprint(aspect: Aspect, path: Path) -> Fingerprint:
+    """Return the fingerprint of a path, which need not exist. Take it before reading the path."""
+    state: object
+    match aspect:
+        case "text":
+            state = os.path.expandvars(read_text(path))  # Requirements may contain ${NAME}.
+        case "inline metadata":
+            state = read_inline_metadata(path)
+        case "presence":
+            state = os.path.exists(path)
+        case "tree":
+            state = [_describe_file(file) for file in _walk_sources(str(path))]
+        case "installed packages":
+            state = [_describe_file(str(file)) for file in sorted(path.glob("*.dist-info"))]
+    return Fingerprint(aspect, str(path), sha256(ascii(state).encode()).hexdigest())
+
+
+def _walk_sources(top: str) -> Iterator[str]:
+    """Yield a file, or the files in a directory except those that builds and imports write."""
+    if not os.path.isdir(top):
+        yield top
+    visited = set[str]()
+    for directory, subdirectories, files in os.walk(top, followlinks=True):
+        real_path = os.path.realpath(directory)
+        if "pyvenv.cfg" in files or real_path in visited:
+            subdirectories.clear()
+            continue
+        visited.add(real_path)
+        ignored = {"__pycache__"}
+        if "pyproject.toml" in files or "setup.py" in files:
+            ignored.update(_BUILD_OUTPUT)
+        subdirectories[:] = sorted(
+            name
+            for name in subdirectories
+            if not (name in ignored or name.startswith(".") or name.endswith(".egg-info"))
+        )
+        yield from (os.path.join(directory, name) for name in sorted(files))
+
+
+def _describe_file(path: str) -> tuple[object, ...]:
+    with suppress(OSError):
+        info = os.stat(path)
+        return path, info.st_size, info.st_mtime_ns, info.st_ctime_ns
+    return (path,)

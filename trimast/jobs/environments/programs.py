@@ -1,0 +1,122 @@
+"""Finds the user's Python code: what a command runs, or the program that calls an engine."""
+
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from trimast.jobs.environments.declarations import PYPROJECT, read_text, read_toml
+from trimast.jobs.script_files import read_script
+
+_PYTHONS: Final = ("python", "python3")
+_PLAIN_FLAGS: Final = ("-u", "-B", "-O", "-OO", "-b", "-i", "-q", "-s")
+"""The options of Python that take no value, and leave PYTHONPATH in effect."""
+
+
+class MainProgram(NamedTuple):
+    """The user's program that runs in this process.
+
+    Attributes:
+        directory: The directory from which it imports its modules.
+        script: None for a notebook or an interactive session.
+    """
+
+    directory: Path
+    script: Path | None
+
+
+def find_python_script(command: Sequence[str]) -> int | None:
+    """Return the position of the local Python script that a command runs, if it runs one."""
+    if not command:
+        return None
+    if position := _find_python_argument(command):
+        return position if os.path.isfile(command[position]) else None
+    if _is_portable_script(command[0]) and not is_on_path(command[0]):
+        return 0
+    return None
+
+
+def is_on_path(program: str) -> bool:
+    paths = (os.path.join(directory, program) for directory in os.get_exec_path())
+    return "/" not in program and any(os.access(path, os.X_OK) for path in paths)
+
+
+def names_python(interpreter: str) -> bool:
+    """Return whether the `#!` line of a script starts Python, perhaps through env or uv."""
+    programs = (os.path.basename(word) for word in interpreter.split())
+    return any(program == "uv" or program.startswith("python") for program in programs)
+
+
+def runs_project_code(command: Sequence[str]) -> bool:
+    """Return whether a command runs a module or an entry point of the project that we are in."""
+    try:
+        here = Path.cwd()
+    except FileNotFoundError:
+        return False
+    directories = (here, *here.parents)
+    project = next((path for path in directories if os.path.isfile(path / PYPROJECT)), None)
+    if project is None or not command:
+        return False
+    if command[0] not in _PYTHONS:
+        return _is_entry_point(command[0], project / PYPROJECT)
+    position = _find_python_argument(command)
+    if position is None or command[position] != "-m" or position + 1 == len(command):
+        return False
+    module = command[position + 1].partition(".")[0]
+    return any(has_module(path, module) for path in (here, project, project / "src"))
+
+
+def has_module(directory: Path, name: str) -> bool:
+    return os.path.isdir(directory / name) or os.path.isfile(directory / f"{name}.py")
+
+
+def find_main_program() -> MainProgram | None:
+    """Return the program of this process, or None if it is an installed one, such as pytest."""
+    main = sys.modules["__main__"]
+    file = getattr(main, "__file__", None)
+    if file is None or not os.path.isfile(file):
+        return MainProgram(Path.cwd(), None)
+    script = Path(file).resolve()
+    if is_installed(script):
+        return None
+    spec = getattr(main, "__spec__", None)
+    package_depth = 0 if spec is None else spec.name.count(".")  # As in `python -m lab.train`.
+    return MainProgram(script.parents[package_depth], script)
+
+
+def is_installed(path: Path) -> bool:
+    """Return whether a path belongs to Python, or to a package that is installed in it."""
+    if {"site-packages", "dist-packages"} & set(path.parts):
+        return True
+    standard_library = Path(os.__file__).parent
+    user_programs = Path(os.path.expanduser("~/.local/bin"))
+    places = (standard_library, Path(sys.executable).parent, user_programs, Path("/usr/local/bin"))
+    return any(path.is_relative_to(os.path.realpath(place)) for place in places)
+
+
+def _find_python_argument(command: Sequence[str]) -> int | None:
+    """Return the position of the first word after `python3` and its flags."""
+    if command[0] not in _PYTHONS:
+        return None
+    for position, word in enumerate(command[1:], 1):
+        if word not in _PLAIN_FLAGS:
+            return position
+    return None
+
+
+def _is_portable_script(path: str) -> bool:
+    """Return whether a file is a Python script that names no particular installation of Python."""
+    head = read_script(path)
+    if not head.startswith("#!"):
+        return bool(head) and path.endswith(".py")
+    interpreter = head[2:].partition("\n")[0].strip()
+    return interpreter.startswith(("/usr/bin/", "/bin/")) and names_python(interpreter)
+
+
+def _is_entry_point(program: str, pyproject: Path) -> bool:
+    # Every command comes here, so the slow TOML parser runs only if some key has this name.
+    keys = (line.partition("=")[0].strip(" \t\"'") for line in read_text(pyproject).splitlines())
+    if not {program, "scripts", f"scripts.{program}"}.intersection(keys):
+        return False
+    return program in read_toml(pyproject).get("project", {}).get("scripts", {})

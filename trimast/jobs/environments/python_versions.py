@@ -1,0 +1,65 @@
+"""Computes with requests for a version of Python: "3.12", a range such as ">=3.10", or ""."""
+
+import platform
+import sys
+from collections.abc import Iterable
+from typing import Final
+
+from packaging.specifiers import SpecifierSet
+
+from trimast.jobs.description import BadDescription
+
+AGENT_MINOR: Final = 11
+"""Every agent has at least Python 3.11, since it runs with one."""
+_MINORS: Final = range(8, 40)
+_PATCHES: Final = range(40)
+
+
+def allows_own_python(request: str) -> bool:
+    return _to_range(request).contains(platform.python_version().rstrip("+"), prereleases=True)
+
+
+def intersect(requests: Iterable[str]) -> str:
+    """Return the request for the versions that all requests allow. Raises BadDescription."""
+    given = list(dict.fromkeys(filter(None, requests)))
+    combined = str(SpecifierSet(",".join(str(_to_range(request)) for request in given)))
+    allowed = _list_oldest_releases(combined)
+    if not allowed:
+        raise BadDescription(
+            f"python_version: no supported version of Python is {' and '.join(given)}; see"
+            " `requires-python` and .python-version"
+        )
+    for request in given:
+        if request[0].isdecimal() and _list_oldest_releases(request) == allowed:
+            return request
+    return combined
+
+
+def list_lower_bounds(request: str) -> list[str]:
+    """Return the oldest versions to resolve for, in the order in which to try them.
+
+    The first suits the most agents. The packages may need more, which the caller then has.
+    """
+    releases = _list_oldest_releases(request)
+    first = min((minor for minor in releases if minor >= AGENT_MINOR), default=max(releases))
+    own_minor = sys.version_info.minor
+    if own_minor > first and own_minor in releases:
+        return [releases[first], releases[own_minor]]
+    return [releases[first]]
+
+
+def _to_range(request: str) -> SpecifierSet:
+    if request[:1].isdecimal():
+        return SpecifierSet(f"=={request}.*")
+    return SpecifierSet(request)
+
+
+def _list_oldest_releases(request: str) -> dict[int, str]:
+    """Return the oldest allowed release of each minor version that has one."""
+    allowed = _to_range(request)
+    releases = {}
+    for minor in _MINORS:
+        candidates = (f"3.{minor}.{patch}" for patch in _PATCHES)
+        if oldest := next(filter(allowed.contains, candidates), None):
+            releases[minor] = oldest.removesuffix(".0")
+    return releases

@@ -1,0 +1,283 @@
+"""Resolves the requirements of a job to pins and wheels. uv chooses the versions."""
+
+import os
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cached_property
+from importlib import metadata
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+from urllib.parse import unquote, urlsplit
+
+from packaging.markers import Marker
+from packaging.requirements import InvalidRequirement, Requirement
+
+from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.contents import Contents, Pin, applies_here
+from trimast.jobs.environments.declarations import (
+    CURRENT,
+    LOCK,
+    PYPROJECT,
+    CannotDescribe,
+    Unsatisfiable,
+    find_lock,
+    normalize_name,
+    parse_toml,
+    read_inline_metadata,
+    read_text,
+    read_toml,
+)
+from trimast.jobs.environments.inputs import OWN_PYTHON, Request
+from trimast.jobs.environments.installed import InstalledPackages
+from trimast.jobs.environments.local_packages import LocalPackages
+from trimast.jobs.environments.python_versions import AGENT_MINOR, intersect, list_lower_bounds
+from trimast.jobs.environments.uv_commands import Uv
+from trimast.jobs.environments.wheels import read_metadata, write_wheel
+
+_PACKAGE_SUFFIXES: Final = (".whl", ".tar.gz", ".zip")
+_FILE_SUFFIXES: Final = (".txt", ".in", ".toml", ".lock", ".yml", *_PACKAGE_SUFFIXES)
+_INCLUDE: Final = re.compile(r"(?:-r|-c|--requirement|--constraint)[ =]{0,9}([^ =]\S*)")
+_REMOTE: Final = re.compile(r"[\w.,\[\]-]+(?:==| @ (?!file:)[a-z+]+://)")
+_MINOR_VERSION: Final = re.compile(r"(?m)^(?:c?python[-@]?)?(3\.[0-9]{1,2})")
+_INTERPRETER_ABI: Final = re.compile(r"-cp3[0-9]{1,2}-cp3([0-9]{1,2})-")
+
+
+def resolve(request: Request) -> Contents:
+    """Return the contents of an environment.
+
+    Raises:
+        BadDescription: The requirements are invalid or conflict, or see `CannotDescribe`.
+    """
+    try:
+        return _Resolution(request).run()
+    except BadDescription:
+        raise
+    except (OSError, ValueError) as error:  # The errors of `packaging` quote the invalid text.
+        raise CannotDescribe(str(error)) from None
+
+
+class _Resolution:
+    """Collects the locked sources, and then lets uv resolve the others around them."""
+
+    def __init__(self, request: Request) -> None:
+        self._request = request
+        self._contents = Contents(python=intersect([request.python]))
+        self._uv = Uv(is_optional=request.is_optional)
+        self._local_packages = LocalPackages(request, self._contents, self._uv)
+        self._unresolved_files: list[Path] = []
+        self._unresolved_lines: list[str] = []
+        self._directory = Path.cwd()
+        """The directory in which uv finds its settings, and from which relative paths start."""
+
+    @cached_property
+    def _installed(self) -> InstalledPackages:
+        return InstalledPackages(self._contents, self._local_packages)
+
+    def run(self) -> Contents:
+        contents = self._contents
+        for entry in self._request.requirements:
+            self._add_entry(entry)
+        may_conflict = len(self._request.requirements) > 1 and bool(contents.pins)
+        if self._unresolved_files or self._unresolved_lines or may_conflict:
+            self._compile()
+        if self._request.needs:
+            self._installed.add_for_workers(self._request.needs)
+        # The modules that call an engine import Trimast, and workers import those modules.
+        if self._request.needs or contents.needs_trimast:
+            self._installed.add_trimast()
+        for wheel in contents.wheels.values():
+            if abi := _INTERPRETER_ABI.search(wheel.filename):
+                self._require_python(f"3.{abi[1]}")
+        if "trimast" in contents.wheels or not contents.python:
+            self._require_python(f">=3.{AGENT_MINOR}")
+        return contents
+
+    def _add_entry(self, entry: str) -> None:
+        if entry == CURRENT:
+            self._require_python(OWN_PYTHON)
+            self._installed.add_all()
+            return
+        path = Path(os.path.abspath(os.path.expanduser(entry)))
+        self._contents.depend_on("presence", path)
+        # As for pip, a bare name means a package even if a directory has that name.
+        is_directory = os.path.isdir(path) and ("/" in entry or entry.startswith("."))
+        if not (is_directory or os.path.isfile(path)):
+            _check_requirement(entry)
+            self._unresolved_lines.append(entry)
+        elif is_directory or entry.endswith(_PACKAGE_SUFFIXES):
+            self._unresolved_lines.append(path.as_uri())
+        elif path.name in (LOCK, PYPROJECT):
+            self._add_project(path.parent)
+        elif path.suffix == ".py" or read_inline_metadata(path) is not None:
+            self._add_script(path)
+        else:
+            self._add_requirements_file(path)
+
+    def _add_project(self, directory: Path) -> None:
+        pyproject = directory / PYPROJECT
+        self._contents.depend_on("text", pyproject, directory / "uv.toml")
+        self._contents.depend_on("presence", *(parent / LOCK for parent in pyproject.parents))
+        self._directory = directory
+        table = read_toml(pyproject).get("project", {})
+        self._require_python(table.get("requires-python", ""))
+        lock = find_lock(directory)
+        if lock is None:
+            self._apply_version_file(directory)
+            self._unresolved_files.append(pyproject)
+            if "dependencies" in table.get("dynamic", ()):
+                self._contents.depend_on("text", *sorted(directory.glob("requirements*")))
+        else:
+            self._contents.depend_on("text", lock, lock.with_name(PYPROJECT))
+            self._apply_version_file(directory, lock.parent)
+            self._add_lock(lock, pyproject)
+        self._local_packages.add(directory, may_be_application=True)
+
+    def _add_lock(self, lock: Path, pyproject: Path) -> None:
+        output = self._uv.export(pyproject.parent)
+        locked = read_toml(lock)
+        for text in read_toml(pyproject).get("project", {}).get("dependencies", ()):
+            requirement = Requirement(text)
+            if applies_here(requirement.marker) and not _is_locked(requirement, locked):
+                raise CannotDescribe(
+                    f"{lock} lacks {requirement.name} as {PYPROJECT} requires it; run: uv lock"
+                )
+        self._require_python(locked.get("requires-python", ""))
+        self._add_output(output, lock.parent)
+
+    def _add_script(self, script: Path) -> None:
+        lock = script.with_name(f"{script.name}.lock")
+        self._contents.depend_on("inline metadata", script)
+        self._contents.depend_on("text", lock)
+        text = read_inline_metadata(script)
+        if text is None:
+            raise BadDescription(
+                f"requirements: {script} has no inline metadata; add it with: uv add --script"
+                f" {script.name} PACKAGE"
+            )
+        self._require_python(str(parse_toml(text, script).get("requires-python", "")))
+        self._directory = script.parent
+        self._unresolved_files.append(script)
+        if lock.is_file():
+            self._add_output(self._uv.export(script.parent, "--script", str(script)), script.parent)
+
+    def _add_requirements_file(self, path: Path) -> None:
+        self._unresolved_files.append(path)
+        self._apply_version_file(path.parent)
+        if path.parent == self._request.project:
+            self._directory = path.parent
+        files = [path]
+        for file in files:  # The list grows by the files that are included.
+            self._contents.depend_on("text", file)
+            matches = (_INCLUDE.match(line.strip()) for line in read_text(file).splitlines())
+            included = {(file.parent / match[1]).resolve() for match in matches if match}
+            files += sorted(included.difference(files))
+
+    def _apply_version_file(self, *directories: Path) -> None:
+        """Use the minor version in the first .python-version, unless the job has its own."""
+        if self._request.python:
+            return
+        for directory in directories:
+            path = directory / ".python-version"
+            self._contents.depend_on("text", path)
+            if version := _MINOR_VERSION.search(read_text(path)):
+                self._require_python(version[1])
+                return
+
+    def _require_python(self, request: str) -> None:
+        self._contents.python = intersect([self._contents.python, request])
+
+    def _compile(self) -> None:
+        """Replace the pins so far by a resolution of all sources, which keeps their versions."""
+        contents = self._contents
+        contents.is_locked = False
+        with TemporaryDirectory(prefix="trimast-") as temporary:
+            lines = Path(temporary, "requirements.in")
+            text = contents.format_pins() + "\n".join(self._unresolved_lines)
+            lines.write_text(text, encoding="utf-8")
+            arguments = [str(file) for file in self._unresolved_files]
+            if text:
+                arguments.append(str(lines))
+            try:
+                output = self._compile_widest([*arguments, *_offer_trimast(Path(temporary))])
+            except BadDescription as error:
+                if "conflicting URLs" not in str(error):
+                    raise
+                output = self._compile_widest(arguments)  # They say where Trimast is.
+        contents.pins.clear()
+        self._add_output(output, self._directory)
+
+    def _compile_widest(self, arguments: list[str]) -> str:
+        """Resolve for as many versions of Python as the packages allow."""
+        *preferred, last = list_lower_bounds(self._contents.python)
+        for oldest_python in preferred:
+            with suppress(Unsatisfiable):
+                return self._compile_from(oldest_python, arguments)
+        return self._compile_from(last, arguments)
+
+    def _compile_from(self, oldest_python: str, arguments: list[str]) -> str:
+        output = self._uv.compile(arguments, self._directory, oldest_python)
+        self._require_python(f">={oldest_python}")
+        return output
+
+    def _add_output(self, output: str, directory: Path) -> None:
+        """Add the packages in a requirements.txt from uv, whose paths start at `directory`."""
+        for line in output.replace("\\\n", " ").splitlines():
+            text, *hashes = map(str.strip, line.split("--hash="))
+            if not text or text.startswith(("#", "--")):
+                continue
+            if _REMOTE.match(text):
+                self._contents.add_pin(Pin(Requirement(text), tuple(hashes)))
+                continue
+            location, _, marker = text.removeprefix("-e ").partition(" ; ")
+            location = os.path.expandvars(location.rpartition(" @ ")[2].strip())
+            if location.startswith("file:"):
+                location = unquote(urlsplit(location).path)
+            if not marker or applies_here(Marker(marker)):
+                self._local_packages.add(directory / location)
+
+
+def _check_requirement(entry: str) -> None:
+    if "://" in entry:
+        return
+    if entry.endswith(_FILE_SUFFIXES):
+        raise BadDescription(f"requirements: there is no file {entry}")
+    try:
+        Requirement(entry)
+    except InvalidRequirement:
+        raise BadDescription(
+            f"requirements: {entry[:200]!r} is neither a file nor a requirement such as"
+            " 'numpy>=2'; give each package as an entry of its own"
+        ) from None
+
+
+def _is_locked(requirement: Requirement, lock: Mapping[str, Any]) -> bool:
+    """Return whether a lock file has a package that satisfies a requirement."""
+    name = normalize_name(requirement.name)
+    manifest = lock.get("manifest", {})
+    overridden = [override.get("name") for override in manifest.get("overrides", ())]
+    if name in overridden or name in manifest.get("excludes", ()):
+        return True
+    for package in lock.get("package", ()):
+        if package["name"] != name:
+            continue
+        # uv ignores the version that is required of a directory or a URL.
+        if "registry" not in package["source"]:
+            return True
+        if requirement.specifier.contains(package["version"], prereleases=True):
+            return True
+    return False
+
+
+def _offer_trimast(directory: Path) -> list[str]:
+    """Return arguments with which uv takes the running Trimast, and asks no index for it."""
+    try:
+        wheel = write_wheel(read_metadata(metadata.distribution("trimast")), {})
+    except metadata.PackageNotFoundError:
+        return []
+    path = directory / wheel.filename
+    path.write_bytes(wheel.data)
+    constraints = directory / "constraints.txt"
+    constraints.write_text(f"trimast @ {path.as_uri()}\n", encoding="utf-8")
+    return ["--constraints", str(constraints)]

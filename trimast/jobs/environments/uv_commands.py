@@ -1,0 +1,79 @@
+"""Runs uv on the submitting machine."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from trimast.jobs.environments.declarations import CannotDescribe, Unsatisfiable
+from trimast.jobs.environments.wheels import Wheel, read_wheel
+from trimast.process.package_index import index_variables
+from trimast.process.uv import find_uv
+
+TIMEOUT_S: Final = 1800
+OPTIONAL_TIMEOUT_S: Final = 120
+_CHARS_SHOWN: Final = 8_000
+_PLAIN: Final = ("--no-header", "--no-annotate")
+_ZIP_EPOCH: Final = "315532800"
+"""The start of 1980, the earliest time that a wheel can record."""
+
+
+class Uv:
+    """The commands of uv. All of them raise `Unsatisfiable` or `CannotDescribe`.
+
+    Args:
+        is_optional: See `Request`.
+    """
+
+    def __init__(self, *, is_optional: bool) -> None:
+        self._timeout_s = OPTIONAL_TIMEOUT_S if is_optional else TIMEOUT_S
+
+    def export(self, directory: Path, *arguments: str) -> str:
+        """Return the pins in a lock file, without using the network."""
+        # With --locked, uv would resolve again wherever the index differs from that of the lock.
+        command = ["export", "--frozen", *_PLAIN, *arguments]
+        return self._run(command, directory, f"read the lock file of {directory}")
+
+    def compile(self, arguments: Sequence[str], directory: Path, oldest_python: str) -> str:
+        """Return pins that hold on all platforms, for this version of Python and later ones."""
+        command = ["pip", "compile", "--universal", "--generate-hashes", *_PLAIN]
+        command += ["--python", sys.executable, "--python-version", oldest_python]
+        return self._run([*command, *arguments], directory, "resolve them")
+
+    def build(self, source: Path, python: str) -> Wheel:
+        """Return the wheel of a directory or a source distribution."""
+        directory = source if source.is_dir() else source.parent
+        with TemporaryDirectory(prefix="trimast-") as output:
+            command = ["build", "--wheel", "--python", python, "--out-dir", output, str(source)]
+            self._run(command, directory, f"build {source}")
+            [wheel] = Path(output).glob("*.whl")
+            return read_wheel(wheel)
+
+    def _run(self, command: Sequence[str], directory: Path, purpose: str) -> str:
+        variables = {**os.environ, **index_variables(os.environ), "SOURCE_DATE_EPOCH": _ZIP_EPOCH}
+        for name in ("UV_LOCKED", "UV_PROJECT", "UV_WORKING_DIR"):  # They contradict our arguments.
+            variables.pop(name, None)
+        try:
+            result = subprocess.run(
+                [find_uv(), "--color", "never", "--no-progress", *command],
+                cwd=directory,
+                env=variables,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                encoding="utf-8",
+                errors="replace",
+                timeout=self._timeout_s,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            raise CannotDescribe(f"uv did not {purpose} within {self._timeout_s} s") from None
+        if result.returncode == 0:
+            return result.stdout
+        message = f"uv cannot {purpose}:\n{result.stderr[-_CHARS_SHOWN:].rstrip()}"
+        # A build also reports this if its own tools are missing.
+        if "No solution found" in result.stderr and command[0] == "pip":
+            raise Unsatisfiable(f"requirements: {message}")
+        raise CannotDescribe(message)

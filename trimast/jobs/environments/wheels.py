@@ -1,0 +1,173 @@
+"""Writes wheels for packages that are on no index. Equal files give equal bytes."""
+
+import base64
+import csv
+import io
+import os
+import sys
+import zipfile
+from collections.abc import Collection, Mapping
+from email import message_from_string
+from hashlib import sha256
+from importlib.metadata import Distribution
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from packaging.version import Version
+
+from trimast.jobs.environments.declarations import CannotDescribe, normalize_name
+from trimast.process.modules import IMPORT_ROOT, IS_INSTALLED
+
+BYTES_MAX: Final = 512 * 2**20
+"""The limit for all wheels of an environment, which the client holds in memory."""
+_PURE: Final = "Wheel-Version: 1.0\nGenerator: trimast\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+_PLUGINS: Final = ("hydra_plugins/trimast_launcher", "snakemake_executor_plugin_trimast")
+
+
+class Wheel(NamedTuple):
+    filename: str
+    data: bytes
+
+    @property
+    def name(self) -> str:
+        return normalize_name(self.filename.partition("-")[0])
+
+
+def check_size(name: str, size_bytes: int) -> None:
+    if size_bytes > BYTES_MAX:
+        raise CannotDescribe(
+            f"with {name}, the packages that are on no index exceed {BYTES_MAX >> 20} MiB; put"
+            " large ones on an index or a web server"
+        )
+
+
+def read_wheel(path: Path) -> Wheel:
+    check_size(path.name, path.stat().st_size)
+    return Wheel(path.name, path.read_bytes())
+
+
+def write_wheel(
+    metadata: str,
+    files: Mapping[str, bytes],
+    *,
+    entry_points: str = "",
+    description: str = _PURE,
+    executables: Collection[str] = (),
+) -> Wheel:
+    """Return a wheel.
+
+    Args:
+        metadata, entry_points, description: The files METADATA, entry_points.txt and WHEEL.
+        files: The contents by path. `.data/` stands for the wheel's data directory.
+        executables: The paths of the files that are programs.
+    """
+    headers = message_from_string(metadata)
+    stem = f"{normalize_name(headers['Name']).replace('-', '_')}-{Version(headers['Version'])}"
+    members = dict(files)
+    members[".dist-info/METADATA"] = metadata.encode()
+    members[".dist-info/WHEEL"] = description.encode()
+    members[".dist-info/entry_points.txt"] = entry_points.encode()
+    record = io.StringIO()
+    rows = csv.writer(record, lineterminator="\n")
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w") as archive:
+        for path, data in sorted(members.items()):
+            name = stem + path if path.startswith((".data/", ".dist-info/")) else path
+            _add_member(archive, name, data, is_executable=path in executables)
+            digest = base64.urlsafe_b64encode(sha256(data).digest()).decode().rstrip("=")
+            rows.writerow([name, f"sha256={digest}", len(data)])
+        record_name = f"{stem}.dist-info/RECORD"
+        rows.writerow([record_name, "", ""])
+        _add_member(archive, record_name, record.getvalue().encode(), is_executable=False)
+    return Wheel(f"{stem}-{_compress_tags(description)}.whl", packed.getvalue())
+
+
+def write_metadata_wheel(project: Mapping[str, Any], version: str) -> Wheel:
+    """Return a wheel without code, with the version and the entry points of a `[project]` table."""
+    groups = {
+        "console_scripts": project.get("scripts", {}),
+        "gui_scripts": project.get("gui-scripts", {}),
+        **project.get("entry-points", {}),
+    }
+    lines = []
+    for group, entries in groups.items():
+        lines.append(f"[{group}]\n")
+        lines += [f"{name} = {target}\n" for name, target in entries.items()]
+    metadata = f"Metadata-Version: 2.1\nName: {project['name']}\nVersion: {version}\n"
+    return write_wheel(metadata, {}, entry_points="".join(lines))
+
+
+def repack_installed(distribution: Distribution) -> Wheel:
+    """Return a wheel with the installed files of a distribution. Raises OSError."""
+    generated = {f".data/scripts/{entry.name}" for entry in distribution.entry_points}
+    installed_files = distribution.files or []
+    check_size(distribution.name, sum(file.size or 0 for file in installed_files))
+    files = {}
+    executables = set()
+    for file in installed_files:
+        path = Path(os.path.normpath(file.locate()))
+        name = _name_data_file(path) if file.parts[0] == ".." else str(file)
+        is_derived = "__pycache__" in file.parts or file.parts[0].endswith(".dist-info")
+        if name is None or name in generated or is_derived:
+            continue
+        data = path.read_bytes()
+        if name.startswith(".data/scripts/") and data.startswith(f"#!{sys.prefix}".encode()):
+            data = b"#!python\n" + data.partition(b"\n")[2]
+        files[name] = data
+        if os.access(path, os.X_OK):
+            executables.add(name)
+    return write_wheel(
+        read_metadata(distribution),
+        files,
+        entry_points=distribution.read_text("entry_points.txt") or "",
+        description=distribution.read_text("WHEEL") or _PURE,
+        executables=executables,
+    )
+
+
+def pack_trimast(distribution: Distribution) -> Wheel:
+    """Return a wheel of the running Trimast, also if that is a checkout. Raises OSError."""
+    root = Path(IMPORT_ROOT)
+    plugin_root = root if IS_INSTALLED else root / "trimast" / "plugins"
+    files = _read_package(root, "trimast")
+    for plugin in _PLUGINS:
+        files |= _read_package(plugin_root, plugin)
+    entry_points = distribution.read_text("entry_points.txt") or ""
+    return write_wheel(read_metadata(distribution), files, entry_points=entry_points)
+
+
+def read_metadata(distribution: Distribution) -> str:
+    return distribution.read_text("METADATA") or distribution.read_text("PKG-INFO") or ""
+
+
+def _read_package(root: Path, package: str) -> dict[str, bytes]:
+    files = {}
+    for directory, subdirectories, names in os.walk(root / package, followlinks=True):
+        subdirectories[:] = set(subdirectories) - {"__pycache__", "plugins"}
+        for name in names:
+            path = Path(directory, name)
+            files[str(path.relative_to(root))] = path.read_bytes()
+    return files
+
+
+def _name_data_file(path: Path) -> str | None:
+    """Return the path in a wheel of a file that is installed outside of site-packages."""
+    if path.parent.name == "bin":
+        return f".data/scripts/{path.name}"
+    if path.is_relative_to(sys.prefix):
+        return f".data/data/{path.relative_to(sys.prefix)}"
+    return None
+
+
+def _add_member(archive: zipfile.ZipFile, name: str, data: bytes, *, is_executable: bool) -> None:
+    member = zipfile.ZipInfo(name)
+    mode = 0o100755 if is_executable else 0o100644
+    member.external_attr = mode << 16
+    archive.writestr(member, data, zipfile.ZIP_DEFLATED, compresslevel=1)
+
+
+def _compress_tags(description: str) -> str:
+    """Return the tags of a WHEEL file as a file name has them, such as py2.py3-none-any."""
+    tags = message_from_string(description).get_all("Tag") or ["py3-none-any"]
+    columns = zip(*(tag.split("-") for tag in tags), strict=True)
+    return "-".join(".".join(sorted(set(column))) for column in columns)

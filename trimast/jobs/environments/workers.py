@@ -1,0 +1,153 @@
+"""Gives the workers of an engine, such as `map` or Dask, the code and packages of their caller."""
+
+import logging
+import os
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from trimast.jobs.api import JobApi
+from trimast.jobs.description import NONE, BadDescription, check_client_fields
+from trimast.jobs.environment import inherits_environment
+from trimast.jobs.environments.archives import Archive, obtain_archive
+from trimast.jobs.environments.attachment import attach_environment, attach_files
+from trimast.jobs.environments.declarations import CURRENT, Unsatisfiable
+from trimast.jobs.environments.inputs import OWN_PYTHON, Request
+from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
+from trimast.jobs.environments.sources import asks_for_environment, choose_for_engine
+
+RETRY_AFTER_S: Final = 300.0
+"""The time for which an optional environment is not tried again after a failure."""
+_CHOOSE_PYTHON: Final = ("/bin/sh", "-c", 'exec "${TRIMAST_PYTHON:-$0}" "$@"')
+"""Runs the interpreter that the agent has built, or else the one that follows."""
+_log: Final = logging.getLogger("trimast")
+_failed_at_s: Final[dict[Request, float]] = {}
+
+
+class WorkerSetup(NamedTuple):
+    """The parts of a worker's job.
+
+    Attributes:
+        python: The words with which a command starts Python.
+        fields: The fields of the caller, with nothing left to upload or resolve.
+        import_paths: The directories with the caller's modules, relative to the sandbox.
+    """
+
+    python: list[str]
+    fields: dict[str, Any]
+    import_paths: tuple[str, ...]
+
+
+def prepare_workers(
+    cluster: JobApi,
+    fields: Mapping[str, Any],
+    *,
+    python: str | None,
+    needs: Sequence[str],
+    sends_project: bool = True,
+) -> WorkerSetup:
+    """Upload the caller's project and environment.
+
+    Masters soon delete uploads that no job uses, so call this before each group of submissions.
+    That is cheap while nothing has changed.
+
+    Args:
+        fields: The job, which needs no command yet. Unknown keys are passed through.
+        python: An interpreter that the agents have, or None to provide one.
+        needs: The distributions that workers import. The first must have a module of its name.
+        sends_project: False if workers get the user's code in another way, unless `project` is set.
+
+    Raises:
+        BadDescription, ClusterError
+    """
+    check_client_fields(fields)
+    if fields.get("python_version") not in (None, "", OWN_PYTHON):
+        raise BadDescription(
+            f"python_version: workers need the Python of this program, {OWN_PYTHON}, to load its"
+            " functions; omit the field, or run this program with the other version"
+        )
+    is_local = cluster.is_local
+    main = find_main_program()
+    sources = choose_for_engine(
+        fields, main, is_local=is_local, has_python=bool(python), sends_project=sends_project
+    )
+    is_optional = not asks_for_environment(fields)
+    archive = None
+    if sources.requirements is not None:
+        request = Request(
+            requirements=sources.requirements,
+            project=sources.project,
+            python=OWN_PYTHON,
+            needs=tuple(needs),
+            is_optional=is_optional,
+        )
+        archive = _obtain_optional(request) if is_optional else obtain_archive(request)
+
+    job = attach_files(cluster.api, fields, sources.project, is_local=is_local, is_engine=True)
+    import_paths = _list_import_paths(sources.project, main, archive)
+    if archive is not None:
+        job = attach_environment(cluster.api, job, archive)
+        job["environment"]["import_paths"] = list(import_paths)
+        if is_optional:
+            job["environment"]["shared_python"] = sys.executable
+            job["environment"]["shared_module"] = needs[0].replace("-", "_")
+
+    if is_local and not inherits_environment(fields, is_local=True):
+        job["clean"] = True  # The fields that imply it are removed below.
+    for name in ("files", "exclude", "python_version"):
+        job.pop(name, None)
+    job["project"] = NONE
+    job["requirements"] = NONE
+    command = [python or sys.executable]
+    if job.get("environment"):
+        command = [*_CHOOSE_PYTHON, *command]
+    return WorkerSetup(command, job, import_paths)
+
+
+def _obtain_optional(request: Request) -> Archive | None:
+    """Return the requested archive, or else that of the installed packages, or else None.
+
+    The caller is running, and agents may share its interpreter, so a failure is only a warning.
+    """
+    is_last_resort = request.requirements == (CURRENT,)
+    failed_at_s = _failed_at_s.get(request)
+    if failed_at_s is None or time.monotonic() - failed_at_s > RETRY_AFTER_S:
+        try:
+            return obtain_archive(request)
+        except Unsatisfiable:
+            raise
+        except BadDescription as error:
+            _failed_at_s[request] = time.monotonic()
+            if is_last_resort:
+                _log.warning("warning: the agents must have %s; %s", sys.executable, error)
+            else:
+                _log.warning("warning: workers get the packages of %s; %s", sys.executable, error)
+    if is_last_resort:
+        return None
+    return _obtain_optional(request._replace(requirements=(CURRENT,)))
+
+
+def _list_import_paths(
+    project: Path | None, main: MainProgram | None, archive: Archive | None
+) -> tuple[str, ...]:
+    """Return the directories of the project from which the caller imports, in its order."""
+    if project is None:
+        return ()
+    directories = [Path(os.path.realpath(entry)) for entry in sys.path]
+    if archive is not None:
+        # The source of a built package lacks its compiled modules, and would hide its wheel.
+        built = archive.built_directories
+        hidden = {Path(directory, name) for directory in built for name in ("src", "python")}
+        directories = [directory for directory in directories if directory not in hidden]
+        directories += [project / path for path in archive.import_paths]
+    if main is not None:
+        directories.append(main.directory)
+    paths = [
+        str(directory.relative_to(project))
+        for directory in directories
+        if directory.is_relative_to(project) and directory.exists() and not is_installed(directory)
+    ]
+    # PYTHONPATH cannot hold a colon.
+    return tuple(dict.fromkeys(path for path in paths if ":" not in path)) or (".",)
