@@ -13,10 +13,10 @@ from operator import attrgetter
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import psutil
 import structlog
 
 from trimast.model.jobs.results import normalize_store
+from trimast.process.mounts import is_on_network_file_system
 from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
 from trimast.stores.errors import StoreError
 from trimast.stores.result_store import CHUNK_BYTES, FILE_SCHEME, Bucket, open_bucket
@@ -30,9 +30,6 @@ _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 _NAME_END: Final = re.compile(r"-(\d{8}T\d{6}Z)(?:\.(\d{1,20})\.([\w-]{1,12}))?\.backup\Z")
 _LOG_ORDER: Final = attrgetter("index", "made_at")
 """Orders the backups of one cluster even if a clock was wrong. A restore raises the index too."""
-_NETWORK_FILE_SYSTEMS: Final = frozenset(
-    {"beegfs", "ceph", "cifs", "fuse.glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3"}
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,9 +116,7 @@ def _disks_of(header: BackupHeader) -> dict[str, str]:
 
 def locate_file(path: Path) -> str:
     """Return the location of a file. A network file system counts as a store."""
-    types = {mount.mountpoint: mount.fstype for mount in psutil.disk_partitions(all=True)}
-    enclosing = (types[str(parent)] for parent in path.resolve().parents if str(parent) in types)
-    if next(enclosing, "") in _NETWORK_FILE_SYSTEMS:
+    if is_on_network_file_system(path):
         return f"{FILE_SCHEME}{path}"
     return str(path)
 

@@ -2,7 +2,11 @@
 
 import os
 import re
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+_NETWORK_FILE_SYSTEMS: Final = frozenset(
+    {"beegfs", "ceph", "cifs", "fuse.glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3"}
+)
 
 
 class Mount(NamedTuple):
@@ -24,6 +28,18 @@ def read_mounts() -> list[Mount]:
     """Return the mounts that this process sees. Raises OSError if /proc is not mounted."""
     with open("/proc/self/mountinfo", "rb") as file:
         return parse_mounts(os.fsdecode(file.read()))
+
+
+def is_on_network_file_system(path: os.PathLike[str]) -> bool:
+    """Return whether a path, which need not exist, is known to be on a network file system."""
+    try:
+        kinds = {mount.path: mount.kind for mount in read_mounts()}
+    except OSError:
+        return False
+    enclosing = os.path.realpath(path)
+    while enclosing not in kinds and enclosing != "/":
+        enclosing = os.path.dirname(enclosing)
+    return kinds.get(enclosing) in _NETWORK_FILE_SYSTEMS
 
 
 def parse_mounts(mountinfo: str) -> list[Mount]:

@@ -8,7 +8,6 @@ import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, cast
 
 import aiohttp
@@ -42,6 +41,7 @@ from trimast.master.server.registry_log import RegistryLog
 from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.model.access import AuthorityRecord
 from trimast.model.ids import AgentId, MasterId
+from trimast.process.mounts import Mount
 from trimast.protos.trimast.v1 import cluster_pb2
 from trimast.replication.recovery.backup_file import BackupFile
 
@@ -332,11 +332,8 @@ def test_failed_uploads_are_reported_and_displace_no_backup(tmp_path: Path) -> N
 def test_a_network_file_system_counts_as_a_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    mounts = [
-        SimpleNamespace(mountpoint="/", fstype="ext4"),
-        SimpleNamespace(mountpoint=str(tmp_path), fstype="nfs4"),
-    ]
-    monkeypatch.setattr("psutil.disk_partitions", lambda **_options: mounts)
+    mounts = [Mount(1, "/", "ext4", []), Mount(2, str(tmp_path), "nfs4", [])]
+    monkeypatch.setattr("trimast.process.mounts.read_mounts", lambda: mounts)
     source = a_source(RegistryState())
     tick(BackupScheduler(source, tmp_path), source, 0)
     assert source.registry.backups.path.startswith(f"file://{tmp_path}/")
