@@ -1,26 +1,62 @@
-"""An ext4 file system on a loop device, which a test can freeze. Needs root.
+"""An ext4 file system on a loop device, which a test can freeze or switch off. Needs root.
 
 Every write to a frozen file system blocks, as on a failing network disk or during the snapshot of a
 virtual machine. Reads continue. The tmpfs of `small_disks.py` cannot be frozen.
 """
 
+import fcntl
 import os
+import struct
 import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Final
 
 import pytest
 
 needs_loop_disks = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a loop device")
+_FS_IOC_SHUTDOWN: Final = 0x8004587D
+_NO_LOG_FLUSH: Final = struct.pack("I", 2)
+_LOOP_MAJOR: Final = 7
+
+
+def drop_unsynced_data(mount_point: Path) -> None:
+    """Shut down the file system of a loop device, so that its page cache is never written."""
+    root = os.open(mount_point, os.O_RDONLY)
+    try:
+        # On any other file system, this call would take down a disk of the host.
+        assert os.major(os.fstat(root).st_dev) == _LOOP_MAJOR, f"{mount_point} is not mounted"
+        fcntl.ioctl(root, _FS_IOC_SHUTDOWN, _NO_LOG_FLUSH)
+    finally:
+        os.close(root)
 
 
 class LoopDisk:
     """A file system that `loop_disk` has mounted at `path`."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, image: str) -> None:
         self.path = path
+        self._mount(image)
+
+    def _mount(self, image: str) -> None:
+        subprocess.run(["mount", "-o", "loop,noinit_itable", image, self.path], check=True)
+        self._image = os.open(image, os.O_RDONLY)
+
+    def unmount(self) -> None:
+        subprocess.run(["umount", "--lazy", self.path], check=True)
+        os.close(self._image)
+
+    def cut_power(self) -> None:
+        """Discard all data that is not synced, and mount what remains."""
+        drop_unsynced_data(self.path)
+        # Other mount namespaces may keep the old file system alive, so the new one needs a copy.
+        with tempfile.NamedTemporaryFile(dir=self.path.parent, suffix=".ext4") as copy:
+            image = f"/proc/{os.getpid()}/fd/{self._image}"
+            subprocess.run(["cp", "--sparse=always", image, copy.name], check=True)
+            self.unmount()
+            self._mount(copy.name)
 
     @contextmanager
     def frozen(self) -> Iterator[None]:
@@ -49,9 +85,9 @@ def loop_disk(path: Path, size_mib: int = 4096) -> Iterator[LoopDisk]:
     with tempfile.NamedTemporaryFile(dir=path.parent, suffix=".ext4") as image:
         image.truncate(size_mib << 20)
         subprocess.run(["mkfs.ext4", "-q", "-E", "lazy_journal_init", image.name], check=True)
-        subprocess.run(["mount", "-o", "loop,noinit_itable", image.name, path], check=True)
+        disk = LoopDisk(path, image.name)
     try:
         (path / "lost+found").rmdir()
-        yield LoopDisk(path)
+        yield disk
     finally:
-        subprocess.run(["umount", "--lazy", path], check=True)
+        disk.unmount()

@@ -1,10 +1,7 @@
 """Machines with systemd as process 1 and an ext4 disk, in systemd-nspawn or in qemu."""
 
-import fcntl
-import os
 import shlex
 import socket
-import struct
 import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -14,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.harness.conditions import eventually
+from tests.harness.faults.loop_disk import drop_unsynced_data
 from tests.harness.machines import cache
 from tests.harness.machines.cgroups import Cgroup
 from tests.harness.machines.guest import SHELL_PORT
@@ -24,9 +22,6 @@ OUTSIDE: Final = "/mnt/outside"
 """In containers, a directory of the host that no fault affects."""
 COMMAND_TIMEOUT_S: Final = 300.0
 _EXIT_MARK: Final = "exit-code="
-_FS_IOC_SHUTDOWN: Final = 0x8004587D
-_NO_LOG_FLUSH: Final = struct.pack("I", 2)
-_LOOP_MAJOR: Final = 7
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,13 +210,7 @@ class Container(Machine):
         ]
 
     def _drop_unsynced_data(self, pid: int) -> None:
-        root = os.open(f"/proc/{pid}/root{self._root}", os.O_RDONLY)
-        try:
-            # On any other file system, this call would take down a disk of the host.
-            assert os.major(os.fstat(root).st_dev) == _LOOP_MAJOR, f"{self.disk} is not mounted"
-            fcntl.ioctl(root, _FS_IOC_SHUTDOWN, _NO_LOG_FLUSH)
-        finally:
-            os.close(root)
+        drop_unsynced_data(Path(f"/proc/{pid}/root{self._root}"))
 
     def _disconnect(self) -> None:
         super()._disconnect()
