@@ -4,6 +4,7 @@ submitit passes calls and results through files in a shared directory. This modu
 jobs, reports their states, and is the program of their tasks. See docs/python.md.
 """
 
+import functools
 import logging
 import math
 import os
@@ -23,8 +24,12 @@ from typing import Any, Final
 import psutil
 
 from trimast import jobs
-from trimast.jobs.environment import escape_placeholders
-from trimast.model.jobs.choices import SLURM_IDS
+from trimast.jobs.connections import connect
+from trimast.jobs.engines.shared_directory import describe_shared_directories, in_shared_directory
+from trimast.jobs.environment import escape_placeholders, resolve_cwd
+from trimast.jobs.environments.build_log import read_build_log
+from trimast.jobs.environments.workers import prepare_workers
+from trimast.model.jobs.choices import BUILD_FAILED, SLURM_IDS
 from trimast.model.units import duration_ms
 from trimast.slurm.engines import translate_submitit, with_setup
 from trimast.slurm.request import Request, format_warning
@@ -39,6 +44,7 @@ except ImportError as error:
 _JOB_FIELDS: Final = {
     *("after", "constraints", "cwd", "env", "kill_grace", "labels", "lost_after", "max_parallel"),
     *("memory_limit", "priority", "resources", "role", "strategy", "time_limit", "user"),
+    *("project", "requirements"),
 }
 """Parameters that are passed on unchanged. AutoExecutor would divert a name that Slurm has, too."""
 _SIGNAL_SKEW_S: Final = 0.5
@@ -113,6 +119,8 @@ class TrimastJob(core.Job):  # type: ignore[misc]
                 return "it was cancelled before it started"
             if not attempts:
                 instance.job.wait(timeout=0)  # The job may know why it never started.
+            elif BUILD_FAILED in attempts[-1].message:
+                return f"{attempts[-1].message}\n{read_build_log(connect(()), instance.job.name)}"
         except (jobs.JobFailed, jobs.ClusterError) as error:
             return str(error)
         except TimeoutError:
@@ -175,7 +183,7 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
         if tasks > 1 and len(calls) > 1:  # There are no arrays of gangs.
             return [job for call in calls for job in self._internal_process_submissions([call])]
         fields = _to_job_fields(request)
-        command = _build_command(given, tasks * len(calls))
+        fields["count"] = tasks * len(calls)
         timeout_min = given.get("timeout_min", 0)
         if request.find("time"):
             timeout_min = duration_ms(fields.get("time_limit", "0s")) / 60_000
@@ -204,7 +212,7 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
         can_resume = any(hasattr(call.function, "checkpoint") for call in calls)
         if can_resume and not fields.get("at_most_once"):
             fields["retries"] = self.max_num_timeout
-        jobs.submit(command, name=name, count=tasks * len(calls), **fields)
+        jobs.submit(name=name, **_prepare_job(given, fields, self.folder))
         return [TrimastJob(self.folder, job_id, range(tasks)) for job_id in ids]
 
 
@@ -229,9 +237,34 @@ def _to_job_fields(request: Request) -> dict[str, Any]:
     return {"cwd": ".", "kill_signal": f"SIG{TrimastJobEnvironment.USR_SIG}", **request.fields}
 
 
-def _build_command(given: dict[str, Any], count: int) -> list[str]:
+def _prepare_job(given: dict[str, Any], fields: dict[str, Any], folder: Path) -> dict[str, Any]:
+    """Upload the environment of the tasks, and return the complete job."""
+    cluster = connect(())
+    directory = resolve_cwd(fields)
+    needs = ["submitit"]
+    if "hydra_plugins.hydra_submitit_launcher" in sys.modules:  # Its launcher may be the callable.
+        needs.append("hydra-submitit-launcher")
+    python = given.get("python") or given.get("slurm", {}).get("python")
+    setup = prepare_workers(
+        cluster, {**fields, "cwd": directory}, python=python, needs=needs, sends_project=False
+    )
+    command = _build_command(given, setup.python, fields["count"])
+    job = {**setup.fields, "command": command}
+    if not cluster.is_local:
+        logs = utils.JobPaths.get_first_id_independent_folder(folder)
+        if notice := describe_shared_directories("submitit", [Path(directory), logs]):
+            _warn_once(notice)
+        job["command"] = in_shared_directory(job.pop("cwd"), command)
+    return job
+
+
+@functools.cache
+def _warn_once(notice: str) -> None:
+    logging.getLogger("trimast").warning("trimast: %s", notice)
+
+
+def _build_command(given: dict[str, Any], python: list[str], count: int) -> list[str]:
     slurm = given.get("slurm", {})
-    python = [given.get("python", sys.executable)]
     if "python" in slurm and "python" not in given:
         python = ["/bin/bash", "-c", f'exec env {slurm["python"]} "$@"', "python"]
     command = [*python, "-u", "-m", "trimast.submitit"]

@@ -91,6 +91,25 @@ def test_nanny_plugins_reach_running_workers_and_their_replacements(
         assert variable(client, "OMP_NUM_THREADS") == ["3"]
 
 
+def test_workers_that_run_together_have_the_same_code(
+    shared_cluster: ClusterFile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.dask.job.UPLOAD_REUSE_S", 0)
+    (tmp_path / "edited.py").write_text("VERSION = 'first'")
+    with dask_on(shared_cluster, 1, project=str(tmp_path), requirements=["none"]) as client:
+
+        def versions_of(workers: int) -> list[str]:
+            client.cluster.scale(workers)
+            client.wait_for_workers(workers, 60)
+            return list(client.run(lambda: __import__("edited").VERSION).values())
+
+        (tmp_path / "edited.py").write_text("VERSION = 'second'")
+        assert versions_of(2) == ["first", "first"]
+        client.cluster.scale(0)
+        assert eventually(lambda: not unfinished(shared_cluster))
+        assert versions_of(1) == ["second"]
+
+
 def test_adaptive_scaling_works_inside_a_running_event_loop(shared_cluster: ClusterFile) -> None:
     async def cell() -> None:
         with dask_on(shared_cluster, 0) as client:

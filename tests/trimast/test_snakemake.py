@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from trimast.snakemake.claims import EarlierClaims, record_claim
-from trimast.snakemake.steps import translate_step, write_script
+from trimast.snakemake.steps import choose_python, translate_step, write_script
 
 PLUGIN = Path(__file__).parents[2] / "trimast/plugins/snakemake_executor_plugin_trimast"
 SETTINGS = SimpleNamespace(
@@ -104,6 +104,12 @@ def test_a_step_runs_only_if_its_directory_and_input_are_visible(
     assert run() == (0, "ran\n")
     work.parent.rename(tmp_path / "elsewhere")
     assert run() == (1, f"{work.parent} is not visible")
+
+
+def test_a_step_prefers_the_interpreter_of_a_built_environment() -> None:
+    command = ["sh", "-c", f"printf '[%s]' {choose_python('/my $venv/python')}"]
+    assert subprocess.check_output(command, env={}) == b"[/my $venv/python]"
+    assert subprocess.check_output(command, env={"TRIMAST_PYTHON": "/a b"}) == b"[/a b]"
 
 
 def test_a_run_stops_only_the_unfinished_steps_that_use_its_outputs(

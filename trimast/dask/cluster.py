@@ -5,7 +5,6 @@ import itertools
 import logging
 import os
 import re
-import sys
 import time
 import warnings
 from collections.abc import Mapping, Sequence
@@ -36,12 +35,13 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         cpus: Cores of each worker, which has one thread per core.
         memory: Memory of each worker, in MiB or as a string such as "4G".
         name: The prefix of the names of the jobs.
-        python: The interpreter on the agents. It needs the same Dask as this one.
+        python: An interpreter on the agents, to use instead of building an environment. It needs
+            the same Dask as this one.
         host: This machine's address for the workers; by default, that which the masters see.
         keep_scattered: Keep a copy of scattered data here, so that it survives lost workers.
         dashboard_address: Serve the dashboard here, without authentication.
         scheduler_options, worker_options: Further arguments of Dask's `Scheduler` and `Worker`.
-        fields: Further fields of each job, such as `gpus`, `env` or `role`; see docs/jobs.md.
+        fields: Further fields of each job, such as `gpus`, `project` or `requirements`.
             The arguments of dask-jobqueue, such as `cores` and `walltime`, are translated.
     """
 
@@ -53,7 +53,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         memory: int | str = "1G",
         name: str = "dask",
         masters: str | Sequence[str] = (),
-        python: str = sys.executable,
+        python: str | None = None,
         host: str = "",
         keep_scattered: bool = True,
         dashboard_address: str | None = None,
@@ -76,10 +76,11 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         security = Security.temporary()
         worker_options = {"nthreads": max(1, int(cores)), **(worker_options or {})}
         fields["masters"] = masters
-        self.template = JobTemplate(python, security, worker_options, **fields)
+        self.template = JobTemplate(f"{name}-*", python, security, worker_options, **fields)
         self._numbers = itertools.count()
         self._error: Exception | None = None
         self._has_had_workers = False
+        self._has_logged_failure = False
         self._watchdog: Watchdog | None = None
         host = host or jobs.find_own_address(masters)
         if ":" in host:  # It is an IPv6 address.
@@ -157,6 +158,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
     def _update_worker_status(self, op: str, message: Any) -> None:
         if op == "add":
             self._has_had_workers = True
+            self._has_logged_failure = False
             self._error = None
             self.scheduler.no_workers_timeout = self._no_workers_timeout
         elif (name := self.scheduler_info["workers"][message]["name"]) in self.worker_spec:
@@ -217,7 +219,11 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
 
     def on_start_failed(self, name: str, error: Exception) -> None:
         """Try again if other workers have started. Otherwise, fail all that waits for workers."""
-        _log.error("A Dask worker could not start: %s", error)
+        message = str(error)
+        if self._has_logged_failure:  # The log of a failed build is the same for all workers.
+            message = message.partition("\n")[0]
+        self._has_logged_failure = True
+        _log.error("A Dask worker could not start: %s", message)
         if self._has_had_workers:
             self.loop.call_later(RETRY_S, self._replace, name)
             return

@@ -14,13 +14,13 @@ from distributed import Security, Status
 from distributed.deploy.spec import ProcessInterface
 
 from trimast import jobs
+from trimast.jobs.connections import connect
+from trimast.jobs.engines.archive import ARCHIVE, START, pack_worker
+from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.slurm.engines import with_setup
 
 UPLOAD_REUSE_S: Final = 10
-_START: Final = (
-    "import gc, os, runpy; gc.disable(); "
-    "runpy.run_path(os.environ['MESOS_SANDBOX'] + '/dask-worker.py', run_name='__main__')"
-)
+_START: Final = f"import gc; gc.disable(); {START}"
 _ENV: Final = {"OMP_NUM_THREADS": "1", "MALLOC_TRIM_THRESHOLD_": "65536", "PYTHONHASHSEED": "6640"}
 """As in Dask's own workers: each thread uses one core, and all workers compute the same hashes."""
 _RESERVED: Final = {"array", "count", "cron", "gang", "items", "kill_signal", "service"}
@@ -28,35 +28,64 @@ _log: Final = logging.getLogger(__name__)
 
 
 class JobTemplate:
-    """The fields and files that the jobs of a cluster have in common."""
+    """The fields and files that the jobs of a cluster have in common.
+
+    Args:
+        pattern: The pattern of the names of these jobs.
+    """
 
     def __init__(
-        self, python: str, security: Security, options: Mapping[str, Any], **fields: Any
+        self,
+        pattern: str,
+        python: str | None,
+        security: Security,
+        options: Mapping[str, Any],
+        **fields: Any,
     ) -> None:
         if reserved := sorted(fields.keys() & _RESERVED):
             raise ValueError(f"{reserved[0]}: does not apply to Dask workers; leave it out")
-        self._command = with_setup([python, "-c", _START], fields.pop("job_script_prologue", ()))
+        self._pattern = pattern
+        self._python = python
+        self._prologue = fields.pop("job_script_prologue", ())
+        self._masters = fields.pop("masters")
         self._fields = {**fields, "env": {**_ENV, **(fields.get("env") or {})}}
         tls = {key: getattr(security, key) for key in Security.__slots__}
         tls = {key: value for key, value in tls.items() if isinstance(value, str | bool)}
         self._settings = {"security": tls, "options": options}
         self._lock = threading.Lock()
-        self._uris: list[dict[str, Any]] = []
+        self._setup: WorkerSetup | None = None
+        self._job: dict[str, Any] = {}
         self._expires_s = 0.0
 
     def submit(self, name: str, scheduler: str) -> jobs.Job:
         """Submit a worker. The key travels as a file, which only this user's jobs can download."""
         with self._lock:
             if time.monotonic() > self._expires_s:
-                settings = json.dumps({**self._settings, "scheduler": scheduler}).encode()
-                program = Path(__file__).with_name("worker.py").read_bytes()
-                self._uris = [
-                    jobs.upload(settings, "dask-settings.json", masters=self._fields["masters"]),
-                    jobs.upload(program, "dask-worker.py", masters=self._fields["masters"]),
-                ]
+                self._job = self._upload(scheduler)
                 self._expires_s = time.monotonic() + UPLOAD_REUSE_S
-        fields = {**self._fields, "uris": [*(self._fields.get("uris") or ()), *self._uris]}
-        return jobs.submit(self._command, name=name, **fields)
+        return jobs.submit(name=name, masters=self._masters, **self._job)
+
+    def _upload(self, scheduler: str) -> dict[str, Any]:
+        """Upload the files of a worker, and return the fields of its job."""
+        setup = self._prepare()
+        settings = json.dumps({**self._settings, "scheduler": scheduler}).encode()
+        data = pack_worker(Path(__file__).with_name("worker.py"), {"settings": settings}, setup)
+        archive = jobs.upload(data, ARCHIVE, masters=self._masters)
+        return {
+            **setup.fields,
+            "command": with_setup([*setup.python, "-c", _START], self._prologue),
+            "uris": [*(setup.fields.get("uris") or ()), archive],
+        }
+
+    def _prepare(self) -> WorkerSetup:
+        # Workers that run together must have the same code, whatever the user has edited since.
+        # Without an unfinished job, however, the masters may have deleted that code.
+        if self._setup is None or not jobs.list_jobs(name=self._pattern, masters=self._masters):
+            cluster = connect(self._masters)
+            self._setup = prepare_workers(
+                cluster, self._fields, python=self._python, needs=["distributed"]
+            )
+        return self._setup
 
 
 class WorkerJob(ProcessInterface):  # type: ignore[misc]

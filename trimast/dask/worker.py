@@ -8,6 +8,7 @@ import signal
 import sys
 from pathlib import Path
 from typing import Any
+from zipfile import ZipFile
 
 import dask.config
 from distributed import Nanny, Security, Status, Worker
@@ -51,9 +52,8 @@ class InProcessNanny(Nanny):  # type: ignore[misc]
         return Status.running
 
 
-async def run_worker(sandbox: Path) -> None:
+async def run_worker(sandbox: Path, settings: dict[str, Any]) -> None:
     """Run a worker until the scheduler closes it or is gone."""
-    settings = json.loads((sandbox / "dask-settings.json").read_text())
     address = settings["scheduler"]
     security = Security(**settings["security"])
     try:
@@ -89,7 +89,9 @@ async def run_worker(sandbox: Path) -> None:
     os._exit(0)
 
 
-if __name__ == "__main__":
+def main(archive_path: Path) -> None:
+    with ZipFile(archive_path) as archive:
+        settings = json.loads(archive.read("settings"))
     gc.freeze()
     gc.enable()  # The command has disabled it, so that the imports are faster.
-    asyncio.run(run_worker(Path(os.environ["MESOS_SANDBOX"])))
+    asyncio.run(run_worker(archive_path.parent, settings))

@@ -298,18 +298,11 @@ class JobApi:
         """Return the reachable agents."""
         return [
             self.api.peer(row["http"], IdentityKind.AGENT, row.get("key"))
-            for row in self._list_agents()
+            for row in self.list_agents()
             if row["http"] and row["state"] not in ABSENT_AGENT_STATES
         ]
 
-    def cpus(self) -> float:
-        """Return the total number of CPUs of all agents, including those in use."""
-        from trimast.model.resource_syntax import resources_from_text
-
-        totals = (resources_from_text(row["resources"]) for row in self._list_agents())
-        return sum(total.amounts.scalar_milli("cpus") for total in totals) / 1000
-
-    def _list_agents(self) -> Iterator[AgentRow]:
+    def list_agents(self) -> Iterator[AgentRow]:
         return self.api.list("/v1/agents")
 
     def _resolve(self, name: str) -> str:

@@ -32,7 +32,6 @@ DASK_NAMES: Final = {
     "cores": "cpus-per-task",
     "job_cpu": "cpus-per-task",
     "job_mem": "mem",
-    "project": "account",
     "queue": "partition",
     "walltime": "time",
 }

@@ -6,10 +6,13 @@ import re
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from pathlib import Path
-from shlex import quote
+from shlex import quote, split
 from typing import Any, Final
 
 from trimast import jobs
+from trimast.jobs.connections import connect
+from trimast.jobs.engines.shared_directory import describe_shared_directories
+from trimast.jobs.environments.workers import prepare_workers
 from trimast.jobs.watchdog import Watchdog
 from trimast.slurm.request import format_warning
 from trimast.snakemake import steps
@@ -54,6 +57,14 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         self._stop_earlier_steps(self.dag.needrun_jobs())
         self._watchdog = Watchdog(f"{self._run}-*", "Snakemake was killed")
         self.logger.info(f"The names of this run's Trimast jobs begin with {self._run}.")
+        if not connect(()).is_local:
+            directories = [Path.cwd(), Path(self.snakefile).absolute().parent]
+            if notice := describe_shared_directories("Snakemake", directories):
+                self.logger.warning(notice)
+
+    def get_python_executable(self) -> str:
+        """Return the interpreter of the built environment, or else the one Snakemake would use."""
+        return steps.choose_python(super().get_python_executable())
 
     def get_job_exec_prefix(self, job: Any) -> str:
         return f"cd {quote(str(self.workflow.workdir_init))}"
@@ -140,12 +151,28 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             self.logger.warning(f"{job.name}: {format_warning(warnings)}")
         return request.fields
 
+    def _add_environment(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Upload the environment unless the masters have it, and return the complete job."""
+        settings = self.executor_settings
+        sources: dict[str, Any] = {}
+        if settings.requirements:
+            sources["requirements"] = split(settings.requirements)
+        if settings.project:
+            sources["project"] = settings.project
+        shared = self.workflow.storage_settings.shared_fs_usage
+        if not sources and SharedFSUsage.SOFTWARE_DEPLOYMENT not in shared:
+            return fields  # The user relies on a Snakemake that is installed on the agents.
+        setup = prepare_workers(
+            connect(()), fields | sources, python=None, needs=["snakemake"], sends_project=False
+        )
+        return setup.fields
+
     def _submit(self, step: Any) -> str | None:
         """Submit the job of a step, and return the reason if the cluster refuses it."""
         is_repeated = step.external_jobid in self._unfinished
         self._unfinished.add(step.external_jobid)
         try:
-            jobs.submit(name=step.external_jobid, **step.aux)
+            jobs.submit(name=step.external_jobid, **self._add_environment(step.aux))
         except (jobs.NoLeader, jobs.OutcomeUnknown):
             raise
         except (jobs.ClusterError, ValueError) as error:

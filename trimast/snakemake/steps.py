@@ -65,6 +65,11 @@ def write_script(path: Path, command: str, files: Iterable[str], patience_s: int
     return ["sh", "-c", _LAUNCHER, "snakemake", str(patience_s), os.getcwd(), str(path)]
 
 
+def choose_python(default: str) -> str:
+    """Return a shell word for the interpreter of the step's environment, if one was built."""
+    return f'"$(printenv TRIMAST_PYTHON || printf %s {quote(default)})"'
+
+
 def choose_source_cache(shared: str) -> str:
     """Return the option for the main process's cache of sources, or a private one if need be."""
     choice = f'[ -w {quote(shared)} ] && echo {quote(shared)} || echo "$MESOS_SANDBOX/sources"'

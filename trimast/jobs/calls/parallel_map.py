@@ -4,26 +4,39 @@ import math
 import os
 import reprlib
 import sys
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+import time
+from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from typing import Any, Final
 
-from trimast.jobs.calls.payload import START, pack_calls, result_of
+from trimast.jobs.api import JobApi
+from trimast.jobs.calls.payload import pack_calls, result_of
 from trimast.jobs.calls.progress_bar import ProgressBar
 from trimast.jobs.calls.receiver import Receiver
-from trimast.jobs.calls.worker import ARCHIVE, INSIDE_CALL, RESULTS, RETURNED, WAVES, Outcome
+from trimast.jobs.calls.worker import INSIDE_CALL, RESULTS, RETURNED, Outcome
+from trimast.jobs.calls.worker_count import SIZE_FIELDS, choose_worker_count
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, check_description, new_name
-from trimast.jobs.errors import warn_about
+from trimast.jobs.engines.archive import ARCHIVE, START
+from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
+from trimast.jobs.errors import CallFailed, warn_about
 from trimast.jobs.job import Job
-from trimast.model.jobs.choices import CALLERS_MAX
+from trimast.model.jobs.choices import BUILD_FAILED, CALLERS_MAX
 from trimast.model.jobs.spec import JobSpec, parse_duration
 from trimast.model.specs import load_spec
 from trimast.net.errors import ClusterError
 
 RETURNS_EXCEPTIONS: Final = "trimast.return_exceptions"
 """The label from which `results` learns how `map` was called."""
+ONE_WAVE: Final = "trimast.one_wave"
+"""The label of a map whose instances all run at once. Release 1.0 has no such maps."""
+WAVES: Final = 4
+"""The number of ranges into which other maps divide their items. Earlier results depend on it."""
 FINISH_TIMEOUT_S: Final = 30.0
+EXIT_TIMEOUT_S: Final = 1.0
+RENEW_AFTER_S: Final = 20.0
+"""Masters keep an upload that no job uses for only a minute."""
 _RESERVED: Final = ("command", "count", "array", "calls", "service", "gang", "cron", "oom_policy")
 
 
@@ -43,7 +56,8 @@ def map(  # noqa: A001 - It does what the built-in one does.
 
     Raises:
         Exception: What a call has raised. A note names the item; the cause is the traceback.
-        CallFailed: A call has crashed, or was killed for its memory or its time limit.
+        CallFailed: A call has crashed, or was killed for its memory or its time limit. Or the
+            environment cannot be built.
     """
     items = list(items)
     results: list[Any] = [None] * len(items)
@@ -64,9 +78,13 @@ def as_completed(
         cpus, memory: The resources of each call.
         time_limit: The time limit of each call, such as "90s".
         retries: How often a call is repeated after an exception, a crash or the time limit.
-        chunk: The most items per instance; by default, chosen to keep all CPUs busy.
+        chunk: The most items per instance; by default, an equal share for each worker.
         progress: Show a progress bar, or without a terminal the name of the job.
-        python: The interpreter on the agents. It needs cloudpickle and the function's packages.
+        project: The directory to send, or "none"; by default, the project of the main script.
+        requirements: The packages of the calls; by default, those of the script, of its project's
+            lock file, or of this interpreter.
+        python: An interpreter on the agents, to use instead of building an environment. It needs
+            cloudpickle and the function's packages.
         name, masters, ...: As for `submit`.
     """
     items = list(items)
@@ -91,7 +109,7 @@ def _call_all(
     name = name or new_name([getattr(function, "__name__", type(function).__name__)])
     if return_exceptions:
         options["labels"] = {**(options.get("labels") or {}), RETURNS_EXCEPTIONS: "true"}
-    job, count = _submit(function, items, name=name, **options)
+    job, receiver = _submit(function, items, name=name, **options)
     cluster = connect(job.masters)
     bar = ProgressBar(name, len(items), is_shown=progress)
     left = len(items)
@@ -99,7 +117,10 @@ def _call_all(
     reason = "its map was interrupted"
     has_failed = False
     try:
-        for outcomes in Receiver(cluster, job, len(items), count).batches():
+        for outcomes in receiver.batches():
+            if receiver.build_error:  # No call has caused this, so it is never a result.
+                reason = BUILD_FAILED
+                raise CallFailed(f"{name}: {receiver.build_error}")
             bar.add(len(outcomes))
             left -= len(outcomes)
             with_output += sum(1 for _, _, _, _, has_output in outcomes if has_output)
@@ -116,9 +137,12 @@ def _call_all(
         if left:
             with suppress(ClusterError):
                 job.cancel(reason)
-        elif has_failed:  # The caller may retry at once, which needs the failure to be recorded.
+        else:
+            # The caller may retry at once, which needs the failure to be recorded. Or it may start
+            # another map, which counts the free CPUs.
+            timeout_s = FINISH_TIMEOUT_S if has_failed else EXIT_TIMEOUT_S
             with suppress(ClusterError, TimeoutError):
-                cluster.wait([job.name], timeout_s=FINISH_TIMEOUT_S)
+                cluster.wait([job.name], timeout_s=timeout_s)
         bar.close()
         if progress and with_output:
             note = f"{with_output} of the calls wrote output; see: trimast logs [--stderr] {name}"
@@ -133,11 +157,11 @@ def _submit(
     retries: int = 0,
     time_limit: str | None = None,
     chunk: int | None = None,
-    python: str = sys.executable,
+    python: str | None = None,
     masters: str | Sequence[str] = (),
     **fields: Any,
-) -> tuple[Job, int]:
-    """Return the submitted job, and the number of its instances."""
+) -> tuple[Job, Receiver]:
+    """Return the submitted job, and the receiver of its outcomes."""
     if reserved := [field for field in _RESERVED if field in fields]:
         raise BadDescription(f"{reserved[0]}: cannot be set for `map`; use `submit`")
     if not isinstance(cpus, int | float) or not cpus > 0:
@@ -147,25 +171,55 @@ def _submit(
     fewest = math.ceil(len(items) / CALLERS_MAX)
     if chunk is not None and not (isinstance(chunk, int) and chunk >= fewest):
         raise BadDescription(f"chunk: must be a whole number of at least {fewest}, not {chunk!r}")
-    fields |= {"command": [python, "-c", START], "cpus": cpus, "oom_policy": "continue"}
-    check_description(fields)
+    fields |= {"cpus": cpus, "oom_policy": "continue"}
+    check_description({**fields, "command": START})
     if isinstance(fields.get("outputs"), list) and fields["outputs"]:
         fields["outputs"] = [*fields["outputs"], f"{RESULTS}*"]
-    load_spec(JobSpec, {"command": START, "retries": retries, "time_limit": time_limit})
+    size = {name: fields[name] for name in SIZE_FIELDS if fields.get(name) is not None}
+    spec = load_spec(
+        JobSpec, {"command": START, "retries": retries, "time_limit": time_limit, **size}
+    )
     cluster = connect(masters)
     if chunk is None:
-        count = min(len(items), CALLERS_MAX, WAVES * max(1, int(cluster.cpus() / cpus)))
+        count = min(len(items), choose_worker_count(spec, cluster.list_agents()))
+        fields["labels"] = {**(fields.get("labels") or {}), ONE_WAVE: "true"}
     else:
         count = math.ceil(len(items) / chunk)
+    waves = _count_waves(fields.get("labels") or {})
     time_limit_s: float | None = None
     if time_limit is not None:
         time_limit_s = parse_duration(time_limit) / 1000
-    data = pack_calls(function, items, count, retries=retries, time_limit_s=time_limit_s)
-    archive = {"value": cluster.api.upload(data), "output_file": ARCHIVE, "cache": True}
-    uris = [*(fields.get("uris") or ()), archive]
-    submission = cluster.submit({**fields, "count": count, "calls": len(items), "uris": uris})
+    fields |= {"count": count, "calls": len(items)}
+    pack = partial(
+        pack_calls, function, items, count, waves=waves, retries=retries, time_limit_s=time_limit_s
+    )
+    submission = cluster.submit(_upload(cluster, fields, python, pack))
     warn_about(submission)
-    return Job(submission["name"], as_addresses(masters), submission["index"]), count
+    job = Job(submission["name"], as_addresses(masters), submission["index"])
+    return job, Receiver(cluster, job, len(items), count, waves)
+
+
+def _upload(
+    cluster: JobApi,
+    fields: dict[str, Any],
+    python: str | None,
+    pack: Callable[[WorkerSetup], bytes],
+) -> dict[str, Any]:
+    """Upload the project, the environment and the calls, and return the complete job."""
+    prepare = partial(prepare_workers, cluster, fields, python=python, needs=["cloudpickle"])
+    setup = prepare()
+    prepared_s = time.monotonic()
+    archive = {"value": cluster.api.upload(pack(setup)), "output_file": ARCHIVE, "cache": True}
+    if time.monotonic() - prepared_s > RENEW_AFTER_S:
+        setup = prepare()
+    uris = [*(setup.fields.get("uris") or ()), archive]
+    return {**setup.fields, "command": [*setup.python, "-c", START], "uris": uris}
+
+
+def _count_waves(labels: Container[str]) -> int:
+    if ONE_WAVE in labels:
+        return 1
+    return WAVES
 
 
 def _call_here(
@@ -214,7 +268,8 @@ def results(
         return_exceptions = RETURNS_EXCEPTIONS in shown["labels"]
     job = Job(row["name"], as_addresses(masters), row["index"])
     cluster.wait([job.name])  # Until then, a retried instance still has its earlier outcomes.
-    receiver = Receiver(cluster, job, row["calls"]["count"], row["count"])
+    waves = _count_waves(shown["labels"])
+    receiver = Receiver(cluster, job, row["calls"]["count"], row["count"], waves)
     outcomes = [outcome for batch in receiver.batches() for outcome in batch]
     found: list[Any] = [None] * len(outcomes)
     # Cancelled calls come last, so that the failure for which `map` cancelled them is raised.

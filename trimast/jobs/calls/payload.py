@@ -5,25 +5,21 @@ import os
 import pickle
 import re
 import sys
-import sysconfig
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
-from zipfile import ZIP_DEFLATED, ZipFile
 
 import cloudpickle
 
 from trimast.jobs.calls import worker
 from trimast.jobs.calls.worker import CRASHED, RETURNED, Outcome, indexes_of, summarize
+from trimast.jobs.engines.archive import pack_worker
+from trimast.jobs.environments.workers import WorkerSetup
 from trimast.jobs.errors import CallFailed
-from trimast.net.uploads import BYTES_MAX_IN_1_0 as CONTENT_BYTES_MAX
 
-START: Final = (
-    "import os, runpy; runpy.run_path(os.environ['MESOS_SANDBOX'] + '/calls', run_name='__main__')"
-)
-"""The program that each instance runs."""
+ARCHIVE_BYTES_MAX: Final = 64 << 20
+"""The archive is built in memory, and every instance gets the items of all others."""
 SLACK_BYTES: Final = 64 * 1024
 _FRAME: Final = re.compile(r'  File "<dynamic-code>", line (\d+), in (\w+)\n')
 
@@ -39,11 +35,13 @@ def pack_calls(
     function: Callable[[Any], Any],
     items: Sequence[Any],
     count: int,
+    setup: WorkerSetup,
     *,
+    waves: int = 1,
     retries: int = 0,
     time_limit_s: float | None = None,
 ) -> bytes:
-    """Return a zip file with the worker and its inputs for `count` instances; see `START`.
+    """Return a zip file with the worker and its inputs for `count` instances.
 
     Raises:
         ValueError: The archive is too large.
@@ -51,67 +49,39 @@ def pack_calls(
     script = getattr(sys.modules["__main__"], "__file__", None)
     directory = Path(script).resolve().parent if script else Path.cwd()
     settings = {
-        "script_directory": str(directory),
         "python": ".".join(map(str, sys.version_info[:2])),
-        "path": [os.path.abspath(path) for path in sys.path],
         "total": len(items),
         "count": count,
+        "waves": waves,
         "retries": retries,
         "time_limit_s": time_limit_s,
     }
-    archive = BytesIO()
-    with ZipFile(archive, "w", ZIP_DEFLATED, compresslevel=1, strict_timestamps=False) as file:
-        file.write(worker.__file__, "__main__.py")
-        file.writestr("settings", pickle.dumps(settings))
-        for name, data in _pickle_calls(function, items, count).items():
-            file.writestr(name, data)
-        for path, relative in _find_own_modules(directory):
-            file.write(path, f"modules/{relative}")
-    data = archive.getvalue()
-    if len(data) > CONTENT_BYTES_MAX:
+    files = {"settings": pickle.dumps(settings), **_pickle_calls(function, items, count, waves)}
+    caller_path = [str(directory), *map(os.path.abspath, sys.path)]
+    data = pack_worker(Path(worker.__file__), files, setup, caller_path)
+    if len(data) > ARCHIVE_BYTES_MAX:
         raise ValueError(
             f"the function and its items have {len(data) >> 20} MiB, and only"
-            f" {CONTENT_BYTES_MAX >> 20} can be sent: write large data to a file that all agents"
-            " can read, and let the function open it; or use trimast.dask"
+            f" {ARCHIVE_BYTES_MAX >> 20} can be sent: write large data to a file, name it in"
+            " `files`, and let the function open it; or use trimast.dask"
         )
     return data
 
 
 def _pickle_calls(
-    function: Callable[[Any], Any], items: Sequence[Any], count: int
+    function: Callable[[Any], Any], items: Sequence[Any], count: int, waves: int
 ) -> dict[str, bytes]:
     """Pickle the items of each instance separately, unless that would repeat shared objects."""
     whole = cloudpickle.dumps((function, items))
     parts = {"function": cloudpickle.dumps(function)}
     left = len(whole) + SLACK_BYTES - len(parts["function"])
     for number in range(count):
-        instance_items = [items[index] for index in indexes_of(len(items), count, number)]
+        instance_items = [items[index] for index in indexes_of(len(items), count, number, waves)]
         parts[f"items.{number}"] = data = cloudpickle.dumps(instance_items)
         left -= len(data)
         if left < 0:
             return {"all": whole}
     return parts
-
-
-def _find_own_modules(root: Path) -> Iterator[tuple[Path, Path]]:
-    """Yield the absolute and relative path of each source file of the modules beside the script.
-
-    These are the imported modules and packages that consist only of Python source.
-    """
-    install_paths = (path for path in sysconfig.get_paths().values() if path != sys.prefix)
-    if any(root.is_relative_to(path) for path in install_paths):
-        return  # The script is a part of an installed program.
-    for name in [name for name in sys.modules.copy() if "." not in name]:
-        module = getattr(sys.modules.get(name), "__dict__", {})
-        location = (list(module.get("__path__") or ()) or [module.get("__file__")])[0]
-        if location == str(root / f"{name}.py"):
-            yield Path(location), Path(f"{name}.py")
-        elif location == str(root / name) and (root / name / "__init__.py").exists():
-            paths = [
-                entry for entry in (root / name).rglob("*") if "__pycache__" not in entry.parts
-            ]
-            if all(entry.suffix in (".py", ".pyi", ".typed") or entry.is_dir() for entry in paths):
-                yield from ((entry, entry.relative_to(root)) for entry in paths)
 
 
 def unpack_outcomes(data: bytes) -> list[Outcome]:

@@ -8,9 +8,11 @@ from typing import Final
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import unpack_outcomes
 from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, indexes_of
+from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.job import Job
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate
 from trimast.jobs.outputs import collect, read_files
+from trimast.model.jobs.choices import BUILD_FAILED
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
 from trimast.output.protocol import Entry
@@ -28,19 +30,21 @@ STDERR_CHARS: Final = 2_000
 
 
 class Receiver:
-    """Polls for the outcomes of `total` calls in `count` instances.
+    """Polls for the outcomes of `total` calls in `count` instances; see `indexes_of`.
 
     Attributes:
         cancelled: The indexes of the calls that were cancelled.
+        build_error: The first failure to build the environment, with its log, or "".
     """
 
-    def __init__(self, cluster: JobApi, job: Job, total: int, count: int) -> None:
+    def __init__(self, cluster: JobApi, job: Job, total: int, count: int, waves: int) -> None:
         self._cluster = cluster
         self._job = job
-        self._missing = {n: set(indexes_of(total, count, n)) for n in range(count)}
+        self._missing = {n: set(indexes_of(total, count, n, waves)) for n in range(count)}
         self._read: dict[int, set[Entry]] = {}
         self._agents = 0
         self.cancelled: set[int] = set()
+        self.build_error = ""
 
     def batches(self) -> Iterator[list[Outcome]]:
         """Yield the outcomes that have become known since the last poll, until all are.
@@ -137,6 +141,13 @@ class Receiver:
 
     def _describe_failure(self, found: JobLocations, number: int) -> str:
         reason = self._cluster.instance(self._job.name, number)["message"]
+        summary = f"its instance {self._job.name}.{number} failed: {reason}"
+        if BUILD_FAILED in reason and not self.build_error:
+            log = read_build_log(self._cluster, self._job.name)
+            self.build_error = f"{summary}\n{log}".strip()
+            return self.build_error
+        if BUILD_FAILED in reason:
+            return summary
         written = collect(found.only({number}), "stderr")[0].get(number, b"")
         end = written.decode(errors="replace")[-STDERR_CHARS:]
-        return f"its instance {self._job.name}.{number} failed: {reason}\n{end}".strip()
+        return f"{summary}\n{end}".strip()

@@ -18,19 +18,14 @@ import sys
 import time
 import traceback
 from contextlib import suppress
+from pathlib import Path
 from types import ModuleType
 from typing import Any, NoReturn
 from zipfile import ZipFile
 
-ARCHIVE = "calls"
 RESULTS = "results."
 INSIDE_CALL = "TRIMAST_INSIDE_CALL"
 """The variable that tells a nested `map` that it runs in a call."""
-WAVES = 4
-"""The number of instances that run in sequence on each CPU.
-
-More keep all CPUs busy until the end; fewer spend less time starting Python.
-"""
 RETURNED = "returned"
 RAISED = "raised"
 CRASHED = "crashed"
@@ -44,30 +39,31 @@ _EXIT_S = 5.0
 _TAIL_BYTES = 2_000
 
 
-def indexes_of(total: int, count: int, number: int) -> range:
+def indexes_of(total: int, count: int, number: int, waves: int) -> range:
     """Return the indexes of the items of one of `count` instances.
 
-    Instances start in order, so each wave of them takes the next range of items. Within a wave the
-    items are dealt round-robin, since adjacent items often take similarly long.
+    Instances start in order, so each of the `waves` takes the next range of items. Within a wave
+    the items are dealt round-robin, since adjacent items often take similarly long.
     """
-    width = math.ceil(count / WAVES)
+    width = math.ceil(count / waves)
     first = number - number % width
     last = min(first + width, count)
     return range(total * first // count + number - first, total * last // count, last - first)
 
 
-def main() -> None:
+def main(archive_path: Path) -> None:
     sandbox = os.environ["MESOS_SANDBOX"]
     number = int(os.environ["TRIMAST_TASK_NUMBER"])
-    with ZipFile(os.path.join(sandbox, ARCHIVE)) as archive:
+    with ZipFile(archive_path) as archive:
         settings: dict[str, Any] = pickle.loads(archive.read("settings"))
+    settings["archive"] = archive_path
     here = ".".join(map(str, sys.version_info[:2]))
     if settings["python"] != here:
         sys.exit(
             f"the function comes from Python {settings['python']}, but {sys.executable} is {here}:"
             " choose another one with `python`"
         )
-    indexes = indexes_of(settings["total"], settings["count"], number)
+    indexes = indexes_of(settings["total"], settings["count"], number, settings["waves"])
     writer = Writer(sandbox)
     child = None
     for index in indexes:
@@ -373,13 +369,10 @@ def serve_calls(
 
 def load(settings: dict[str, Any], number: int, indexes: range) -> tuple[Any, dict[int, Any]]:
     """Return the function, and the items of this instance by index."""
-    path = os.path.join(os.environ["MESOS_SANDBOX"], ARCHIVE)
-    sys.path[:1] = [find_own_modules(path, settings["script_directory"])]
-    sys.path += [entry for entry in settings["path"] if entry not in sys.path]
     try:
         import cloudpickle
 
-        with ZipFile(path) as archive:
+        with ZipFile(settings["archive"]) as archive:
             if "all" in archive.namelist():
                 function, items = cloudpickle.load(archive.open("all"))
                 return function, {index: items[index] for index in indexes}
@@ -387,28 +380,20 @@ def load(settings: dict[str, Any], number: int, indexes: range) -> tuple[Any, di
             items = cloudpickle.load(archive.open(f"items.{number}"))
             return function, dict(zip(indexes, items, strict=True))
     except ImportError as error:
-        sys.exit(explain_import_error(error, settings["path"]))
-
-
-def find_own_modules(path: str, directory: str) -> str:
-    """Return the directory of the user's script if it has the same modules here, else our copy."""
-    with suppress(OSError), ZipFile(path) as archive:
-        for name in archive.namelist():
-            if name.startswith("modules/") and not name.endswith("/"):
-                with open(os.path.join(directory, name.removeprefix("modules/")), "rb") as file:
-                    if file.read() != archive.read(name):
-                        break
-        else:
-            return directory
-    return os.path.join(path, "modules")
+        sys.exit(explain_import_error(error, sys.path))
 
 
 def explain_import_error(error: ImportError, paths: list[str]) -> str:
     """Return an error message for a failed import.
 
     Args:
-        paths: The `sys.path` of the submitting program.
+        paths: The directories that were searched.
     """
+    if os.environ.get("TRIMAST_PYTHON"):
+        return (
+            f"{error}: add its package to the dependencies of your project or to `requirements`;"
+            " a module of your own must be in the `project`, and not in its .gitignore"
+        )
     for path in paths:
         if path.startswith(("/tmp/", "/var/tmp/")) and not os.path.exists(path):
             return (
@@ -464,7 +449,3 @@ def dump_exception(error: BaseException) -> bytes:
             if getattr(error, name) is not None:
                 attributes[name] = getattr(error, name)
     return bytes(cloudpickle.dumps((kind, arguments, attributes)))
-
-
-if __name__ == "__main__":
-    main()

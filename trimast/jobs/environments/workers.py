@@ -33,11 +33,13 @@ class WorkerSetup(NamedTuple):
         python: The words with which a command starts Python.
         fields: The fields of the caller, with nothing left to upload or resolve.
         import_paths: The directories with the caller's modules, relative to the sandbox.
+        project: The directory of this machine that was uploaded, or "".
     """
 
     python: list[str]
     fields: dict[str, Any]
     import_paths: tuple[str, ...]
+    project: str
 
 
 def prepare_workers(
@@ -103,7 +105,7 @@ def prepare_workers(
     command = [python or sys.executable]
     if job.get("environment"):
         command = [*_CHOOSE_PYTHON, *command]
-    return WorkerSetup(command, job, import_paths)
+    return WorkerSetup(command, job, import_paths, str(sources.project or ""))
 
 
 def _obtain_optional(request: Request) -> Archive | None:

@@ -259,7 +259,7 @@ def _build_template(
         program = arguments[0] if arguments else ""
     if spec.command is not None and not program:
         raise ValueError("command: the program must not be empty")
-    resources, limits = _build_resources(spec)
+    resources, limits = build_resources(spec)
     if static := [port for port in _list_host_ports(container) if port]:
         if number_of_ports(resources):
             raise ValueError("publish: cannot be combined with ports in `resources`")
@@ -292,7 +292,9 @@ def _to_mib(size: str | float | None) -> float | None:
     return size
 
 
-def _build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
+def build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
+    """Return the request and the limits of each instance. Raises ValueError."""
+
     def scalars(amounts: Mapping[str, float]) -> Resources:
         return Resources.of({name: round(amount * 1000) for name, amount in amounts.items()})
 

@@ -29,10 +29,12 @@ def _option(description: str) -> Any:
 
 @dataclass
 class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
-    """The options `--trimast-NAME`. A rule overrides one with the resource `trimast_NAME`."""
+    """The options `--trimast-NAME`. A rule overrides the first four with `trimast_NAME`."""
 
     role: str = _option("Role whose share of the cluster the steps use.")
     constraints: str = _option("Constraints on agents, separated by spaces: 'rack=r1 ssd'.")
     priority: int = _option("Priority of the steps within their role, from -100 to 100.")
     user: str = _option("Unix user that runs the steps. The agents must allow this user.")
     ignore_resources: str = _option("Resources that request nothing, separated by spaces.")
+    requirements: str = _option("Packages of all steps, separated by spaces: 'uv.lock', 'none'.")
+    project: str = _option("Directory of the project whose packages all steps get.")

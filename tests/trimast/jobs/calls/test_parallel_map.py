@@ -4,12 +4,15 @@ import pickle
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.clients.served_cluster import ServedCluster
 from trimast import jobs
-from trimast.jobs.calls.parallel_map import RETURNS_EXCEPTIONS
+from trimast.jobs.calls.parallel_map import ONE_WAVE, RETURNS_EXCEPTIONS
 from trimast.jobs.calls.receiver import Receiver
 from trimast.jobs.calls.worker import INSIDE_CALL, RAISED, RETURNED
+from trimast.model.ids import TaskId
+from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.errors import NoLeader
 
@@ -42,7 +45,7 @@ def test_a_failover_costs_nothing(served: ServedCluster, monkeypatch: pytest.Mon
 def test_an_instance_that_was_started_again_repeats_no_results(served: ServedCluster) -> None:
     served.core.submit(calls=3, retries=1)
     served.write("job.0.0", **files({0: "a", 1: "b"}))
-    batches = Receiver(served.client, jobs.Job("job"), 3, 1).batches()
+    batches = Receiver(served.client, jobs.Job("job"), 3, 1, 1).batches()
     assert [outcome[0] for outcome in next(batches)] == [0, 1]
     served.finish("job.0.0", TaskState.FAILED)
     served.core.wait(2_000)
@@ -90,6 +93,31 @@ def test_results_raises_the_exception_for_which_the_map_was_cancelled(
     served.finish("job.0.0", TaskState.KILLED)
     with pytest.raises(KeyError):
         jobs.results("job")
+
+
+@pytest.mark.parametrize(
+    ("labels", "indexes"), [({ONE_WAVE: "true"}, [(0, 2), (1, 3)]), ({}, [(0, 1), (2, 3)])]
+)
+def test_results_reads_maps_with_one_wave_and_those_of_earlier_releases(
+    served: ServedCluster, labels: dict[str, str], indexes: list[tuple[int, int]]
+) -> None:
+    served.core.submit(calls=4, count=2, labels=labels)
+    for number, part in enumerate(indexes):
+        served.finish(f"job.{number}.0", **files({index: -index for index in part}))
+    assert jobs.results("job") == [0, -1, -2, -3]
+
+
+def test_the_log_of_a_failed_build_is_read_once(served: ServedCluster) -> None:
+    core = served.core
+    core.submit(calls=2, count=2)
+    for task_id in map(TaskId, ("job.0.0", "job.1.0")):
+        agent_id = served.agent_of(task_id)
+        served.write(task_id, **{BUILD_LOG: "no compiler"})
+        update = core.ended(task_id, TaskState.FAILED, agent_id)
+        core.report_from(agent_id, replace(update, message=f"{BUILD_FAILED}: uv has failed"))
+    core.wait(30)
+    errors = str(jobs.results("job", return_exceptions=True))
+    assert (errors.count(BUILD_FAILED), errors.count("no compiler")) == (2, 1)
 
 
 def test_another_job_has_no_results(served: ServedCluster) -> None:

@@ -1,8 +1,10 @@
 """A function travels to a worker process, and the outcome of each call travels back."""
 
+import importlib
 import math
 import os
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -17,15 +19,13 @@ import pytest
 from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.jobs import CallFailed
 from trimast.jobs.calls import payload
-from trimast.jobs.calls.payload import (
-    START,
-    RemoteTraceback,
-    pack_calls,
-    result_of,
-    unpack_outcomes,
-)
+from trimast.jobs.calls.payload import RemoteTraceback, pack_calls, result_of, unpack_outcomes
 from trimast.jobs.calls.worker import indexes_of
+from trimast.jobs.engines.archive import ARCHIVE, START
+from trimast.jobs.environments.workers import WorkerSetup
 from trimast.model.status_update import CallCounts
+
+NO_PROJECT = WorkerSetup([sys.executable], {}, (), "")
 
 
 @dataclass
@@ -34,8 +34,10 @@ class Run:
     process: "subprocess.CompletedProcess[str]"
 
 
-def run_archive(sandbox: Path, number: int = 0) -> Run:
-    variables = {"MESOS_SANDBOX": str(sandbox), "TRIMAST_TASK_NUMBER": str(number)}
+def run_archive(sandbox: Path, number: int = 0, **variables: str) -> Run:
+    variables |= {"MESOS_SANDBOX": str(sandbox), "TRIMAST_TASK_NUMBER": str(number)}
+    for earlier in sandbox.glob("results.*"):
+        earlier.unlink()
     process = subprocess.run(
         [sys.executable, "-c", START], env=variables, cwd=sandbox, capture_output=True, text=True
     )
@@ -50,7 +52,7 @@ def run_archive(sandbox: Path, number: int = 0) -> Run:
 
 
 def run(sandbox: Path, function: Callable[[Any], Any], items: Sequence[Any], **options: Any) -> Run:
-    (sandbox / "calls").write_bytes(pack_calls(function, items, 1, **options))
+    (sandbox / ARCHIVE).write_bytes(pack_calls(function, items, 1, NO_PROJECT, **options))
     return run_archive(sandbox)
 
 
@@ -145,19 +147,17 @@ def test_a_retry_gets_the_original_item_and_each_call_the_original_directory(
     assert results == [(2, str(tmp_path)), (10, str(tmp_path))]
 
 
-def test_shared_data_is_sent_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Otherwise, the modules of this checkout may count as those beside the script.
-    monkeypatch.setattr(sys.modules["__main__"], "__file__", str(tmp_path / "a.py"), raising=False)
+def test_shared_data_is_sent_once(tmp_path: Path) -> None:
     shared = [random.Random(0).randbytes(500_000)]
     data = pack_calls(
-        lambda item: item[0] is shared and item[1], [(shared, n) for n in range(50)], 25
+        lambda item: item[0] is shared and item[1], [(shared, n) for n in range(50)], 25, NO_PROJECT
     )
     assert len(data) < 700_000
-    (tmp_path / "calls").write_bytes(data)
-    assert run_archive(tmp_path, 3).results == list(indexes_of(50, 25, 3))
+    (tmp_path / ARCHIVE).write_bytes(data)
+    assert run_archive(tmp_path, 3).results == [3, 28]
 
 
-def test_a_module_beside_the_script_is_sent(tmp_path: Path) -> None:
+def test_without_a_project_modules_come_from_the_directory_of_the_script(tmp_path: Path) -> None:
     (tmp_path / "home" / "package").mkdir(parents=True)
     (tmp_path / "home" / "package" / "__init__.py").write_text("N = 2")
     (tmp_path / "home" / "mine.py").write_text("import package\ndouble = lambda n: package.N * n")
@@ -166,24 +166,51 @@ def test_a_module_beside_the_script_is_sent(tmp_path: Path) -> None:
         "def inner(n): return mine.double(n), mine.__file__\n"
         "def outer(n):\n"
         "    with multiprocessing.get_context('fork').Pool(1) as p: return p.apply(inner, [n])\n"
-        "sys.stdout.buffer.write(pack_calls(outer, [4], 1))"
+        "from trimast.jobs.environments.workers import WorkerSetup\n"
+        f"sys.stdout.buffer.write(pack_calls(outer, [4], 1, {NO_PROJECT!r}))"
     )
     data = subprocess.check_output([sys.executable, tmp_path / "home" / "script.py"])
-    (tmp_path / "calls").write_bytes(data)
+    (tmp_path / ARCHIVE).write_bytes(data)
     assert run_archive(tmp_path).results == [(8, f"{tmp_path}/home/mine.py")]
-    (tmp_path / "home" / "mine.py").write_text("another = 'version'")
-    assert run_archive(tmp_path).results == [(8, f"{tmp_path}/calls/modules/mine.py")]
 
 
+def test_a_shared_project_is_used_only_where_it_is_as_submitted(tmp_path: Path) -> None:
+    project = tmp_path / "project"
+    sandbox = tmp_path / "sandbox"
+    files = ["calls/__init__.py", "src/plain.py", "src/spaced/part.py", "src/edited/__init__.py"]
+    for name in (*files, "src/edited/data.txt"):
+        (project / name).parent.mkdir(parents=True, exist_ok=True)
+        (project / name).touch()
+    shutil.copytree(project, sandbox)
+    (project / "calls/ignored.bin").touch()
+    (project / "src/edited/data.txt").write_text("another version")
+    setup = WorkerSetup([sys.executable], {}, ("src", "."), str(project))
+    modules = ["calls", "plain", "spaced.part", "edited"]
+    data = pack_calls(lambda name: importlib.import_module(name).__file__, modules, 1, setup)
+    (sandbox / ARCHIVE).write_bytes(data)
+    copies = [str(sandbox / name) for name in files]
+    originals = [str(project / name) for name in files]
+    assert run_archive(sandbox).results == [*originals[:3], copies[3]]
+    assert run_archive(sandbox, TRIMAST_PYTHON=sys.executable).results == copies
+    shutil.rmtree(project)
+    assert run_archive(sandbox).results == copies
+
+
+def test_the_calls_of_an_instance_share_one_copy_of_the_function(tmp_path: Path) -> None:
+    loaded: dict[str, int] = {}
+    assert run(tmp_path, lambda item: loaded.setdefault("model", item), [1, 2]).results == [1, 1]
+
+
+@pytest.mark.parametrize("waves", [1, 4])
 @pytest.mark.parametrize(("total", "count"), [(1, 1), (8, 8), (9, 7), (100, 8), (1001, 334)])
-def test_each_item_belongs_to_one_instance(total: int, count: int) -> None:
-    parts = [indexes_of(total, count, number) for number in range(count)]
+def test_each_item_belongs_to_one_instance(total: int, count: int, waves: int) -> None:
+    parts = [indexes_of(total, count, number, waves) for number in range(count)]
     assert sorted(index for part in parts for index in part) == list(range(total))
     assert 1 <= min(map(len, parts)) <= max(map(len, parts)) <= math.ceil(total / count)
 
 
 def test_large_functions_are_refused_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(payload, "CONTENT_BYTES_MAX", 1000)
+    monkeypatch.setattr(payload, "ARCHIVE_BYTES_MAX", 1000)
     data = os.urandom(1000)
     with pytest.raises(ValueError, match="write large data to a file"):
-        pack_calls(lambda _item: data, [1], 1)
+        pack_calls(lambda _item: data, [1], 1, NO_PROJECT)

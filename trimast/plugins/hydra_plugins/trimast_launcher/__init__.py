@@ -36,6 +36,8 @@ class TrimastLauncherConf:
     stderr_to_stdout: bool = False
     max_num_timeout: int = 0
     python: str | None = None
+    project: str | None = None
+    requirements: list[str] | None = None
 
     partition: str | None = None
     qos: str | None = None
