@@ -32,7 +32,7 @@ PROGRAMS: Final = {"wheel": (), "packages": ("micromamba",), "image": ("podman",
 """The artifacts, and the programs that each one needs beside the extra `dist`."""
 
 _PIP: Final = (sys.executable, "-m", "pip", "-q", "--disable-pip-version-check")
-_PACKAGING_TOOLS: Final = ("pip", "setuptools", "wheel", "packaging")
+_PACKAGING_TOOLS: Final = ("pip", "setuptools", "wheel")
 _UNUSED: Final = (
     *("compiler_compat", "conda-meta", "etc", "include", "man", "share", "*-conda*-linux-gnu"),
     *("lib/*.a", "lib/libpython*", "lib/lib[tT]cl*", "lib/libtk*", "lib/*tcl*", "lib/tk*"),
@@ -128,7 +128,7 @@ def _install_environment(environment: Path, wheel: Path, dependencies: Path) -> 
     for path in [path for pattern in _UNUSED for path in environment.glob(pattern)]:
         _remove(path)
     for path in (environment / "bin").iterdir():
-        if path.name not in ("trimast", "python", "python3", python.name):
+        if path.name not in ("trimast", "python", "python3", python.name, "uv"):
             _remove(path)
     script = environment / "bin" / "trimast"
     script.write_text(script.read_text().replace(str(environment), str(PREFIX)))
