@@ -23,6 +23,11 @@ from trimast.agent.core.shutdown import COPY_EXIT_CODE
 from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
 from trimast.agent.core.tasks.task import Task
 from trimast.agent.core.write_ahead import records_of
+from trimast.agent.environments.builds import build_rules
+from trimast.agent.environments.caches import UserCaches
+from trimast.agent.environments.eviction import CacheCollector
+from trimast.agent.environments.provider import EnvironmentProvider
+from trimast.agent.launcher.messages import Order
 from trimast.agent.mesos.executor_streams import ExecutorStreams
 from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.store_probe import StoreProbe
@@ -240,6 +245,13 @@ class RunningAgent:
             ),
             identity=self._access.identity,
         )
+        self._caches = UserCaches(work_dir.caches, self._state.incarnation.id)
+        self._cache_collector = CacheCollector(
+            self._caches,
+            registry,
+            bytes_max=config.user_cache_bytes_max,
+            headroom=config.gc_disk_headroom,
+        )
         reserve_inodes = FREE_INODES_MIN if config.disk_reserve_bytes else 0
         reserve = Size(config.disk_reserve_bytes, reserve_inodes)
         self._collector = Collector(
@@ -251,6 +263,7 @@ class RunningAgent:
             registry,
             is_full=self._disk_space.is_short,
             shrink_cache=self._fetcher.shrink_cache,
+            reclaim_user_caches=self._cache_collector.reclaim,
         )
         self._checksums: Checksums = Checksums(
             work_dir.sandboxes,
@@ -263,7 +276,10 @@ class RunningAgent:
         )
 
     async def _find_writable(self, launch: LaunchId) -> tuple[Path, ...]:
-        return await self._containerizer.find_writable(launch)
+        return await self._containerizer.find_writable(launch) + self._caches.find_excess(launch)
+
+    def _send_to_launcher(self, order: Order) -> None:
+        self._containerizer.link.send(order)
 
     def _assemble_runtime(self, registry: CollectorRegistry) -> None:
         """Create the components that run tasks, probe them and upload their results."""
@@ -271,6 +287,13 @@ class RunningAgent:
         work_dir = self._work_dir
         accounts = ClusterAccounts(work_dir.path / "meta", self._access.accounts)
         self._volumes = Volumes(work_dir.volumes, self.submit, accounts.find_former_uids)
+        environments = EnvironmentProvider(
+            self._caches,
+            build_rules(config, self._state.info.hostname),
+            self._fetcher,
+            registry,
+            send=self._send_to_launcher,
+        )
         self._containerizer = LauncherContainerizer(
             work_dir.launcher,
             self._sandboxes,
@@ -280,6 +303,7 @@ class RunningAgent:
             store_probe=StoreProbe(config.store_urls, self._access.find_login),
             volumes=self._volumes,
             podman=podman_rules(config),
+            environments=environments,
         )
         registry.register(LauncherMetrics(self._containerizer.link))
         self._usage = UsageMetrics(self._has_cgroups)
@@ -394,6 +418,7 @@ class RunningAgent:
         if self._for_executors is not self._http:
             await self._for_executors.start()
         self._fetcher.open()
+        self._caches.open()
         self._volumes.open()
         await self._containerizer.open()
         self._state.info = replace(self._state.info, http_port=self._http.port)
@@ -417,6 +442,7 @@ class RunningAgent:
                 )
             ),
             start_critical_task(self._collector.keep_collecting(held)),
+            start_critical_task(self._cache_collector.keep_collecting()),
             start_critical_task(self._logs.keep_rotating()),
             start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
             start_critical_task(

@@ -34,6 +34,7 @@ MIB = 1024 * 1024
 BRIDGE_SUBNET = "172.27.64.0/20"
 BRIDGE_PREFIX_MAX = 29
 LOG_LEVELS = ("debug", "info", "warning", "error")
+_INDEX_SCHEMES: Final = ("https://", "http://", "file://")
 _DEFAULTS = AgentRules()
 
 
@@ -278,6 +279,16 @@ class AgentConfig:
     there that the agent can read. Empty: none."""
     fetcher_allow_loopback: bool = False
     """Let tasks fetch URIs from servers on this machine."""
+    package_index: str = ""
+    """URL of the index from which the environments of jobs are installed. Empty: the one that uv
+    or pip is configured with on this machine. Builds, and so all users, can read its credentials.
+    """
+    build_timeout_ms: Annotated[int, AtLeast(1)] = 1_800_000
+    """Time limit for building the environment of a job, in milliseconds."""
+    build_memory_mib: Annotated[int, AtLeast(32)] = 2048
+    """Memory limit for building the environment of a job, in MiB. At least 32."""
+    user_cache_bytes_max: Annotated[int, AtLeast(MIB)] = 20_480 * MIB
+    """Size of the cache and the environments of one user together, in bytes. At least 1 MiB."""
     result_stores: tuple[str, ...] = ()
     """URLs of the result stores that jobs may use, besides the masters' default, and of the buckets
     from which they may fetch. The agent writes to the directories among them with its own rights.
@@ -410,6 +421,9 @@ class AgentConfig:
             for root in getattr(self, name):
                 if not root.startswith("/"):
                     raise ValueError(f"{name} must be absolute paths, not {root!r}")
+        if self.package_index and not self.package_index.startswith(_INDEX_SCHEMES):
+            # The message omits the value, which may contain a password.
+            raise ValueError("package_index must be a URL like https://pypi.example.org/simple")
         _check_syntax("podman_args", self.podman_args, shlex.split)
         _check_syntax("podman_run_args", self.podman_run_args, shlex.split)
 

@@ -12,6 +12,7 @@ from typing import Final
 from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
+from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.launcher.messages import LaunchPhase, TaskReport
 from trimast.agent.results.inputs import classify_store_error
 from trimast.agent.results.store_probe import StoreProbe
@@ -31,6 +32,7 @@ from trimast.agent.sandbox.volumes import VolumeMissing
 from trimast.auth.principal import current_user, working_for
 from trimast.model.command import Uri
 from trimast.model.ids import LaunchId, TaskKey
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import volumes_in
 from trimast.model.status_update import (
@@ -165,12 +167,13 @@ CANCELLED = "it was killed while its URIs were being fetched"
 
 
 class LaunchFetcher:
-    """Tests the result stores of launches, and fetches their URIs and inputs.
+    """Tests the result stores of launches, fetches their files, and provides their environments.
 
     Args:
         on_fetched: Called with the launch, its `Prepared`, and its failure or None.
         on_postponed: Called whenever an instance waits out a transient error.
         store_probe: If None, stores are not tested.
+        environments: None if the preparer refuses tasks with an environment.
     """
 
     def __init__(
@@ -180,22 +183,25 @@ class LaunchFetcher:
         on_fetched: Callable[[LaunchId, Prepared, StartFailed | None], None],
         on_postponed: Callable[[ev.StartPostponed], None],
         store_probe: StoreProbe | None = None,
+        environments: EnvironmentProvider | None = None,
     ) -> None:
+        self._environments = environments
         self._store_probe = store_probe
         self._fetcher = fetcher
         self._sandboxes = sandboxes
         self._on_fetched = on_fetched
         self._on_postponed = on_postponed
-        self._in_progress: dict[LaunchId, asyncio.Task[StartFailed | None]] = {}
+        self._in_progress: dict[LaunchId, asyncio.Task[Prepared | StartFailed]] = {}
         self._waiters: set[asyncio.Task[None]] = set()
 
     def has_work(self, order: StartProcess) -> bool:
         """Return whether a launch needs `begin`."""
-        return _has_downloads(order) or self._is_probe_due(order)
+        has_environment = order.options.environment is not None
+        return has_environment or _has_downloads(order) or self._is_probe_due(order)
 
     def begin(self, order: StartProcess, prepared: Prepared) -> None:
         run = LaunchId(order.key, order.fence)
-        fetch = asyncio.get_running_loop().create_task(self._fetch(order))
+        fetch = asyncio.get_running_loop().create_task(self._fetch(order, prepared))
         self._in_progress[run] = fetch
         owner = start_critical_task(self._wait(run, fetch, prepared))
         self._waiters.add(owner)
@@ -213,18 +219,21 @@ class LaunchFetcher:
             await asyncio.wait(self._waiters)
 
     async def _wait(
-        self, run: LaunchId, fetch: "asyncio.Task[StartFailed | None]", prepared: Prepared
+        self, run: LaunchId, fetch: "asyncio.Task[Prepared | StartFailed]", prepared: Prepared
     ) -> None:
         await asyncio.wait([fetch])
-        failure = start_failed(run, CANCELLED) if fetch.cancelled() else fetch.result()
-        if failure is not None and (sandbox := self._sandboxes.find(*run)) is not None:
+        outcome = start_failed(run, CANCELLED) if fetch.cancelled() else fetch.result()
+        if isinstance(outcome, StartFailed) and (sandbox := self._sandboxes.find(*run)) is not None:
             with working_for(owner_of(sandbox)):
                 await asyncio.to_thread(delete_partial_input, sandbox)
         del self._in_progress[run]
-        self._on_fetched(run, prepared, failure)
+        if isinstance(outcome, StartFailed):
+            self._on_fetched(run, prepared, outcome)
+        else:
+            self._on_fetched(run, outcome, None)
 
-    async def _fetch(self, order: StartProcess) -> StartFailed | None:
-        """Fetch the task's URIs, and return the failure, or None on success."""
+    async def _fetch(self, order: StartProcess, prepared: Prepared) -> Prepared | StartFailed:
+        """Provide all that the task needs, and return its final start order or the failure."""
         run = LaunchId(order.key, order.fence)
         if self._fetcher is None:
             return start_failed(run, "this agent cannot fetch URIs")
@@ -233,25 +242,33 @@ class LaunchFetcher:
         try:
             if self._is_probe_due(order):
                 await wait.retry(partial(self._probe_store, order, sandbox))
-            if not _has_downloads(order):
-                return None
-            user = user_of_sandbox(sandbox, order)
-            owner = None if user is None else (user.uid, user.gid)
-            uris = permitted_uris(order, sandbox)
-            cluster_user = order.owner or owner_of(sandbox)  # Orders of executors have no owner.
-            with working_for(cluster_user):
-                await self._fetcher.fetch(
-                    uris, sandbox, owner, cluster_user, order.inputs, wait=wait
-                )
-                await asyncio.to_thread(record_input, sandbox)
-            self._sandboxes.mark_input(sandbox)
+            user = order.owner or owner_of(sandbox)  # Orders of executors have no owner.
+            with working_for(user):
+                if _has_downloads(order):
+                    await self._download(order, sandbox, user, wait)
+                if order.options.environment is not None:
+                    assert self._environments is not None
+                    start, container = prepared
+                    start = await self._environments.provide(order, start, wait)
+                    return start, container
         except (FetchFailed, CannotStart, OSError) as error:
             if isinstance(error, Unavailable) and order.key.framework_id == JOBS:
                 return requeued_event(run, error)
             return start_failed(run, str(error))
         except Exception as error:
             return start_failed(run, report_internal_error(order.key, order.fence, error))
-        return None
+        return prepared
+
+    async def _download(
+        self, order: StartProcess, sandbox: Path, user: str, wait: StartWait
+    ) -> None:
+        assert self._fetcher is not None
+        unix_user = user_of_sandbox(sandbox, order)
+        owner = None if unix_user is None else (unix_user.uid, unix_user.gid)
+        uris = permitted_uris(order, sandbox)
+        await self._fetcher.fetch(uris, sandbox, owner, user, order.inputs, wait=wait)
+        await asyncio.to_thread(record_input, sandbox)
+        self._sandboxes.mark_input(sandbox)
 
     def _is_probe_due(self, order: StartProcess) -> bool:
         # The availability of a service matters more than its results.
@@ -296,7 +313,15 @@ def requeued_event(run: LaunchId, error: Unavailable) -> StartFailed:
 
 
 def _has_downloads(order: StartProcess) -> bool:
-    return bool(order.task.command.uris or order.inputs)
+    return bool(_list_sandbox_uris(order) or order.inputs)
+
+
+def _list_sandbox_uris(order: StartProcess) -> tuple[Uri, ...]:
+    """Return a task's URIs without the archive of its environment, which only a build needs."""
+    uris = order.task.command.uris
+    if order.options.environment is None:
+        return uris
+    return tuple(uri for uri in uris if uri.path != ENVIRONMENT_ARCHIVE)
 
 
 def _describe_wait(reason: str) -> str:
@@ -308,7 +333,7 @@ def permitted_uris(order: StartProcess, sandbox: Path) -> tuple[Uri, ...]:
 
     The masters have checked the URIs of jobs, which may also have files of an operator.
     """
-    uris = order.task.command.uris
+    uris = _list_sandbox_uris(order)
     if order.key.framework_id == JOBS:
         return uris
     permitted: list[Uri] = []

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from trimast.agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
 from trimast.agent.core.limits import Isolation, bounds_of
+from trimast.agent.environments.provider import EnvironmentProvider
+from trimast.agent.environments.steps import BUILDS
 from trimast.agent.launcher import messages as msg
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.messages import ResizeTask, SignalTask, StartTask, WatchTask
@@ -45,7 +47,7 @@ from trimast.agent.runtime.usage import TaskUsage, UsageQuery
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.agent.sandbox.volumes import Volumes
-from trimast.model.ids import LaunchId, TaskKey
+from trimast.model.ids import JOBS, LaunchId, TaskKey
 
 
 @dataclass(slots=True)
@@ -80,6 +82,7 @@ class LauncherContainerizer:
         store_probe: If None, result stores are not tested before a start.
         volumes: If None, tasks with a persistent volume fail.
         podman: By default, tasks with an image fail.
+        environments: If None, tasks get no cache, and those with an environment fail.
 
     Attributes:
         link: The connection to the launcher.
@@ -102,7 +105,9 @@ class LauncherContainerizer:
         store_probe: StoreProbe | None = None,
         volumes: Volumes | None = None,
         podman: PodmanRules = NO_PODMAN,
+        environments: EnvironmentProvider | None = None,
     ) -> None:
+        self._environments = environments
         self._isolation = isolation
         self._sandboxes = sandboxes
         self.podman = Podman(podman)
@@ -137,6 +142,7 @@ class LauncherContainerizer:
             secrets=self._secrets,
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
+            caches=None if environments is None else environments.caches,
         )
         self._cancelled: set[LaunchId] = set()
         self.preparer_pool = LaunchPreparerPool(
@@ -149,7 +155,14 @@ class LauncherContainerizer:
         self._held: dict[LaunchId, HeldTask] = {}
         self._prefetch_queue = PrefetchQueue()
         self._to_forget: list[LaunchId] = []
-        self._fetches = LaunchFetcher(fetcher, sandboxes, self._on_fetched, on_event, store_probe)
+        self._fetches = LaunchFetcher(
+            fetcher,
+            sandboxes,
+            self._on_fetched,
+            on_event,
+            store_probe=store_probe,
+            environments=environments,
+        )
         self._is_closed = False
         self._usage = UsageQuery()
         self.link = LauncherLink(
@@ -219,6 +232,8 @@ class LauncherContainerizer:
             self._containers.keep(run, owner_of(directory))
         self._bridges.keep(run)
         self._secrets.keep(run)
+        if self._environments is not None and order.key.framework_id == JOBS:
+            self._environments.caches.keep(run, directory)
         self.link.send(watch)
 
     def end_unknown(self) -> None:
@@ -261,6 +276,8 @@ class LauncherContainerizer:
         self._bridges.forget(LaunchId(key, fence))
         self._secrets.forget(LaunchId(key, fence))
         self.terminals.forget(LaunchId(key, fence))
+        if self._environments is not None:
+            self._environments.caches.release(LaunchId(key, fence))
         if not self._to_forget:
             # Send in the next event loop iteration, so that all tasks of this one share a message.
             asyncio.get_running_loop().call_soon(self._send_forget)
@@ -294,6 +311,8 @@ class LauncherContainerizer:
         self._send_forget()
         self.exec_processes.on_launcher_lost()
         await self._fetches.close()
+        if self._environments is not None:
+            await self._environments.close()
         await self.preparer_pool.close()
         if end:
             await self.link.close(msg.Shutdown())
@@ -378,6 +397,8 @@ class LauncherContainerizer:
         if not is_reconnect:
             return  # The core is about to call `find` for each task.
         self.exec_processes.on_launcher_lost()
+        if self._environments is not None:
+            self._environments.steps.interrupt_all()
         for held in self._held.values():
             if not held.has_ended:
                 self.link.send(held.order)
@@ -403,6 +424,9 @@ class LauncherContainerizer:
 
     def _on_task_report(self, report: msg.TaskReport) -> None:
         run = report.launch
+        if run.key.framework_id == BUILDS and self._environments is not None:
+            self._environments.steps.on_report(report)
+            return
         held = self._held.get(run)
         if held is None and self._bridges.has_unknown:
             self.end_unknown()  # An unknown task on the bridge may have terminated.
@@ -445,14 +469,18 @@ class LauncherContainerizer:
         else:
             self._on_event(event)
 
+    def _is_known(self, run: LaunchId) -> bool:
+        is_step = self._environments is not None and self._environments.steps.has(run)
+        return is_step or run in self._held
+
     def _end_unknown(self, tasks: msg.TaskList) -> None:
         """Kill and forget tasks of the launcher that this agent does not know."""
         self._bridges.end_unknown(tasks.live)
-        done = tuple(name for name in tasks.done if name not in self._held)
+        done = tuple(name for name in tasks.done if not self._is_known(name))
         if done:
             self.link.send(msg.ForgetTasks(done))
         for run in tasks.live:
-            if run not in self._held:
+            if not self._is_known(run):
                 log.warning("unknown_task_killed", **run.key._asdict(), fence=run.fence)
                 self.link.send(msg.SignalTask(run, signal.SIGKILL, ""))
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.limits import bounds_of
 from trimast.agent.core.users import CLIENT
+from trimast.agent.environments.caches import CACHE_VARIABLE, UserCaches
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
@@ -30,12 +31,12 @@ from trimast.agent.runtime.command_line import (
 )
 from trimast.agent.runtime.isolation import IsolationSettings, cgroup_name
 from trimast.agent.runtime.job_size import NO_SIZE, JobSize, size_of
-from trimast.agent.runtime.podman.command import SANDBOX
+from trimast.agent.runtime.podman.command import SANDBOX, USER_CACHE, mount_option
 from trimast.agent.runtime.podman.mounts import ContainerVolumes
 from trimast.agent.runtime.podman.records import ContainerRecord
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.runtime.terminals import Terminals
-from trimast.agent.sandbox.contents import TMP, record_outputs
+from trimast.agent.sandbox.contents import TMP, is_in_cache, record_outputs
 from trimast.agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_container
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
@@ -93,6 +94,7 @@ class LaunchPreparer:
         for_bridge: Returns a task's bridge network configuration. Raises CannotStart, OSError.
         terminals: Provides the socket paths of the tasks' terminals.
         can_close_devices: Returns whether the launcher can deny a task access to devices.
+        caches: If None, tasks get no cache, and those with an environment fail.
     """
 
     def __init__(
@@ -106,7 +108,9 @@ class LaunchPreparer:
         secrets: TaskSecrets,
         volumes: Volumes | None = None,
         can_close_devices: Callable[[], bool] = lambda: False,
+        caches: UserCaches | None = None,
     ) -> None:
+        self._caches = caches
         self._can_close_devices = can_close_devices
         self._terminals = terminals
         self._secrets = secrets
@@ -187,6 +191,11 @@ class LaunchPreparer:
         if order.results is not None and order.results.outputs:
             record_outputs(sandbox, order.results.outputs)
         variables = environment(order, sandbox, user)
+        cache = self._acquire_cache(order, sandbox, user)
+        if cache is not None and has_image(order.task):
+            podman_options = [*podman_options, mount_option(str(cache), USER_CACHE)]
+        elif cache is not None:
+            variables[CACHE_VARIABLE] = str(cache)
         if order.options.peers:
             hostfile = _create_file(f"{sandbox}/hostfile", user)
             Path(hostfile).write_text(_hostfile(order.options.peers), encoding="utf-8")
@@ -234,6 +243,25 @@ class LaunchPreparer:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds, podman_options)
+
+    def _acquire_cache(self, order: StartProcess, sandbox: Path, user: User | None) -> Path | None:
+        """Keep what a task needs from eviction, and return its cache if it gets one.
+
+        Raises CannotStart, OSError.
+        """
+        wanted = order.options.environment
+        if wanted is not None and (self._caches is None or has_image(order.task)):
+            raise CannotStart("this agent cannot build an environment for it")
+        has_cache = _wants_cache(order)
+        if self._caches is None or (wanted is None and not has_cache):
+            return None
+        cache = self._caches.acquire(
+            LaunchId(order.key, order.fence),
+            user=self._sandboxes.owner_at(sandbox),
+            owner=_ids_of(user),
+            digest="" if wanted is None else wanted.digest,
+        )
+        return cache.home if has_cache else None
 
     def _streams(self, launch: LaunchId, order: StartProcess) -> Streams | None:
         """Return the work of a relay, or None if none is needed. Raises CannotStart, OSError."""
@@ -284,7 +312,7 @@ class LaunchPreparer:
             return order
         if self._volumes is None:
             raise CannotStart("this agent keeps no persistent volumes")
-        owner = (os.geteuid(), os.getegid()) if user is None else (user.uid, user.gid)
+        owner = _ids_of(user)
         self._volumes.link(sandbox, wanted, owner)
         linked_in = None if has_image(order.task) else sandbox
         directories = [self._volumes.attach(mount, owner, linked_in) for mount in mounts]
@@ -303,6 +331,26 @@ class LaunchPreparer:
             shared.chmod(OPEN)
         os.symlink(shared, sandbox / "group")
         return shared
+
+
+def _ids_of(user: User | None) -> tuple[int, int]:
+    if user is None:
+        return os.geteuid(), os.getegid()
+    return user.uid, user.gid
+
+
+def _wants_cache(order: StartProcess) -> bool:
+    """Return whether a task gets the cache of its user."""
+    if order.key.framework_id != JOBS:
+        return False
+    variables = dict(order.task.command.environment)
+    if has_image(order.task):
+        # The job must ask for it. An image may bring a filled cache, and may not be trusted with
+        # the tokens and packages of its user's other tasks.
+        return variables.get(CACHE_VARIABLE) == USER_CACHE
+    if order.results is not None and any(map(is_in_cache, order.results.outputs)):
+        return False
+    return "HOME" not in variables and CACHE_VARIABLE not in variables
 
 
 def _hostfile(peers: tuple[str, ...]) -> str:

@@ -14,6 +14,8 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import RunProbe, StartProcess
 from trimast.agent.core.events import ProbeCompleted
 from trimast.agent.core.gpus import GPU_VARIABLES
+from trimast.agent.environments.activation import read_activation
+from trimast.agent.environments.caches import CACHE_VARIABLE
 from trimast.agent.runtime.command_line import (
     CannotStart,
     environment,
@@ -26,7 +28,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.model.addresses import join_host_port
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
-from trimast.model.ids import LaunchId
+from trimast.model.ids import JOBS, LaunchId
 from trimast.model.jobs import secrets
 from trimast.model.resources import NOTHING
 from trimast.model.task import TaskInfo
@@ -186,7 +188,7 @@ async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecPro
         The exit code, or the negated number of a signal.
 
     Raises:
-        ExecFailed, ValueError: The command cannot be started.
+        ExecFailed, ValueError, OSError: The command cannot be started.
     """
     command = order.probe.command
     assert command is not None
@@ -196,15 +198,21 @@ async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecPro
     except (CannotStart, OSError) as error:
         raise ValueError(str(error)) from error
     program, arguments = program_and_arguments(as_task.task.command)
+    variables = environment(as_task, directory, user)
+    inherited = (*GPU_VARIABLES, secrets.DIRECTORY, *order.secret_variables)
+    if order.key.framework_id == JOBS:
+        inherited = (*inherited, CACHE_VARIABLE)
+        if activation := read_activation(directory):
+            variables = activation.apply(variables)
     process = await exec_processes.start(
         ExecOrder(
             launch=LaunchId(order.key, order.fence),
             program=program,
             arguments=arguments,
             directory=directory,
-            environment=environment(as_task, directory, user),
+            environment=variables,
             user=None if user is None else (user.uid, user.gid, user.groups),
-            inherited=(*GPU_VARIABLES, secrets.DIRECTORY, *order.secret_variables),
+            inherited=inherited,
         )
     )
     try:

@@ -7,6 +7,7 @@ block, and none follows a symlink.
 import os
 import stat
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,11 +18,16 @@ from typing import Final, NamedTuple, TypeVar
 from msgspec import DecodeError, msgpack
 
 from trimast.model.command import is_output_name
+from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.patterns import has_wildcard, is_within_outputs, matches_output
 from trimast.process.user_paths import open_beneath, open_directory
 
 TMP: Final = ".tmp"
 """The directory in a sandbox that is /tmp for tasks with an allocated uid."""
+CACHE: Final = ".cache"
+"""The directory in a sandbox in which programs that ignore XDG_CACHE_HOME keep files and tokens."""
+FILE_BYTES_MIN: Final = 4096
+"""The least size of a file in `measure_entries`, so that a bound on bytes also bounds inodes."""
 DELETED_NAMES_MAX: Final = 100
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _BLOCK_BYTES: Final = 512
@@ -42,6 +48,8 @@ class Note(StrEnum):
     """The file in which release 1.0 has named the owner."""
     PASSWD = ".passwd"
     """The task's /etc/passwd."""
+    ENVIRONMENT = ".environment"
+    """The built environment that the task uses."""
     OUTPUTS = ".outputs"
     """The patterns of the job's `outputs`."""
     INPUT = ".input"
@@ -74,6 +82,14 @@ class Size(NamedTuple):
         return Size(self.bytes + factor * other.bytes, self.files + factor * other.files)
 
 
+@dataclass(slots=True)
+class EntryUsage:
+    """The size of a file or a tree, and the Unix time of its last known use."""
+
+    size_bytes: int = 0
+    used_s: float = 0.0
+
+
 @dataclass(frozen=True, slots=True)
 class Contents:
     """The rule that says which files of one sandbox are its results."""
@@ -84,8 +100,8 @@ class Contents:
     @classmethod
     def load(cls, sandbox: Path) -> "Contents":
         """Read the notes of a sandbox. Without them, all files are results. Raises OSError."""
-        outputs = _read_note(sandbox, Note.OUTPUTS, list[str])
-        return cls(outputs or (), _read_note(sandbox, Note.INPUT, dict[bytes, _Stamp]) or {})
+        outputs = read_note(sandbox, Note.OUTPUTS, list[str])
+        return cls(outputs or (), read_note(sandbox, Note.INPUT, dict[bytes, _Stamp]) or {})
 
     def kind_of(self, path: str, info: os.stat_result) -> FileKind:
         """Classify a file. An input that the task has changed is like any file that it wrote."""
@@ -102,14 +118,24 @@ class Contents:
         """Return whether a file is a result if the task writes it."""
         if path.partition("/")[0] == TMP:
             return False
+        if is_in_cache(path):
+            explicit = filter(is_in_cache, self.outputs)
+            return any(matches_output(path, pattern) for pattern in explicit)
         is_named = any(matches_output(path, pattern) for pattern in self.outputs)
         return is_named or not self.outputs or is_output_name(path)
 
     def covers(self, pattern: str) -> bool:
         """Return whether a reader's pattern asks only for results. `*` means all results."""
+        if is_in_cache(pattern):
+            return is_within_outputs(pattern, list(filter(is_in_cache, self.outputs)))
         if has_wildcard(pattern) and self.outputs:
             return not pattern.startswith(TMP) and is_within_outputs(pattern, self.outputs)
         return self.is_result_name(pattern)
+
+
+def is_in_cache(path: str) -> bool:
+    """Return whether a path or a pattern begins with `CACHE`. No wildcard stands for that name."""
+    return path.partition("/")[0] == CACHE
 
 
 def validate_not_deleted(sandbox: Path, pattern: str) -> str | None:
@@ -117,7 +143,7 @@ def validate_not_deleted(sandbox: Path, pattern: str) -> str | None:
 
     Call this after reading, since the notes are written before anything is deleted. Raises OSError.
     """
-    if os.fsencode(pattern) in (_read_note(sandbox, Note.DELETED_INPUT, list[bytes]) or ()):
+    if os.fsencode(pattern) in (read_note(sandbox, Note.DELETED_INPUT, list[bytes]) or ()):
         return f"{pattern} was an unchanged copy of the job's input, and was deleted"
     if os.path.exists(f"{sandbox}{Note.PRUNED}") and not Contents.load(sandbox).covers(pattern):
         return (
@@ -169,7 +195,7 @@ def delete_input(sandbox: Path) -> None:
 def delete_partial_input(sandbox: Path) -> None:
     """Delete what was fetched for a task that will never start."""
     with suppress(OSError):
-        _delete(sandbox, lambda path, _: not is_output_name(path))
+        _delete(sandbox, lambda path, _: not is_output_name(path) and path != BUILD_LOG)
 
 
 def delete_scratch(sandbox: Path) -> None:
@@ -197,6 +223,20 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
     return total, other
 
 
+def measure_entries(directory: Path) -> dict[Path, EntryUsage]:
+    """Return the usage of each entry of a directory. Hard links share a size. Raises OSError."""
+    entries = defaultdict[str, EntryUsage](EntryUsage)
+    for _, path, info in _walk(directory):
+        entry = entries[path.partition("/")[0]]
+        size_bytes = max(info.st_blocks * _BLOCK_BYTES, FILE_BYTES_MIN)
+        entry.used_s = max(entry.used_s, info.st_mtime)
+        if stat.S_ISREG(info.st_mode):  # This walk itself changes the atime of directories.
+            size_bytes //= info.st_nlink or 1
+            entry.used_s = max(entry.used_s, info.st_atime)
+        entry.size_bytes += size_bytes
+    return {directory / name: entry for name, entry in entries.items()}
+
+
 def sync_results(sandbox: Path) -> None:
     """Write the contents of all results to the disk. Raises OSError."""
     contents = Contents.load(sandbox)
@@ -218,7 +258,7 @@ def write_note(sandbox: Path, note: Note, data: bytes) -> None:
         file.write(data)
 
 
-def _read_note(sandbox: Path, note: Note, kind: type[T]) -> T | None:
+def read_note(sandbox: Path, note: Note, kind: type[T]) -> T | None:
     """Return a note, or None if it is missing or a power failure has truncated it."""
     try:
         with open(f"{sandbox}{note}", "rb") as file:

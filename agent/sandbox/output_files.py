@@ -12,7 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.agent.sandbox.contents import TMP, Contents, FileKind
+from trimast.agent.sandbox.contents import CACHE, TMP, Contents, FileKind, is_in_cache
 from trimast.agent.sandbox.log_rotation import NAMES, dropped_bytes
 from trimast.model.command import is_output_name
 from trimast.model.jobs.choices import ROTATED
@@ -185,6 +185,7 @@ def _paths(
 ) -> Iterator[str]:
     rule = Contents.load(sandbox)
     rule = replace(rule, outputs=outputs or rule.outputs)
+    is_cache_named = any(map(is_in_cache, (pattern, *rule.outputs)))
     entries = 0
     for directory, directories, names, parent in walk_tree(".", dir_fd=root, onerror=_raise):
         entries += len(directories) + len(names)
@@ -192,6 +193,8 @@ def _paths(
             raise OSError(errno.E2BIG, "too many files")
         if directory == "." and TMP in directories and not pattern.startswith(TMP):
             directories.remove(TMP)  # `*` does not match temporary files.
+        if directory == "." and CACHE in directories and not is_cache_named:
+            directories.remove(CACHE)
         links = [name for name in directories if _is_link(parent, name)]
         directories[:] = sorted(set(directories) - set(links))
         for name in sorted(names + links):

@@ -46,6 +46,10 @@ class WorkDir:
         return self.path / "fetch"
 
     @property
+    def caches(self) -> Path:
+        return self.path / "caches"
+
+    @property
     def sandboxes(self) -> Path:
         return self.path / "slaves"
 

@@ -37,9 +37,14 @@ REVIEWED: Final = {
     """,
     "It uses a sandbox or a volume itself, or a file beside it, in a directory of the agent.": """
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share
-        runtime/preparation:_grant_access sandbox/contents:write_note sandbox/contents:_read_note
+        runtime/preparation:_grant_access sandbox/contents:write_note sandbox/contents:read_note
         sandbox/sandboxes:open_to_container sandbox/sandboxes:_close_to_containers
         sandbox/sandboxes:owner_of sandbox/volumes:_hand_over
+    """,
+    "It uses a cache or the files of a build, whose names are in directories of the agent.": """
+        environments/builds:create environments/builds:write environments/builds:read_log
+        environments/builds:_provide_uv
+        environments/caches:make_passable environments/caches:make_private
     """,
     "The user cannot enter the sandbox yet.": """
         runtime/preparation:_create_file runtime/preparation:_fill_sandbox

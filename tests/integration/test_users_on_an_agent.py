@@ -64,6 +64,22 @@ def test_a_task_cannot_read_the_sandbox_of_another_user(agent: SharedAgent) -> N
     assert "Permission denied" in agent.run(USER_B, "reader", command)
 
 
+def test_a_cache_outlives_its_task_and_is_closed_to_other_users(agent: SharedAgent) -> None:
+    cache = agent.run(USER_A, "cache", "cd $XDG_CACHE_HOME && echo marker > model && pwd")
+    assert agent.run(USER_A, "cache-2", "cat $XDG_CACHE_HOME/model") == "marker"
+    assert agent.run(USER_B, "cache-3", "ls $XDG_CACHE_HOME") == ""
+    assert "Permission denied" in agent.run(USER_B, "cache-4", f"cat {cache}/model")
+    assert "Permission denied" in agent.run(USER_A, "cache-5", f"mv {cache} {cache}.old")
+
+
+def test_an_image_gets_the_cache_only_on_request(agent: SharedAgent, private_image: str) -> None:
+    agent.run(USER_A, "fill", "echo marker > $XDG_CACHE_HOME/for-image")
+    command = ["/bin/busybox", "cat", "/var/cache/trimast/for-image"]
+    variables = {"XDG_CACHE_HOME": "/var/cache/trimast"}
+    assert "No such file" in agent.run(USER_A, "unasked", command, image=private_image)
+    assert agent.run(USER_A, "asked", command, image=private_image, env=variables) == "marker"
+
+
 def test_a_user_has_a_name_with_and_without_an_image(
     agent: SharedAgent, private_image: str
 ) -> None:

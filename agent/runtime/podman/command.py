@@ -23,6 +23,8 @@ from trimast.model.resource_kind import volumes_in
 
 SANDBOX: Final = "/mnt/mesos/sandbox"
 """The path of the sandbox inside a container, as in Mesos."""
+USER_CACHE: Final = "/var/cache/trimast"
+"""The path of the user's cache inside a container whose XDG_CACHE_HOME names it."""
 IMAGE_ID: Final = "\0image"
 """Stands for the id of the image until that is pulled. No program starts with this argument."""
 LABEL_OWNER: Final = "trimast.work_dir"
@@ -236,16 +238,16 @@ def _mounts(
     shared: Path | None,
     volumes: ContainerVolumes,
 ) -> Iterator[str]:
-    yield _mount(str(sandbox), SANDBOX)
+    yield mount_option(str(sandbox), SANDBOX)
     same_path = [shared] if shared is not None else []
     for directory in (*same_path, *_persistent_volumes(order, sandbox)):
-        yield _mount(str(directory), str(directory))
+        yield mount_option(str(directory), str(directory))
     for index, volume in enumerate(image.volumes):
         source = str(volumes.path_of(index))
         target = os.path.join(SANDBOX, volume.container_path)
-        yield _mount(source, target, read_only=volume.read_only)
+        yield mount_option(source, target, read_only=volume.read_only)
     for index, mount in enumerate(order.options.mounts, len(image.volumes)):
-        option = _mount(str(volumes.path_of(index)), os.path.join(SANDBOX, mount.path))
+        option = mount_option(str(volumes.path_of(index)), os.path.join(SANDBOX, mount.path))
         # podman then gives the volume to the container's user, whom only the image knows. With
         # files in it, that would undo what an image that starts as root has chosen.
         if is_empty(volumes.sources[index]):
@@ -253,7 +255,8 @@ def _mounts(
         yield option
 
 
-def _mount(source: str, target: str, *, read_only: bool = False) -> str:
+def mount_option(source: str, target: str, *, read_only: bool = False) -> str:
+    """Return the option for a bind mount. Raises CannotStart."""
     for path in (source, target):
         if set(path) & set(",:\"'") or not path.isprintable():
             raise CannotStart(f"podman cannot mount the path {path!r}")

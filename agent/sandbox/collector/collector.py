@@ -45,6 +45,8 @@ UNLIMITED: Final = 2**62
 T = TypeVar("T")
 FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool] | None]]
 """Asks the leader if the jobs with these names and fences are unfinished; None if it is away."""
+Reclaim = Callable[[int, bool], Awaitable[bool]]
+"""Frees about this many bytes, with True also of what is in use. Returns whether it freed any."""
 
 
 def read_disk(root: Path) -> tuple[Size, Size]:
@@ -72,6 +74,7 @@ class Collector:
     Args:
         is_full: Returns whether the agent has stopped accepting tasks for lack of space.
         shrink_cache: Deletes about this many bytes from the fetcher's cache; False if it is empty.
+        reclaim_user_caches: Shrinks the caches of users, if the agent keeps any.
     """
 
     def __init__(
@@ -83,6 +86,7 @@ class Collector:
         *,
         is_full: Callable[[], bool] = lambda: False,
         shrink_cache: Callable[[int], bool] = lambda _bytes: False,
+        reclaim_user_caches: Reclaim | None = None,
         disk: Callable[[Path], tuple[Size, Size]] = read_disk,
         now_ms: Callable[[], int] = wall_ms,
     ) -> None:
@@ -90,6 +94,7 @@ class Collector:
         self._find_running = find_running
         self._is_full = is_full
         self._shrink_cache = shrink_cache
+        self._reclaim_user_caches = reclaim_user_caches
         self._disk = partial(disk, sandboxes.root)
         self._now_ms = now_ms
         self._finished = FinishedSandboxes(limits)
@@ -191,6 +196,8 @@ class Collector:
             victims = await self._choose(self._choose_for_disk)
             if victims and self._shrink_cache(finished.find_shortage(self._disk()[0]).bytes):
                 return True
+        if await self._shrink_user_caches(spares_results=bool(victims)) and victims:
+            victims = await self._choose(self._choose_for_disk)
         if not victims and finished.has_expired(self._now_ms()):
             victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
         if not victims and len(finished.group_of) > finished.limits.kept_max:
@@ -232,6 +239,20 @@ class Collector:
             removals[owner] = partial(empty_trash, self._sandboxes.root, prefix)
         await self._backlog.run(removals)
         await self._run(self.deletions.save)
+
+    async def _shrink_user_caches(self, *, spares_results: bool) -> bool:
+        """Free caches if that spares results or the disk is full. Return whether any were freed."""
+        if self._reclaim_user_caches is None:
+            return False
+        is_full = self._is_full()
+        if not is_full and not spares_results:
+            return False
+        free, _ = self._disk()
+        wanted = self._finished.find_shortage(free)
+        if is_full:
+            wanted = wanted.plus(self._finished.limits.reserve, 2)
+        wanted_bytes = max(wanted.bytes, wanted.files * contents.FILE_BYTES_MIN)
+        return await self._reclaim_user_caches(wanted_bytes, is_full)
 
     def _choose_for_disk(self) -> Victims:
         return self._finished.choose_for_disk(self._disk()[0], is_full=self._is_full())

@@ -39,6 +39,8 @@ class Rig:
     def __init__(self, root: Path) -> None:
         self.root, self.foreign, self.ahead_ms = root, 0, READ_GRACE_MS
         self.running: set[str] | None = set()
+        self.cached = 0
+        """The part of `foreign` that is in the caches of users."""
         self._owners: list[str] = []
         self.restart(kept_max=100)
 
@@ -51,10 +53,17 @@ class Rig:
             self._find_running,
             self.registry,
             is_full=lambda: self._disk(self.root)[0].bytes < 8 * UNIT,
+            reclaim_user_caches=self._reclaim,
             disk=self._disk,
             now_ms=lambda: wall_ms() + self.ahead_ms,
         )
         asyncio.run(self.boxes.recover(()))
+
+    async def _reclaim(self, _amount_bytes: int, _is_urgent: bool) -> bool:
+        freed = self.cached
+        self.foreign -= freed
+        self.cached = 0
+        return freed > 0
 
     def start(self, job: str, owner: str = "ann", *, has_job: bool = True, **files: int) -> Path:
         fence = len(self._owners)
@@ -337,3 +346,16 @@ def test_slow_deletions_delay_only_their_user(rig: Rig, monkeypatch: pytest.Monk
     rig.restart(kept_max=0)
     rig.ahead_ms += 1_000
     asyncio.run(story())
+
+
+@pytest.mark.parametrize(("cached", "result", "left"), [(50, 10, 50), (50, 40, 0), (95, 0, 0)])
+def test_the_caches_of_users_go_before_results_and_from_a_full_disk(
+    tmp_path: Path, cached: int, result: int, left: int
+) -> None:
+    rig = Rig(tmp_path)
+    rig.foreign = cached
+    rig.cached = cached
+    sandbox = rig.end(rig.start("job"), result=result)
+    asyncio.run(rig.collector.collect())
+    assert rig.cached == left
+    assert (sandbox / "result").exists()

@@ -1,0 +1,47 @@
+"""The variables with which a task and its health checks use a built environment."""
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from msgspec import msgpack
+
+from trimast.agent.sandbox.contents import Note, read_note, write_note
+from trimast.model.value import Value
+
+
+class Activation(Value):
+    """The environment of one task. It is stored beside the sandbox, and so outlives the agent.
+
+    Attributes:
+        venv, import_paths: Absolute paths.
+    """
+
+    digest: str
+    venv: str
+    import_paths: tuple[str, ...]
+
+    def apply(self, variables: Mapping[str, str]) -> dict[str, str]:
+        """Return a task's variables with the environment activated."""
+        activated = dict(variables)
+        activated.pop("PYTHONHOME", None)
+        activated["VIRTUAL_ENV"] = self.venv
+        activated["TRIMAST_PYTHON"] = f"{self.venv}/bin/python"
+        activated["PATH"] = _join(f"{self.venv}/bin", variables.get("PATH", ""))
+        if self.import_paths:
+            activated["PYTHONPATH"] = _join(*self.import_paths, variables.get("PYTHONPATH", ""))
+        return activated
+
+
+def record_activation(sandbox: Path, activation: Activation) -> None:
+    """Store the environment of a task. Raises OSError."""
+    write_note(sandbox, Note.ENVIRONMENT, msgpack.encode(activation))
+
+
+def read_activation(sandbox: Path) -> Activation | None:
+    """Return the environment of a task, or None if it has no built one. Raises OSError."""
+    return read_note(sandbox, Note.ENVIRONMENT, Activation)
+
+
+def _join(*paths: str) -> str:
+    return os.pathsep.join(filter(None, paths))  # An empty entry would mean the current directory.

@@ -1,0 +1,358 @@
+"""Builds an environment with uv, as the Unix user of a task and within limits.
+
+Installing a package runs its code, so a build has no right that the task lacks. It runs none of our
+Python, since users may be unable to read the agent's installation.
+"""
+
+import asyncio
+import dataclasses
+import os
+import shutil
+import signal
+import sys
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from trimast.agent.config import MIB, AgentConfig
+from trimast.agent.environments.caches import (
+    CACHE_VARIABLE,
+    UV_CACHE,
+    UserCache,
+    make_passable,
+    make_private,
+)
+from trimast.agent.environments.failures import BuildFailed, check_index, check_space, summarize
+from trimast.agent.environments.steps import INTERRUPTED, StepRunner, new_step_id
+from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
+from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
+from trimast.agent.runtime.command_line import PATH
+from trimast.agent.runtime.isolation import cgroup_name
+from trimast.agent.runtime.job_size import OOM_SCORE_WITHOUT_REQUEST
+from trimast.agent.sandbox.fetcher.fetcher import Fetcher
+from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
+from trimast.agent.sandbox.sandboxes import PRIVATE
+from trimast.model.command import Uri
+from trimast.model.jobs.process_options import Environment
+from trimast.process.package_index import index_variables, read_uv_settings
+from trimast.process.uv import find_uv
+
+LOG_BYTES_MAX: Final = 64 * 1024
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BuildRules:
+    """The settings of builds; see `agent/config.py`.
+
+    Attributes:
+        hostname: The name of this agent in messages.
+        environ: The variables from which the package index follows.
+    """
+
+    hostname: str
+    timeout_ms: int
+    memory_mib: int
+    environ: Mapping[str, str] = field(repr=False)
+
+
+def build_rules(config: AgentConfig, hostname: str) -> BuildRules:
+    environ = dict(os.environ)
+    if config.package_index:
+        environ.pop("UV_INDEX_URL", None)
+        environ["UV_DEFAULT_INDEX"] = config.package_index
+    return BuildRules(
+        hostname=hostname,
+        timeout_ms=config.build_timeout_ms,
+        memory_mib=config.build_memory_mib,
+        environ=environ,
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BuildRequest:
+    """The environment that a launch needs.
+
+    Attributes:
+        user: The cluster user.
+        task: The order that will start the task, from which steps take their user and limits.
+    """
+
+    environment: Environment
+    archive: Uri
+    user: str
+    cache: UserCache
+    task: StartTask
+
+    @property
+    def owner(self) -> Owner:
+        if self.task.user is None:
+            return os.geteuid(), os.getegid()
+        return self.task.user[:2]
+
+
+class _Workspace:
+    """The temporary files of a build, which may outlast the sandbox of its first task.
+
+    The directory itself belongs to the agent. Methods block, and raise OSError.
+    """
+
+    def __init__(self, path: Path, request: BuildRequest) -> None:
+        self.request = request
+        self.path = path
+        self.home = path / "home"
+        self.tmp = path / "tmp"
+        self.archive = path / "archive"
+        self.log = path / "log"
+        self.passwd = path / "passwd"
+        self.uv_settings = path / "settings.toml"
+        self.began_s = time.monotonic()
+
+    def create(self) -> None:
+        make_passable(self.path.parent)
+        make_passable(self.path)
+        make_private(self.home, self.request.owner)
+        make_private(self.tmp, self.request.owner)
+        self.archive.mkdir(PRIVATE)
+        self.write(self.log, b"")
+        if self.request.task.passwd:
+            shutil.copyfile(self.request.task.passwd, self.passwd)
+            self.passwd.chmod(0o644)
+
+    def write(self, path: Path, content: bytes) -> None:
+        """Create a file that only the user can read."""
+        path.touch(0o600)
+        path.write_bytes(content)
+        os.chown(path, *self.request.owner)
+
+    def hand_over_archive(self) -> list[str]:
+        """Let the user enter the unpacked archive, and return the paths of its wheels."""
+        wheels = sorted(map(str, self.archive.glob("wheels/*.whl")))
+        make_private(self.archive, self.request.owner)
+        return wheels
+
+    def read_log(self) -> str:
+        with self.log.open("rb") as file:
+            file.seek(max(0, self.log.stat().st_size - LOG_BYTES_MAX))
+            return file.read(LOG_BYTES_MAX).decode(errors="replace")
+
+
+class Builder:
+    """Runs builds. The caller ensures that a user has only one at a time."""
+
+    def __init__(self, rules: BuildRules, steps: StepRunner, fetcher: Fetcher) -> None:
+        self._rules = rules
+        self._steps = steps
+        self._fetcher = fetcher
+        self._uv_lock = threading.Lock()
+        self._has_copied_uv = False
+
+    async def has_shared_python(self, request: BuildRequest) -> bool:
+        """Return whether the task can use the submitter's interpreter, and so needs no build.
+
+        Raises BuildFailed, Unavailable, OSError.
+        """
+        environment = request.environment
+        script = f"import {environment.shared_module or 'sys'}, sys"
+        if environment.python.replace(".", "").isdecimal():
+            # On another machine, the same path may lead to a version that cannot load the pickles.
+            version = tuple(map(int, filter(None, environment.python.split("."))))[:2]
+            script += f"; sys.exit(sys.version_info[:{len(version)}] != {version})"
+        async with _open_workspace(request) as workspace:
+            command = (environment.shared_python, "-c", script)
+            step = self._plan_step(workspace, command, request.task.environment)
+            report = await self._steps.run(step, partial(self._check_time, workspace))
+        return report.exit_code == 0
+
+    async def build(self, request: BuildRequest) -> None:
+        """Build an environment, and mark it as ready.
+
+        Raises:
+            BuildFailed, Unavailable: See `failures.py`.
+            FetchFailed, OSError: The archive or the agent's own files are unusable.
+        """
+        cache = request.cache
+        digest = request.environment.digest
+        try:
+            with cache.reserve(digest):
+                await _run_to_completion(partial(cache.begin_build, digest, request.owner))
+                async with _open_workspace(request) as workspace:
+                    await self._install(workspace)
+                await _run_to_completion(partial(cache.finish_build, digest))
+        except (FetchFailed, OSError) as error:
+            check_space(str(error))
+            raise
+
+    async def _install(self, workspace: _Workspace) -> None:
+        request = workspace.request
+        archive = replace(request.archive, extract=True, cache=True)
+        await self._fetcher.fetch((archive,), workspace.archive, request.owner, request.user)
+        workspace.began_s = time.monotonic()  # The masters may have been away for any time.
+        wheels = await asyncio.to_thread(workspace.hand_over_archive)
+        uv = await asyncio.to_thread(self._provide_uv, request)
+        variables = await asyncio.to_thread(self._configure_uv, workspace)
+        venv = str(request.cache.venv_of(request.environment.digest))
+        python = request.environment.python
+
+        create = (uv, "venv", "--no-project", f"--python={python}", venv)
+        output = await self._run_step(workspace, create, variables)
+        if output is not None:
+            reason = (
+                f"uv can neither find nor download Python {python} on {self._rules.hostname};"
+                " install it there, or submit the job with a version that the agent has"
+                f" ({summarize(output)})"
+            )
+            raise BuildFailed(reason, output)
+
+        requirements = f"--requirements={workspace.archive}/requirements.txt"
+        install = (uv, "pip", "install", f"--python={venv}", "--no-deps", requirements, *wheels)
+        output = await self._run_step(workspace, install, variables)
+        if output is not None:
+            check_index(output)
+            raise BuildFailed(summarize(output) or "uv has failed", output)
+
+    def _provide_uv(self, request: BuildRequest) -> str:
+        """Return a path of uv that the task's user can execute."""
+        if request.task.user is None:
+            return find_uv()
+        copy = request.cache.path.with_name("uv")
+        with self._uv_lock:
+            # The copy of an earlier agent may be of another version, or truncated by a power cut.
+            if not self._has_copied_uv or not copy.exists():
+                self._has_copied_uv = False
+                copy.unlink(missing_ok=True)
+                shutil.copyfile(find_uv(), copy)
+                copy.chmod(0o755)
+                self._has_copied_uv = True
+        return str(copy)
+
+    def _configure_uv(self, workspace: _Workspace) -> dict[str, str]:
+        """Return the variables of uv. Several jobs share the result, so theirs have no effect."""
+        request = workspace.request
+        cache = request.cache
+        environ = self._rules.environ
+        workspace.write(workspace.uv_settings, read_uv_settings(environ).encode())
+        search_path = (request.task.environment["PATH"], PATH, f"{sys.base_prefix}/bin")
+        directory = cache.environments / request.environment.digest
+        return index_variables(environ) | {
+            "PATH": os.pathsep.join(search_path),
+            "HOME": str(workspace.home),
+            "TMPDIR": str(workspace.tmp),
+            CACHE_VARIABLE: str(cache.home),
+            "UV_CACHE_DIR": str(cache.home / UV_CACHE),
+            "UV_CONFIG_FILE": str(workspace.uv_settings),
+            "UV_NO_WRAP": "1",
+            # A downloaded interpreter is synced and evicted together with its environment.
+            "UV_PYTHON_INSTALL_DIR": str(directory / "interpreter"),
+            "UV_PYTHON_CACHE_DIR": str(cache.home / UV_CACHE / "interpreters"),
+        }
+
+    async def _run_step(
+        self, workspace: _Workspace, command: Sequence[str], variables: dict[str, str]
+    ) -> str | None:
+        """Run uv, and return None if it succeeds, or the log if it reports an error."""
+        step = self._plan_step(workspace, command, variables)
+        try:
+            report = await self._steps.run(step, partial(self._check_limits, workspace))
+            if report.exit_code == 0:
+                return None
+            self._check_exit(report)
+        except BuildFailed as failure:
+            failure.output = await asyncio.to_thread(workspace.read_log)
+            raise
+        output = await asyncio.to_thread(workspace.read_log)
+        check_space(output)
+        # On a full disk, uv may not even have been able to say so. This write then fails too.
+        await asyncio.to_thread(workspace.write, workspace.path / "room", bytes(LOG_BYTES_MAX))
+        return output
+
+    def _check_exit(self, report: TaskReport) -> None:
+        if report.memory:
+            raise BuildFailed(
+                f"it needs more than {self._rules.memory_mib} MiB of memory; an operator can raise"
+                " the agent's --build-memory-mib"
+            )
+        if report.phase is not LaunchPhase.ENDED:
+            raise BuildFailed(f"uv cannot run: {report.reason}")
+        if report.signal == signal.SIGTERM:  # The machine is shutting down.
+            raise Unavailable(INTERRUPTED)
+        if report.signal is not None:
+            raise BuildFailed(f"uv was killed by signal {report.signal}")
+
+    def _check_limits(self, workspace: _Workspace) -> None:
+        self._check_time(workspace)
+        if workspace.request.cache.is_overfull:
+            raise BuildFailed(
+                "the environments that its user needs on this agent are too large; an operator can"
+                " raise the agent's --user-cache-bytes-max"
+            )
+
+    def _check_time(self, workspace: _Workspace) -> None:
+        timeout_ms = self._rules.timeout_ms
+        if time.monotonic() - workspace.began_s > timeout_ms / 1000:
+            raise BuildFailed(
+                f"it took longer than {timeout_ms} ms; an operator can raise the agent's"
+                " --build-timeout-ms"
+            )
+
+    def _plan_step(
+        self, workspace: _Workspace, command: Sequence[str], variables: dict[str, str]
+    ) -> StartTask:
+        """Return an order that is isolated like the task, but uses the network of the machine."""
+        task = workspace.request.task
+        launch = new_step_id()
+        namespaces = tuple(name for name in task.restrictions.namespaces if name != "net")
+        return StartTask(
+            launch=launch,
+            program=command[0],
+            arguments=tuple(command),
+            environment=variables,
+            directory=str(workspace.home),
+            stdout=str(workspace.log),
+            stderr=str(workspace.log),
+            user=task.user,
+            restrictions=dataclasses.replace(task.restrictions, rlimits=(), namespaces=namespaces),
+            cgroup=cgroup_name(launch) if task.cgroup else "",
+            bounds=None if task.bounds is None else self._plan_bounds(task.bounds),
+            own_shm=task.own_shm,
+            own_tmp=str(workspace.tmp) if task.own_tmp else "",
+            oom_score_adj=OOM_SCORE_WITHOUT_REQUEST,  # Nobody has reserved its memory.
+            passwd=str(workspace.passwd) if task.passwd else "",
+        )
+
+    def _plan_bounds(self, task_bounds: Bounds) -> Bounds:
+        quota_us = task_bounds.cpu_quota_us
+        return Bounds(
+            cpu_shares=task_bounds.cpu_shares,
+            cpu_quota_us=None if quota_us is None else max(quota_us, PERIOD_US),
+            mem_bytes=self._rules.memory_mib * MIB,
+            pids_max=task_bounds.pids_max,
+            closed_devices=task_bounds.closed_devices,
+        )
+
+
+@asynccontextmanager
+async def _open_workspace(request: BuildRequest) -> AsyncIterator[_Workspace]:
+    """Yield a new workspace. The next sweep deletes it, so that no task waits for that."""
+    with request.cache.reserve(f"workspace-{os.urandom(8).hex()}") as path:
+        workspace = _Workspace(path, request)
+        await _run_to_completion(workspace.create)
+        yield workspace
+
+
+async def _run_to_completion(work: Callable[[], T]) -> T:
+    """Call a function in a thread. A cancellation waits for it, so it cannot harm a later build."""
+    call = asyncio.ensure_future(asyncio.to_thread(work))
+    try:
+        return await asyncio.shield(call)
+    finally:
+        await asyncio.wait([call])

@@ -1,0 +1,219 @@
+"""Keeps the cache of each user within its bound, and shrinks caches when the disk is short."""
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import IntEnum, auto
+from pathlib import Path
+from typing import Final
+
+import structlog
+from prometheus_client import CollectorRegistry, Gauge
+
+from trimast.agent.environments.caches import UV_CACHE, UserCache, UserCaches
+from trimast.agent.sandbox.collector.collector import read_disk
+from trimast.agent.sandbox.contents import EntryUsage, Size, measure_entries
+from trimast.auth.principal import current_user, working_for
+from trimast.process.fair_threads import FairThreads
+
+log = structlog.get_logger()
+
+INTERVAL_S: Final = 60.0
+RECENT_S: Final = 600.0
+"""What was used within this time is probably between two instances of a job."""
+OVERFULL_FACTOR: Final = 2
+"""A build needs room beside the downloads of earlier builds, which may fill the whole bound."""
+_ROUNDS_MAX: Final = 8
+"""Ends an eviction although a task keeps filling its cache."""
+
+
+class _Rank(IntEnum):
+    """The order of eviction."""
+
+    DOWNLOADS = auto()
+    """These come first, because environments free no space while uv has links to their files."""
+    OLD_ENVIRONMENT = auto()
+    CACHE_ENTRY = auto()
+    RECENT_ENVIRONMENT = auto()
+
+
+@dataclass(slots=True)
+class _Account:
+    """What the collector knows about one cache.
+
+    Attributes:
+        change_count: That of the cache at its last review.
+        lock: Held while a thread works on the cache.
+    """
+
+    size_bytes: int = 0
+    change_count: int = -1
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class CacheCollector:
+    """Measures, evicts and syncs the caches of users.
+
+    Args:
+        bytes_max: The bound for the cache and the environments of one user together.
+        headroom: The fraction to keep free, of the space that is free or held by caches.
+        now_s: Returns the Unix time.
+    """
+
+    def __init__(
+        self,
+        caches: UserCaches,
+        registry: CollectorRegistry,
+        *,
+        bytes_max: int,
+        headroom: float,
+        disk: Callable[[Path], tuple[Size, Size]] = read_disk,
+        now_s: Callable[[], float] = time.time,
+    ) -> None:
+        self._caches = caches
+        self._bytes_max = bytes_max
+        self._headroom = headroom
+        self._disk = disk
+        self._now_s = now_s
+        self._accounts = defaultdict[UserCache, _Account](_Account)
+        self._threads = FairThreads("caches", 2, current_user=current_user)
+        Gauge(
+            "trimast_agent_user_caches_bytes",
+            "Caches and environments of all users. The agent frees unused ones if it needs space.",
+            registry=registry,
+        ).set_function(self._sum_sizes)
+
+    async def keep_collecting(self) -> None:
+        """Review the caches periodically, until cancelled. A slow one delays no other."""
+        async with asyncio.TaskGroup() as reviews:
+            while True:
+                await asyncio.sleep(INTERVAL_S)
+                await self.restore_headroom()
+                for cache in self._caches:
+                    reviews.create_task(self.review(cache))
+
+    async def review(self, cache: UserCache) -> None:
+        """Enforce the bound of a cache and sync it, if it may have changed."""
+        account = self._accounts[cache]
+        has_changed = cache.is_active or cache.change_count != account.change_count
+        if has_changed and not account.lock.locked():
+            account.change_count = cache.change_count
+            await self._run(cache, lambda: self._review(cache, account))
+
+    async def restore_headroom(self) -> None:
+        """Shrink the caches if they leave too little of the disk free."""
+        cached_bytes = self._sum_sizes()
+        if cached_bytes:
+            free, _ = self._disk(self._caches.root.parent)
+            wanted_bytes = int(self._headroom * (free.bytes + cached_bytes))
+            await self.reclaim(wanted_bytes - free.bytes, is_urgent=False)
+
+    async def reclaim(self, amount_bytes: int, is_urgent: bool) -> bool:
+        """Free about this much, the largest cache first. Return whether anything was freed.
+
+        Args:
+            is_urgent: Also evict what was used recently, and from the caches of running tasks.
+        """
+        left_bytes = amount_bytes
+        for cache in sorted(self._caches, key=lambda cache: -self._accounts[cache].size_bytes):
+            if left_bytes > 0 and (is_urgent or not self._accounts[cache].lock.locked()):
+                left_bytes -= await self._reclaim_from(cache, left_bytes, is_urgent=is_urgent)
+        return left_bytes < amount_bytes
+
+    async def _reclaim_from(self, cache: UserCache, amount_bytes: int, *, is_urgent: bool) -> int:
+        account = self._accounts[cache]
+
+        def work() -> int:
+            cache.sweep()
+            if not self._rank_candidates(cache, is_urgent=is_urgent):
+                return 0
+            usage = _measure(cache)
+            target_bytes = _total(usage) - amount_bytes
+            account.size_bytes = self._shrink(cache, usage, target_bytes, is_urgent=is_urgent)
+            return max(0, _total(usage) - account.size_bytes)
+
+        return await self._run(cache, work) or 0
+
+    async def _run(self, cache: UserCache, work: Callable[[], int | None]) -> int | None:
+        async with self._accounts[cache].lock:
+            try:
+                with working_for(cache.path.name):
+                    return await self._threads.run(work)
+            except FileNotFoundError:  # An operator has deleted the cache.
+                self._accounts[cache].size_bytes = 0
+            except OSError as error:
+                log.warning("cache_not_collected", path=str(cache.path), error=str(error))
+        return None
+
+    def _sum_sizes(self) -> int:
+        return sum(account.size_bytes for account in list(self._accounts.values()))
+
+    # These methods run in worker threads.
+
+    def _review(self, cache: UserCache, account: _Account) -> None:
+        cache.sweep()
+        account.size_bytes = self._shrink(cache, _measure(cache), self._bytes_max, is_urgent=True)
+        cache.is_overfull = account.size_bytes > OVERFULL_FACTOR * self._bytes_max
+        cache.sync()
+
+    def _shrink(
+        self, cache: UserCache, usage: dict[Path, EntryUsage], target_bytes: int, *, is_urgent: bool
+    ) -> int:
+        """Evict down to a size if possible, and return the size that remains."""
+        # With hard links, only another measurement shows how much an eviction has freed.
+        for _ in range(_ROUNDS_MAX):
+            if not self._evict(cache, usage, _total(usage) - target_bytes, is_urgent=is_urgent):
+                break
+            cache.sweep()
+            usage = _measure(cache)
+        return _total(usage)
+
+    def _evict(
+        self, cache: UserCache, usage: dict[Path, EntryUsage], excess_bytes: int, *, is_urgent: bool
+    ) -> bool:
+        """Evict whole entries, since programs do not expect partial ones. Return False if none."""
+        ranks = self._rank_candidates(cache, is_urgent=is_urgent)
+        measured = ranks.keys() & usage.keys()
+        evicted: list[str] = []
+        for path in sorted(measured, key=lambda path: (ranks[path], usage[path].used_s)):
+            if excess_bytes <= 0:
+                break
+            with suppress(OSError):  # A task has replaced the entry, or closed it to the agent.
+                if cache.evict(path, only_if_idle=not is_urgent):
+                    excess_bytes -= usage[path].size_bytes
+                    evicted.append(path.name)
+        if evicted:
+            log.info("cache_evicted", cache=cache.path.name, count=len(evicted), first=evicted[0])
+        return bool(evicted)
+
+    def _rank_candidates(self, cache: UserCache, *, is_urgent: bool) -> dict[Path, _Rank]:
+        recent_s = self._now_s() - RECENT_S
+        is_idle = not cache.is_active and cache.used_s < recent_s
+        ranks = {path: _rank(cache, path, recent_s) for path in cache.list_unused()}
+        if is_urgent or is_idle:
+            return ranks
+        return {path: rank for path, rank in ranks.items() if rank is _Rank.OLD_ENVIRONMENT}
+
+
+def _rank(cache: UserCache, path: Path, recent_s: float) -> _Rank:
+    if path == cache.home / UV_CACHE:
+        return _Rank.DOWNLOADS
+    if path.parent == cache.home:
+        return _Rank.CACHE_ENTRY
+    if path.lstat().st_mtime < recent_s:
+        return _Rank.OLD_ENVIRONMENT
+    return _Rank.RECENT_ENVIRONMENT
+
+
+def _measure(cache: UserCache) -> dict[Path, EntryUsage]:
+    usage = measure_entries(cache.environments)
+    with suppress(FileNotFoundError):  # It was discarded after a power cut.
+        usage |= measure_entries(cache.home)
+    return usage
+
+
+def _total(usage: dict[Path, EntryUsage]) -> int:
+    return sum(entry.size_bytes for entry in usage.values())

@@ -1,0 +1,248 @@
+"""Gives a launch its environment, with one build for all launches of a user that need the same.
+
+See docs/decisions/0112-environments-and-caches-on-agents.md.
+"""
+
+import asyncio
+import os
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+from contextlib import closing, suppress
+from enum import StrEnum
+from functools import partial
+from pathlib import Path
+from typing import Final, Generic, TypeVar
+
+import structlog
+from msgspec.structs import replace
+from prometheus_client import CollectorRegistry, Counter
+
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.environments.activation import Activation, record_activation
+from trimast.agent.environments.builds import Builder, BuildRequest, BuildRules
+from trimast.agent.environments.caches import UserCaches
+from trimast.agent.environments.failures import BuildFailed, NoSpace
+from trimast.agent.environments.shared_calls import SharedCalls
+from trimast.agent.environments.steps import StepRunner
+from trimast.agent.launcher.messages import Order, StartTask
+from trimast.agent.sandbox.fetcher.fetcher import Fetcher
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
+from trimast.agent.sandbox.fetcher.start_wait import StartWait
+from trimast.model.command import Uri
+from trimast.model.jobs.choices import BUILD_LOG, ENVIRONMENT_ARCHIVE
+from trimast.process.durable_files import write_all
+from trimast.process.fair_slots import FairSlots
+
+log = structlog.get_logger()
+
+BUILDING: Final = "its environment is being built"
+BUILDS_MAX: Final = 4
+PROBES_MAX: Final = 8
+RETRY_S: Final = 5.0
+"""The pause between two builds while the index is away."""
+REMEMBER_S: Final = 60.0
+"""The least time for which a failure, an outage or the outcome of a probe is remembered."""
+_REMEMBERED_MAX: Final = 256
+_IMPORT_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PYTHONHOME", "PYTHONPATH", "PYTHONUSERBASE")
+"""The variables of a job that affect what an interpreter can import."""
+
+T = TypeVar("T")
+
+
+class BuildResult(StrEnum):
+    BUILT = "built"
+    FAILED = "failed"
+    UNAVAILABLE = "unavailable"
+
+
+class _Memo(Generic[T]):
+    """A bounded mapping whose entries expire."""
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
+        self._entries = OrderedDict[Hashable, tuple[T, float]]()
+
+    def get(self, key: Hashable) -> T | None:
+        value, expiry_s = self._entries.get(key, (None, 0.0))
+        if self._now_s() >= expiry_s:
+            return None
+        return value
+
+    def put(self, key: Hashable, value: T, duration_s: float) -> None:
+        self._entries[key] = (value, self._now_s() + duration_s)
+        self._entries.move_to_end(key)
+        if len(self._entries) > _REMEMBERED_MAX:
+            self._entries.popitem(last=False)
+
+
+class EnvironmentProvider:
+    """The builds of this agent.
+
+    Args:
+        send: Sends an order to the launcher. Its reports about steps must be passed to `steps`.
+        now_s: A monotonic clock.
+    """
+
+    def __init__(
+        self,
+        caches: UserCaches,
+        rules: BuildRules,
+        fetcher: Fetcher,
+        registry: CollectorRegistry,
+        *,
+        send: Callable[[Order], None],
+        now_s: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self.caches: Final = caches
+        self.steps: Final = StepRunner(send)
+        self._builder = Builder(rules, self.steps, fetcher)
+        self._now_s = now_s
+        self._builds = SharedCalls[None]()
+        self._build_slots = FairSlots("builds", BUILDS_MAX, per_user_max=1)
+        self._failures = _Memo[BuildFailed](now_s)
+        self._outages = _Memo[str](now_s)
+        self._pauses = _Memo[str](now_s)
+        """The outages that are too recent for another build."""
+        self._probes = SharedCalls[bool]()
+        self._probe_slots = FairSlots("probes of interpreters", PROBES_MAX)
+        self._shared_pythons = _Memo[bool](now_s)
+        self._results = Counter(
+            "trimast_agent_environment_builds_total",
+            "Builds of environments. With unavailable, instances wait for the index or for space.",
+            ["result"],
+            registry=registry,
+        )
+        for result in BuildResult:
+            self._results.labels(result)
+
+    async def provide(self, order: StartProcess, task: StartTask, wait: StartWait) -> StartTask:
+        """Return the start order of a task with its environment, which is built if necessary.
+
+        Raises:
+            BuildFailed: The log of the build is in the sandbox.
+            Unavailable: The instance should return to the queue.
+            FetchFailed, OSError: The archive or the agent's own files are unusable.
+        """
+        environment = order.options.environment
+        assert environment is not None
+        digest = environment.digest
+        cache = self.caches.cache_of(task.launch)
+        request = BuildRequest(
+            environment=environment,
+            archive=_find_archive(order, digest),
+            user=order.owner,
+            cache=cache,
+            task=task,
+        )
+        if environment.shared_python and await self._has_shared_python(order, request, wait):
+            return task
+        if not await asyncio.to_thread(cache.is_ready, digest):
+            try:
+                await self._wait_for_build(request, wait)
+            except BuildFailed as failure:
+                await asyncio.to_thread(_write_log, request, failure.output)
+                raise
+        sandbox = Path(task.directory)
+        import_paths = tuple(str(sandbox / path) for path in environment.import_paths)
+        activation = Activation(digest, str(cache.venv_of(digest)), import_paths)
+        await asyncio.to_thread(record_activation, sandbox, activation)
+        return replace(task, environment=activation.apply(task.environment))
+
+    async def close(self) -> None:
+        """Kill the builds. No call of `provide` may be running."""
+        self.steps.interrupt_all()
+        await self._builds.drain()
+        await self._probes.drain()
+
+    async def _has_shared_python(
+        self, order: StartProcess, request: BuildRequest, wait: StartWait
+    ) -> bool:
+        variables = dict(order.task.command.environment)
+        key = (request.cache, request.environment, *map(variables.get, _IMPORT_VARIABLES))
+        is_shared = self._shared_pythons.get(key)
+        if is_shared is None:
+            with wait.report_if_slow(f"{request.environment.shared_python} is slow to start"):
+                is_shared = await self._probes.join(key, partial(self._probe, request))
+            self._shared_pythons.put(key, is_shared, REMEMBER_S)
+        return is_shared
+
+    async def _probe(self, request: BuildRequest) -> bool:
+        async with self._probe_slots.hold(request.user):
+            return await self._builder.has_shared_python(request)
+
+    async def _wait_for_build(self, request: BuildRequest, wait: StartWait) -> None:
+        outage = self._outages.get(_key_of(request))
+        if outage is None:
+            # Masters learn only the first reason of an attempt. If this build meets an outage, the
+            # instance therefore returns to the queue at once, and its next attempt names that.
+            await self._join_build(request, partial(wait.report, BUILDING))
+        else:
+            await wait.retry(partial(self._join_build, request, partial(wait.report, outage)))
+
+    async def _join_build(self, request: BuildRequest, report_wait: Callable[[], None]) -> None:
+        key = _key_of(request)
+        if failure := self._failures.get(key):
+            raise BuildFailed(failure.reason, failure.output)
+        if outage := self._pauses.get(key):
+            raise Unavailable(outage)
+        report_wait()
+        await self._builds.join(key, partial(self._build_in_turn, request))
+
+    async def _build_in_turn(self, request: BuildRequest) -> None:
+        async with self._build_slots.hold(request.cache.path.name):
+            # Another build may have finished since the caller has looked.
+            if not await asyncio.to_thread(request.cache.is_ready, request.environment.digest):
+                await self._build(request)
+
+    async def _build(self, request: BuildRequest) -> None:
+        key = _key_of(request)
+        names = {"user": request.user, "digest": request.environment.digest}
+        log.info("environment_build_started", **names)
+        began_s = self._now_s()
+        try:
+            await self._builder.build(request)
+        except Unavailable as outage:
+            self._results.labels(BuildResult.UNAVAILABLE).inc()
+            log.warning("environment_build_postponed", **names, reason=str(outage))
+            pause_s = REMEMBER_S if isinstance(outage, NoSpace) else RETRY_S
+            self._pauses.put(key, str(outage), pause_s)
+            self._outages.put(key, str(outage), pause_s + REMEMBER_S)
+            raise
+        except (FetchFailed, OSError) as failure:
+            self._results.labels(BuildResult.FAILED).inc()
+            log.warning("environment_build_failed", **names, reason=str(failure))
+            if isinstance(failure, BuildFailed):
+                # It must expire, or a service would keep failing after the agent has been repaired.
+                self._failures.put(key, failure, max(REMEMBER_S, self._now_s() - began_s))
+            raise
+        self._results.labels(BuildResult.BUILT).inc()
+        log.info("environment_built", **names, took_s=round(self._now_s() - began_s, 3))
+
+
+def _key_of(request: BuildRequest) -> Hashable:
+    return request.cache, request.environment.digest
+
+
+def _find_archive(order: StartProcess, digest: str) -> Uri:
+    for uri in order.task.command.uris:
+        # The digest becomes the name of a directory.
+        if (
+            uri.path == ENVIRONMENT_ARCHIVE
+            and uri.checksum == ("sha256", digest)
+            and digest.isalnum()
+        ):
+            return uri
+    raise FetchFailed(f"its uris lack the {ENVIRONMENT_ARCHIVE} of its environment")
+
+
+def _write_log(request: BuildRequest, output: str) -> None:
+    """Put the log beside stderr, where clients would show it once for each instance."""
+    sandbox = Path(request.task.directory)
+    with suppress(FetchFailed, OSError), closing(SandboxTree(sandbox, request.owner)) as tree:
+        file = tree.file(BUILD_LOG)
+        try:
+            write_all(file, output.encode())
+        finally:
+            os.close(file)

@@ -1,0 +1,192 @@
+"""What survives a reboot, and what is evicted."""
+
+import asyncio
+import os
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from tests.harness.agent.job_tasks import KEY
+from trimast.agent.environments import caches as caches_module
+from trimast.agent.environments.caches import UserCache, UserCaches
+from trimast.agent.environments.eviction import RECENT_S, CacheCollector
+from trimast.agent.sandbox.contents import Size
+from trimast.model.ids import LaunchId
+
+LAUNCH = LaunchId(KEY, 7)
+OWNER = (os.geteuid(), os.getegid())
+UNIT = 256 * 1024
+
+
+class Rig:
+    """The cache of one user, who has a task with the environment `used`."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.ahead_s = 0.0
+        self.cache = self.restart("first boot")
+
+    def restart(self, incarnation: str) -> UserCache:
+        self.caches = UserCaches(self.root / "caches", incarnation)
+        self.caches.open()
+        return self.acquire()
+
+    def acquire(self) -> UserCache:
+        return self.caches.acquire(LAUNCH, "ann", OWNER, "used")
+
+    def build(self, digest: str, *, finishes: bool = True) -> Path:
+        with self.cache.reserve(digest) as directory:
+            self.cache.begin_build(digest, OWNER)
+            (directory / "venv/bin").mkdir(parents=True)
+            (directory / "venv/bin/python").write_bytes(os.urandom(UNIT))
+            if finishes:
+                self.cache.finish_build(digest)
+        return directory
+
+    def download(self, name: str) -> Path:
+        path = self.cache.home / name / "file"
+        path.parent.mkdir()
+        path.write_bytes(os.urandom(UNIT))
+        return path
+
+    def fill(self) -> None:
+        self.build("used")
+        self.build("recent")
+        os.utime(self.build("old"), (0, 0))
+        self.download("model")
+        self.download("uv")
+
+    def create_collector(self, units: float) -> CacheCollector:
+        return CacheCollector(
+            self.caches,
+            CollectorRegistry(),
+            bytes_max=int(units * UNIT),
+            headroom=0.1,
+            disk=lambda _: (Size(), Size()),
+            now_s=lambda: time.time() + self.ahead_s,
+        )
+
+    def list_kept(self) -> set[str]:
+        return {path.name for path in self.cache.path.glob("*/*") if path.is_dir()}
+
+
+@pytest.fixture
+def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Rig:
+    # A real one would wait for all that other tests have written.
+    monkeypatch.setattr(caches_module, "sync_whole", lambda _file: None)
+    return Rig(tmp_path)
+
+
+def test_an_unfinished_build_is_never_used_and_is_deleted(rig: Rig) -> None:
+    rig.build("used")
+    rig.build("used", finishes=False)
+    rig.cache.sync()
+    assert not rig.cache.is_ready("used")
+    rig.cache.sweep()
+    assert rig.list_kept() == set()
+
+
+def test_only_a_synced_environment_survives_a_reboot(rig: Rig) -> None:
+    rig.build("synced")
+    rig.cache.sync()
+    rig.build("new")
+    assert rig.restart("first boot").is_ready("new")
+    cache = rig.restart("second boot")
+    assert cache.is_ready("synced")
+    assert not cache.is_ready("new")
+
+
+@pytest.mark.parametrize("use", ["never ends", "ends", "resumes"])
+def test_only_an_idle_cache_survives_a_reboot(rig: Rig, use: str) -> None:
+    model = rig.download("model")
+    if use != "never ends":
+        rig.caches.release(LAUNCH)
+    rig.cache.sync()
+    if use == "resumes":
+        rig.acquire()
+    rig.restart("second boot")
+    assert model.exists() is (use == "ends")
+
+
+def test_a_sync_does_not_vouch_for_what_overlaps_it(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def work_meanwhile(_file: int) -> None:
+        rig.acquire()
+        rig.download("model")
+        rig.build("used")
+        rig.caches.release(LAUNCH)
+
+    rig.build("used")
+    rig.caches.release(LAUNCH)
+    monkeypatch.setattr(caches_module, "sync_whole", work_meanwhile)
+    rig.cache.sync()
+    rig.restart("second boot").sweep()
+    assert rig.list_kept() == set()
+
+
+def test_an_environment_is_not_ready_without_its_python(rig: Rig) -> None:
+    python = rig.build("used") / "venv/bin/python"
+    newer = python.rename(rig.root / "python3.99")
+    assert not rig.cache.is_ready("used")
+    python.symlink_to(newer)
+    assert not rig.cache.is_ready("used")
+
+
+def test_an_operator_can_delete_the_caches(rig: Rig) -> None:
+    shutil.rmtree(rig.caches.root)
+    asyncio.run(rig.create_collector(1).review(rig.cache))
+    assert rig.acquire().home.is_dir()
+
+
+def test_eviction_follows_its_order_and_spares_what_is_in_use(rig: Rig) -> None:
+    rig.fill()
+    order = ["used", "recent", "model", "old", "uv"]
+    for count in range(5, 0, -1):
+        asyncio.run(rig.create_collector(count + 0.5).review(rig.cache))
+        assert rig.list_kept() == set(order[:count])
+    assert rig.caches.find_excess(LAUNCH) == ()
+    asyncio.run(rig.create_collector(0.1).review(rig.cache))
+    assert rig.cache.is_ready("used")
+    assert rig.caches.find_excess(LAUNCH) == (rig.cache.environments / "used",)
+
+
+def test_a_build_keeps_its_directory_and_its_downloads(rig: Rig) -> None:
+    rig.download("uv")
+    with rig.cache.reserve("new"):
+        rig.cache.begin_build("new", OWNER)
+        asyncio.run(rig.create_collector(0.1).review(rig.cache))
+    assert rig.list_kept() == {"new", "uv"}
+
+
+def test_hard_links_count_once_and_symlinks_are_not_followed(rig: Rig) -> None:
+    os.link(rig.download("uv"), rig.build("used") / "link")
+    (rig.cache.home / "link").symlink_to(rig.root)
+    asyncio.run(rig.create_collector(2.5).review(rig.cache))
+    assert rig.list_kept() == {"used", "uv", "link"}
+    asyncio.run(rig.create_collector(0.1).review(rig.cache))
+    assert rig.list_kept() == {"used"}
+
+
+def test_only_a_full_disk_takes_what_was_used_recently(rig: Rig) -> None:
+    rig.fill()
+    collector = rig.create_collector(100)
+    assert asyncio.run(collector.reclaim(100 * UNIT, is_urgent=False))
+    assert rig.list_kept() == {"used", "recent", "model", "uv"}
+    assert asyncio.run(collector.reclaim(100 * UNIT, is_urgent=True))
+    assert not asyncio.run(collector.reclaim(100 * UNIT, is_urgent=True))
+    assert rig.list_kept() == {"used"}
+
+
+def test_an_idle_cache_gives_up_only_as_much_as_the_headroom_needs(rig: Rig) -> None:
+    rig.download("model")
+    rig.download("uv")
+    rig.caches.release(LAUNCH)
+    rig.ahead_s = 2 * RECENT_S
+    collector = rig.create_collector(100)
+    asyncio.run(collector.review(rig.cache))
+    asyncio.run(collector.restore_headroom())
+    assert rig.list_kept() == {"model"}
