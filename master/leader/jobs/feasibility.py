@@ -110,6 +110,7 @@ class Room:
         owed: The reserved resources that are still in use.
         ports: The ports that were picked for the job and are no longer free.
         volume_slots: How many instances their volumes allow there.
+        has_environment: Whether the job's environment is probably built there.
     """
 
     agent: AgentRecord
@@ -127,6 +128,7 @@ class Room:
     owed: Resources = NOTHING
     ports: list[int] = field(default_factory=list)
     volume_slots: int = _UNLIMITED
+    has_environment: bool = False
 
     @property
     def agent_id(self) -> AgentId:
@@ -181,6 +183,10 @@ class Snapshot:
         self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
         self._reads_from_agents = reads_from_agents(cluster.registry.jobs, job)
         self._failing = cluster.jobs.failing.of(job.name)
+        self._warm: Container[AgentId] = ()
+        environment = job.run.options.environment
+        if environment is not None and (record := cluster.registry.jobs.records.get(job.name)):
+            self._warm = cluster.jobs.warm.of(record.owner, environment.digest)
         for agent_id in agent_ids:
             if agent_id in cluster.registry.agents:
                 self.add(agent_id)
@@ -196,6 +202,7 @@ class Snapshot:
             free,
             running=self.running_on(agent_id),
             is_failing=agent_id in self._failing,
+            has_environment=agent_id in self._warm,
             is_connected=link is not None,
             is_stalled=agent_id in cluster.agents.stalled,
             is_short_of_space=link is not None and link.is_short_of_space,

@@ -16,6 +16,7 @@ from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.memory.reservations import Reservations
 from trimast.master.leader.jobs.memory.rounds import Rounds
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
+from trimast.master.leader.jobs.memory.warm_agents import WarmAgents
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.ids import JobName
@@ -26,6 +27,7 @@ class ClusterMemory(Protocol):
 
     agents: AgentIndex
     failing: FailingAgents
+    warm: WarmAgents
     starts: PendingStarts
     reservations: Reservations
     backlog: RequeueBacklog

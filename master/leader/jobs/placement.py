@@ -145,7 +145,7 @@ def find_home(registry: RegistryState, job: JobInfo, number: int) -> AgentId | N
 
 
 _LEFT: Final = (EndReason.MOVED, EndReason.NEVER_STARTED)
-Score = tuple[int, int, AgentId]
+Score = tuple[int, int, int, AgentId]
 """The agent id breaks ties, so that placement is deterministic."""
 
 _WHOLE: Final = 1 << 20
@@ -154,13 +154,14 @@ _WHOLE: Final = 1 << 20
 def score(placement: Strategy, room: Room) -> Score:
     """Return the rank of an agent for the next instance. The lowest is the best."""
     free = scarcest_free(room.total, room.free)
+    must_build = not room.has_environment
     match placement:
         case Strategy.PACK:
-            return free, 0, room.agent_id
+            return must_build, free, 0, room.agent_id
         case Strategy.SPREAD:
-            return room.running, -free, room.agent_id
+            return room.running, -free, must_build, room.agent_id
         case Strategy.BALANCE:
-            return -free, 0, room.agent_id
+            return -free, must_build, 0, room.agent_id
 
 
 def missing_share(job: JobInfo, room: Room) -> int:

@@ -79,6 +79,7 @@ def on_instance_reports_decided(
     names = sorted({instance_id.job for instance_id in ids.values()})
     for update in event.outcome.reports:
         _record_result(state, state.jobs.rollouts, ids[update.task_id], update, now_ms)
+        _record_environment(state, ids[update.task_id], update)
     _record_pace(state.registry.jobs, state.jobs.paces, ids, event.outcome, now_ms)
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
@@ -112,6 +113,17 @@ def _record_pace(
             # Count what ran before the command: the finished instances, not their successors.
             running = jobs.number_running(name) + number - followed[name]
             pace.record_finished(number, running, now_ms)
+
+
+def _record_environment(cluster: Cluster, instance_id: InstanceId, update: StatusUpdate) -> None:
+    """Note that an agent has the environment of an instance whose process has started."""
+    job = cluster.registry.jobs.records.get(instance_id.job)
+    if job is None or (environment := job.info.run.options.environment) is None:
+        return
+    instance = cluster.registry.jobs.instance(instance_id.job, instance_id.number)
+    is_current = instance is None or instance.version == job.version
+    if is_current and update.state in (TaskState.RUNNING, TaskState.FINISHED):
+        cluster.jobs.warm.record(job.owner, environment.digest, update.agent_id)
 
 
 def _record_result(

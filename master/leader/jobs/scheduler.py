@@ -22,6 +22,7 @@ from trimast.master.leader.jobs.memory.rounds import Rounds
 from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
+from trimast.master.leader.jobs.memory.warm_agents import WarmAgents
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import Instance, JobRecord
@@ -64,6 +65,7 @@ class JobScheduler:
     rounds: Rounds = field(default_factory=Rounds)
     agents: AgentIndex = field(default_factory=AgentIndex)
     failing: FailingAgents = field(default_factory=FailingAgents)
+    warm: WarmAgents = field(default_factory=WarmAgents)
     ports: PortPicker = field(default_factory=PortPicker)
     paces: dict[JobName, Pace] = field(default_factory=dict)
 

@@ -12,6 +12,7 @@ from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.records import AgentRecord, AgentState, Drain
 from trimast.model.ids import AgentId
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.ports import PortPicker, as_resources, ports_in
@@ -114,3 +115,20 @@ def test_an_instance_returns_to_its_data_unless_moved_or_the_agent_is_gone(
 def test_a_chosen_agent_takes_instances_until_it_is_full() -> None:
     placer = a_placer(a_job(), [a_room("a1", 2)])
     assert [placer.place_on(A1) for _ in range(3)] == [True, True, False]
+
+
+@pytest.mark.parametrize("strategy", ["pack", "spread", "balance"])
+@pytest.mark.parametrize(("digit", "chosen"), [("1", "a2"), ("2", "a1")])
+def test_an_agent_with_the_environment_is_preferred(strategy: str, digit: str, chosen: str) -> None:
+    def with_environment(digest: str) -> dict[str, Any]:
+        uri = {"value": f"trimast:#sha256={digest}", "output_file": ENVIRONMENT_ARCHIVE}
+        return {
+            "environment": {"digest": digest, "python": "3.11"},
+            "uris": [{**uri, "extract": False, "cache": True}],
+        }
+
+    cluster = with_agents(1, 2)
+    cluster.submit(name="first", cpus=2, **with_environment("1" * 64))
+    cluster.end("first.0.0")
+    cluster.submit(name="second", strategy=strategy, **with_environment(digit * 64))
+    assert list(cluster.running[AgentId(chosen)]) == ["second.0.0"]
