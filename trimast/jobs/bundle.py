@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from trimast.jobs import packs
 from trimast.jobs.description import BadDescription, as_list
+from trimast.jobs.environments.layout import find_base
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import ProgressBar
 from trimast.jobs.project_files import (
@@ -111,9 +112,9 @@ def collect_entries(
     """Return what `upload_files` sends. Raises BadDescription, OSError."""
     exclude = [os.path.normpath(text).strip("/") for text in as_list(fields.get("exclude"))]
     paths = {Path(os.path.abspath(path)) for path in as_list(fields.get("files"))}
-    bases = [Path.cwd()]
+    given = Path(fields["project"]) if fields.get("project") else None
     project: list[Entry] = []
-    if given := fields.get("project"):
+    if given is not None:
         root = Path(os.path.realpath(given))
         if not root.is_dir():
             raise BadDescription(f"project: {given} is not a directory")
@@ -121,13 +122,9 @@ def collect_entries(
             project = select_implicit(root, exclude, is_engine=is_engine)
         else:
             project = list(islice(ProjectWalk(root, exclude), ENTRIES_MAX + 1))
-        # A user who has neither named the project nor works in it expects the usual paths.
-        # A command gets no implicit project in that case; see `moves_files`.
-        if not (is_implicit and is_engine) or Path.cwd().is_relative_to(root):
-            bases = [root, Path(given), *bases]
         links = {Path(entry.path) for entry in project if entry.link}
         paths = {_bypass_links(path, links) for path in paths}
-    named = _collect_named(sorted(paths, key=str), bases, exclude)
+    named = _collect_named(sorted(paths, key=str), given, exclude)
     names = _SandboxNames(fields)
     for entry in named:
         if problem := names.validate(entry):
@@ -155,13 +152,13 @@ def _bypass_links(path: Path, links: set[Path]) -> Path:
 
 
 def _collect_named(
-    paths: Sequence[Path], bases: Sequence[Path], exclude: Sequence[str]
+    paths: Sequence[Path], project: Path | None, exclude: Sequence[str]
 ) -> list[Entry]:
-    """Collect `files`. Each keeps its path from the first base above it, or else only its name."""
+    """Return the entries of `files`, following links."""
     entries: dict[str, Entry] = {}
     sources: dict[str, str] = {}  # The path on this machine of each name at the top of the sandbox.
     for path in paths:
-        base = next(filter(path.is_relative_to, bases), path.parent)
+        base = find_base(path, project)
         info = path.stat()
         if not (stat.S_ISREG(info.st_mode) or stat.S_ISDIR(info.st_mode)):
             raise BadDescription(f"files: {path} is neither a regular file nor a directory")

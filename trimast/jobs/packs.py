@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from trimast.jobs.client_cache import locate_cache_entry
 from trimast.net.uploads import CHUNK_BYTES, ContentChanged, Upload
 
 MIB: Final = 1024 * 1024
@@ -200,8 +201,7 @@ def compress(entries: Iterable[Entry]) -> bytes:
 
 def _locate_note(entries: Sequence[Entry]) -> Path:
     """Return the path of the link whose target has the digest and the size of this pack."""
-    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    return Path(cache, "trimast", "packs", hashlib.sha256(ascii(entries).encode()).hexdigest())
+    return locate_cache_entry("packs", ascii(entries))
 
 
 def _recall(entries: Sequence[Entry]) -> Upload | None:

@@ -209,8 +209,12 @@ def test_behind_a_balancer_one_copy_is_not_enough(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_large_file_needs_all_masters_upgraded(tmp_path: Path) -> None:
-    large = Upload("0" * 64, 1_000 * len(DATA), lambda: [DATA] * 1_000)
+def test_a_large_file_needs_all_masters_upgraded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.net.uploads.BYTES_MAX_IN_1_0", 1)
+    monkeypatch.setattr("trimast.master.api.file_routes.BYTES_MAX_IN_1_0", 1)
+    large = Upload.from_bytes(b"large")
 
     async def story() -> None:
         async with http_port() as old, http_port(file_routes(ContentStore(tmp_path, 0))) as new:

@@ -9,6 +9,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from trimast.jobs.client_cache import locate_cache_entry
 from trimast.jobs.environments.inputs import Fingerprint, Request
 from trimast.model.version import VERSION
 
@@ -83,8 +84,7 @@ def _resolve(request: Request) -> Archive:
 def _choose_path(request: Request) -> Path:
     settings = sorted(item for item in os.environ.items() if item[0].startswith(("UV_", "PIP_")))
     key = ascii((VERSION, request, os.getcwd(), sys.version, sys.path, settings))
-    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    return Path(cache, "trimast", "environments", sha256(key.encode()).hexdigest())
+    return locate_cache_entry("environments", key)
 
 
 def _load(path: Path) -> Archive | None:

@@ -14,10 +14,15 @@ _FIELDS_WITH_PATHS: Final = ("cwd", "outputs", "input_from", "uris", "gang")
 def find_sandbox_path(file: str, project: Path | None) -> str:
     """Return the path that an entry of `files` has in the sandbox."""
     path = Path(os.path.abspath(file))
-    for base in (project, Path.cwd()):
-        if base is not None and path.is_relative_to(base):
-            return str(path.relative_to(base))
-    return path.name
+    return str(path.relative_to(find_base(path, project)))
+
+
+def find_base(path: Path, project: Path | None) -> Path:
+    """Return the directory that stands for the top of the sandbox, for an absolute path."""
+    bases = [Path.cwd()]
+    if project is not None:
+        bases = [project, project.resolve(), *bases]
+    return next(filter(path.is_relative_to, bases), path.parent)
 
 
 def find_start_directory(fields: Mapping[str, Any], project: Path | None) -> str:
