@@ -122,6 +122,8 @@ def collect_entries(
             project = select_implicit(root, exclude, is_engine=is_engine)
         else:
             project = list(islice(ProjectWalk(root, exclude), ENTRIES_MAX + 1))
+        if is_engine and is_implicit and not Path.cwd().is_relative_to(root):
+            given = None  # The program opens its `files` by their paths from the current directory.
         links = {Path(entry.path) for entry in project if entry.link}
         paths = {_bypass_links(path, links) for path in paths}
     named = _collect_named(sorted(paths, key=str), given, exclude)

@@ -122,6 +122,12 @@ def test_of_the_home_directory_an_engine_sends_only_python_files(root: Path) -> 
     assert set(sent) == {"main.py"}
 
 
+def test_an_engine_that_starts_above_its_project_keeps_the_paths_of_files(root: Path) -> None:
+    write("inner/data")
+    fields = {"project": str(root / "inner"), "files": "inner/data"}
+    assert "inner/data" in UploadSink().send(fields, is_implicit=True, is_engine=True)
+
+
 def test_an_edit_sends_one_pack(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(packs, "PACK_BYTES", 10_000)
     write(" ".join(f"src/{number}.py" for number in range(30)))
