@@ -58,7 +58,7 @@ def test_a_lock_needs_no_index_and_an_edit_no_new_environment(project: Path) -> 
 
 
 def test_a_conflict_has_the_explanation_of_uv() -> None:
-    with pytest.raises(BadDescription, match="depends on beta<2"):
+    with pytest.raises(BadDescription, match="you require beta>=2"):
         obtain("alpha", "beta>=2")
 
 

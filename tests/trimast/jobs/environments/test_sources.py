@@ -64,6 +64,7 @@ def test_the_first_lines_of_a_script_count(project: Path, head: str, expected: s
     assert choose("./tool") == expected
 
 
+@pytest.mark.long
 def test_a_local_cluster_builds_only_what_is_missing(project: Path) -> None:
     write_files(project, {"plain.py": a_script()})
     assert choose("tools/train.py", is_local=True) == "none none"

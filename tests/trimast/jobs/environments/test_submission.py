@@ -1,6 +1,8 @@
 """Commands and engines submit their sources in a form that masters accept."""
 
 import sys
+from trimast.model.jobs.launch_rules import check_launch
+from tests.harness.agent.job_tasks import a_job, order_for
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -35,7 +37,8 @@ class AcceptingApi(ApiClient):
     def write(self, method: str, path: str, body: Any = None, **_: Any) -> Any:
         if self._is_old and "environment" in body:
             raise jobs.InvalidRequest("unknown field 'environment'; did you mean 'env'?")
-        job_from_fields(body)
+        order = order_for(a_job(**body))
+        check_launch(order.task, order.options)
         self.job = body
         return {}
 

@@ -1,6 +1,7 @@
 """Masters validate the environment of a job, and keep it from releases that would ignore it."""
 
 from typing import Any
+from trimast.model.jobs.launch_rules import check_launch
 
 import pytest
 
@@ -12,6 +13,11 @@ from trimast.model.jobs.info import JobInfo
 
 def a_job_with(**changes: Any) -> JobInfo:
     return a_job(uris=[ENVIRONMENT_URI], environment={**ENVIRONMENT, **changes})
+
+
+def check(job: JobInfo) -> None:
+    order = order_for(job)
+    check_launch(order.task, order.options)
 
 
 @pytest.mark.parametrize(
@@ -32,12 +38,12 @@ def a_job_with(**changes: Any) -> JobInfo:
 def test_an_invalid_value_is_refused(field: str, value: object) -> None:
     valid = {"shared_python": "/bin/python3", "shared_module": "json"}
     with pytest.raises(ValueError, match=f"environment.{field}: "):
-        a_job_with(**{**valid, field: value})
+        check(a_job_with(**{**valid, field: value}))
 
 
 def test_an_image_has_no_environment() -> None:
     with pytest.raises(ValueError, match="install the packages in the image"):
-        a_job(uris=[ENVIRONMENT_URI], environment=ENVIRONMENT, image="alpine")
+        check(a_job(uris=[ENVIRONMENT_URI], environment=ENVIRONMENT, image="alpine"))
 
 
 def test_release_1_0_runs_only_tasks_that_can_do_without_a_build() -> None:
