@@ -1,8 +1,6 @@
 """Commands and engines submit their sources in a form that masters accept."""
 
 import sys
-from trimast.model.jobs.launch_rules import check_launch
-from tests.harness.agent.job_tasks import a_job, order_for
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -10,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.agent.job_tasks import a_job, order_for
 from tests.harness.clients.python_projects import a_script, write_files
 from tests.harness.clients.served_cluster import ServedCluster
 from trimast import jobs
@@ -18,7 +17,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.model.ids import TaskId
 from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG, ENVIRONMENT_ARCHIVE
-from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.launch_rules import check_launch
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.api_client import ApiClient
 
@@ -34,7 +33,7 @@ class AcceptingApi(ApiClient):
     def upload_all(self, *_: Any, **__: Any) -> None:
         pass
 
-    def write(self, method: str, path: str, body: Any = None, **_: Any) -> Any:
+    def write(self, method: str, path: str, body: Any = None, *_: Any, **__: Any) -> Any:
         if self._is_old and "environment" in body:
             raise jobs.InvalidRequest("unknown field 'environment'; did you mean 'env'?")
         order = order_for(a_job(**body))

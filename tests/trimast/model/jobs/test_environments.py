@@ -1,7 +1,6 @@
 """Masters validate the environment of a job, and keep it from releases that would ignore it."""
 
 from typing import Any
-from trimast.model.jobs.launch_rules import check_launch
 
 import pytest
 
@@ -9,6 +8,7 @@ from tests.harness.agent.job_tasks import ENVIRONMENT, ENVIRONMENT_URI, a_job, o
 from trimast.link.compat.option_variables import downgrade_order
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.launch_rules import check_launch
 
 
 def a_job_with(**changes: Any) -> JobInfo:
