@@ -190,8 +190,8 @@ class AgentConfig:
     sandbox_bytes_max, in milliseconds.
     """
     allow_exec: Annotated[str, OneOf(ONLY_ON_LOOPBACK, ALWAYS, NEVER)] = ONLY_ON_LOOPBACK
-    """When `trimast task exec` may run commands in tasks: always, never, or loopback, which
-    means only if http_host is a loopback address or users authenticate with certificates.
+    """When `trimast task exec` and `job forward` may reach into tasks: always, never, or loopback,
+    which means only if http_host is a loopback address or users authenticate with certificates.
     """
     allow_users: tuple[str, ...] = ()
     """Local users, by name or uid, that may connect to the agent over loopback in addition to

@@ -128,7 +128,7 @@ AGENT_ROUTES: Final = Routes(
         (f"{PEER_PREFIX}/jobs/[^/]+/files", "GET HEAD", None),  # `PeerRoute` checks the caller.
         ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
         ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),
-        ("/(exec|attach|stdin)/.*", "", Verb.EXEC),
+        ("/(exec|attach|stdin|forward)/.*", "", Verb.EXEC),
         # Calls that read files or run commands are checked by their handlers.
         ("/api/v1(/.*)?", "", Verb.VIEW),
         ("/(state|flags|help|metrics|containers|monitor|system|logging)(/.*)?", "", Verb.VIEW),

@@ -129,6 +129,11 @@ def return_to(namespace: int) -> None:
         _fail("return to a namespace")
 
 
+def join_network(namespace: int) -> None:
+    """Move the calling thread into the network namespace of a file descriptor. Raises OSError."""
+    _join("net", namespace)
+
+
 class TaskNamespaces:
     """The namespaces in which a task differs from this process. Raises OSError.
 

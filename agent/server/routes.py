@@ -26,6 +26,7 @@ from trimast.agent.mesos.nested_calls import NestedCalls
 from trimast.agent.mesos.nested_containers import NestedContainers, Parents
 from trimast.agent.mesos.operator_api import OperatorApi
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.runtime.task_ports import TaskPorts
 from trimast.agent.sandbox.checksums import Integrity
 from trimast.agent.sandbox.file_routes import FilesApi
 from trimast.agent.sandbox.files import PathLookup
@@ -34,6 +35,7 @@ from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.compat.output_route import add_legacy_output_route
 from trimast.agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
+from trimast.agent.server.forward_routes import ForwardHandler
 from trimast.agent.server.input_routes import InputHandler
 from trimast.agent.server.metrics import AgentMetrics
 from trimast.agent.server.usage_routes import add_task_usage_route, add_usage_routes
@@ -154,6 +156,7 @@ def add_routes(
     ExecHandler(checks, execs, count).mount(app)
     TerminalHandler(checks, containerizer.terminals, execs, count).mount(app)
     InputHandler(checks, containerizer.terminals).mount(app)
+    ForwardHandler(checks, TaskPorts(state, containerizer.find_main_pids)).mount(app)
     return ExecutorApi(
         state,
         executors,

@@ -28,6 +28,8 @@ from trimast.net.api_client import (
 from trimast.net.errors import ClusterError, InvalidRequest, NoLeader, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import (
+    Address,
+    Addresses,
     AgentRow,
     AttemptRow,
     Explanation,
@@ -113,6 +115,11 @@ class JobApi:
         """Return the `JobDetails`, with only one instance if its number is given."""
         shown: JobDetails = self.api.get(_path(name), instance=number)
         return shown
+
+    def addresses(self, name: str) -> list[Address]:
+        """Return the addresses of the ready instances. This works without a leader."""
+        found: Addresses = self.api.get(f"{_path(name)}/addresses")
+        return found["addresses"]
 
     def report(self, name: str) -> JobReport:
         """Return the `JobReport`: failure groups, durations, timing and sizing."""

@@ -280,6 +280,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         is_service=options.is_service,
         service_ports=ports_of_launch(info) if options.is_service else (),
         volume_ids=tuple(mount.volume_id for mount in options.mounts),
+        mapped_ports=_find_mapped_ports(info),
         merges_stderr=has_terminal or options.merges_stderr,
     )
     executor = info.executor
@@ -302,6 +303,16 @@ def _format_resources(resources: Resources) -> str:
     Volumes are outside the sandbox, so they do not count toward its disk limit.
     """
     return str(plain(without_volumes(resources)))
+
+
+def _find_mapped_ports(info: TaskInfo) -> tuple[tuple[int, int], ...]:
+    if info.container is None:
+        return ()
+    return tuple(
+        (mapping.host_port, mapping.container_port)
+        for mapping in info.container.port_mappings
+        if mapping.protocol == "tcp"
+    )
 
 
 def _monitoring(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMonitoring | None:

@@ -191,6 +191,7 @@ class TaskMetadata(Value):
         incarnation: The id of the agent's incarnation that has accepted the task.
         service_ports: The ports of the agent at which the task of a service is reached.
         volume_ids: Its named volumes, which no other task gets while it is live.
+        mapped_ports: Pairs of a TCP port of the agent and the port on the bridge that it leads to.
     """
 
     boot_id: str = ""
@@ -213,6 +214,7 @@ class TaskMetadata(Value):
     incarnation: str = ""
     service_ports: tuple[int, ...] = ()
     volume_ids: tuple[str, ...] = ()
+    mapped_ports: tuple[tuple[int, int], ...] = ()
 
 
 NO_METADATA: Final = TaskMetadata()

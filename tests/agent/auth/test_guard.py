@@ -20,6 +20,7 @@ from trimast.model.identity import IdentityKind
         ("GET", "/sandbox/f/t/stdout", Verb.LOGS),
         ("GET", "/slave(1)/files/read.json", Verb.LOGS),
         ("POST", "/exec/f/t", Verb.EXEC),
+        ("GET", "/forward/f/t", Verb.EXEC),
         ("GET", "/attach/f/t", Verb.EXEC),
         ("POST", "/api/v1", Verb.VIEW),
         ("GET", "/state", Verb.VIEW),

@@ -69,7 +69,7 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Laun
             f"Choose another with --framework: {format_framework_ids(launches[1:])}",
             err=True,
         )
-    return row, _agent_of(masters, task_id, row["agent_id"])
+    return row, find_agent(masters, task_id, row["agent_id"])
 
 
 def locate_attempt(
@@ -98,7 +98,7 @@ def _locate_instance(masters: Masters, text: str) -> tuple[LaunchRow, HttpPeer] 
     task_id = task_id_of(JobName(job["name"]), location.numbers[0], location.attempt or 0)
     # Fence 0 selects the latest launch with this id.
     row: LaunchRow = {"id": task_id, "framework_id": JOBS, "fence": 0}
-    return row, _agent_of(masters, task_id, location.agent_id)
+    return row, find_agent(masters, task_id, location.agent_id)
 
 
 def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None:
@@ -147,7 +147,8 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
     )
 
 
-def _agent_of(masters: Masters, task_id: str, agent_id: str) -> HttpPeer:
+def find_agent(masters: Masters, task_id: str, agent_id: str) -> HttpPeer:
+    """Return the agent of a task. Raises Failed."""
     # The filter also matches host names, and another agent may have chosen this id as its own.
     named: list[AgentRow] = _list(masters, "/v1/agents", name=agent_id)
     agents = [row for row in named if row["id"] == agent_id]
