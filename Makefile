@@ -242,6 +242,7 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.commands
 	$(BIN)/python -m tests.bench.clients
 	$(BIN)/python -m tests.bench.chain
+	$(BIN)/python -m tests.bench.environments
 	$(BIN)/python -m tests.bench.memory
 	$(BIN)/python -m tests.bench.snapshots
 	$(BIN)/python -m tests.bench.lost_machine
@@ -253,7 +254,7 @@ bench: setup .venv/pymesos/ready
 
 bench-setup: setup
 	apt-get update -q && apt-get install -qy --no-install-recommends etcd-server nghttp2-client strace
-	@$(call install,hyperqueue)
+	@$(call install,hyperqueue ray)
 	@if command -v micromamba >/dev/null; then micromamba create -qy -p .venv/nomad -c conda-forge nomad; \
 	else echo "Nomad is not installed: micromamba is missing, which installs it from conda-forge."; fi
 

@@ -1,0 +1,184 @@
+"""Times jobs with a project and an environment, beside a plain job, `uv sync` and Ray.
+
+python -m tests.bench.environments [--rounds 5] [--only cached|first|edit]
+
+Each sample is a whole command, from its start to its exit. The rivals alternate. `cached` and
+`first` need a package index, and `edit` needs Ray.
+"""
+
+import argparse
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from tests.bench.commands import open_cluster
+from tests.bench.spread import Median
+from trimast.process.modules import IMPORT_ROOT
+from trimast.process.package_index import index_variables
+from trimast.process.uv import find_uv
+
+FILE_COUNT: Final = 1_000
+PROJECT_BYTES: Final = 50 * 1024 * 1024
+_RUN: Final = (sys.executable, "-P", "-m", "trimast.cli", "run")
+_PLAIN_JOB: Final = (*_RUN, "--", "python3", "-c", "pass")
+_IN_PROJECT: Final = (*_RUN, "--project", ".", "--", "python3", "-c")
+
+_PYPROJECT: Final = """
+[project]
+name = "embeddings"
+version = "0.1.0"
+requires-python = ">=3.11"
+dependencies = ["numpy", "onnxruntime", "tokenizers"]
+"""
+
+_RAY_CLUSTER: Final = """
+import sys, ray
+
+print(ray.init(include_dashboard=False, logging_level="error")["gcs_address"], flush=True)
+sys.stdin.read()
+"""
+
+_RAY_DRIVER: Final = """
+import sys, ray
+
+address, code = sys.argv[1:]
+ray.init(address, runtime_env={"working_dir": "."})
+ray.get(ray.remote(lambda: exec(code)).remote())
+"""
+
+_Samples = Iterator[tuple[float, float]]
+"""The milliseconds of Trimast and of its rival, in each round."""
+
+
+class Workstation:
+    """An empty project, in which commands run with caches of their own."""
+
+    def __init__(self, directory: Path) -> None:
+        self.project = directory / "project"
+        self.project.mkdir()
+        self._variables = {
+            **os.environ,
+            **index_variables(os.environ),
+            "PYTHONPATH": IMPORT_ROOT,
+            "PYTHONDONTWRITEBYTECODE": "",
+            "TRIMAST_CLUSTERS": str(directory / "logins"),
+            "UV_PYTHON": sys.executable,
+        }
+
+    @contextmanager
+    def with_new_cluster(self) -> Iterator[None]:
+        """Use a cluster whose agent has built nothing, and empty caches on this side."""
+        with TemporaryDirectory() as directory, open_cluster(Path(directory)) as variables:
+            self._variables |= variables
+            self._variables["XDG_CACHE_HOME"] = f"{directory}/cache"
+            self._variables["UV_CACHE_DIR"] = f"{directory}/cache/uv"
+            self.time_ms(*_PLAIN_JOB)
+            yield
+
+    def lock_packages(self) -> None:
+        (self.project / "pyproject.toml").write_text(_PYPROJECT)
+        self.time_ms(find_uv(), "lock", "--no-cache")
+
+    def time_ms(self, *command: str) -> float:
+        """Return the duration of a command, which must succeed."""
+        os.sync()  # It must not pay for the writes of the command before it.
+        began_s = time.perf_counter()
+        result = subprocess.run(
+            command,
+            cwd=self.project,
+            env=self._variables,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert result.returncode == 0, result.stderr
+        return 1000 * (time.perf_counter() - began_s)
+
+
+def time_cached_starts(workstation: Workstation, rounds: int) -> _Samples:
+    workstation.lock_packages()
+    with workstation.with_new_cluster():
+        workstation.time_ms(*_IN_PROJECT, "import onnxruntime")
+        for _ in range(rounds):
+            yield workstation.time_ms(*_IN_PROJECT, "pass"), workstation.time_ms(*_PLAIN_JOB)
+
+
+def time_first_starts(workstation: Workstation, rounds: int) -> _Samples:
+    workstation.lock_packages()
+    for _ in range(rounds):
+        with workstation.with_new_cluster():
+            job_ms = workstation.time_ms(*_IN_PROJECT, "pass")
+            sync_ms = workstation.time_ms(find_uv(), "sync", "--frozen")
+            shutil.rmtree(workstation.project / ".venv")
+            workstation.time_ms(*_IN_PROJECT, "import onnxruntime")
+        yield job_ms, sync_ms
+
+
+def time_edits(workstation: Workstation, rounds: int) -> _Samples:
+    random = Random(0)
+    for number in range(FILE_COUNT):
+        path = workstation.project / f"part-{number % 20}" / f"{number}.bin"
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(random.randbytes(PROJECT_BYTES // FILE_COUNT))
+    with workstation.with_new_cluster(), _start_ray() as address:
+        for number in range(rounds):
+            (workstation.project / "edited.py").write_text(f"VERSION = {number}\n")
+            code = f"import edited; assert edited.VERSION == {number}"
+            job_ms = workstation.time_ms(*_IN_PROJECT, code)
+            yield job_ms, workstation.time_ms(sys.executable, "-Pc", _RAY_DRIVER, address, code)
+
+
+@contextmanager
+def _start_ray() -> Iterator[str]:
+    """Yield the address of a Ray cluster, which stops when its stdin closes."""
+    with subprocess.Popen(
+        [sys.executable, "-Pc", _RAY_CLUSTER],
+        env={**os.environ, "RAY_USAGE_STATS_ENABLED": "0"},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as ray:
+        assert ray.stdout is not None
+        address = ray.stdout.readline().strip()
+        assert address, "Ray did not start; `make bench-setup` installs it"
+        yield address
+
+
+_BENCHMARKS: Final[dict[str, tuple[Callable[[Workstation, int], _Samples], str, float]]] = {
+    "cached": (time_cached_starts, "plain job", 1.5),
+    "first": (time_first_starts, "uv sync", 1.3),
+    "edit": (time_edits, "Ray", 0.5),
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--only", choices=_BENCHMARKS, action="append")
+    options = parser.parse_args()
+    for name in options.only or _BENCHMARKS:
+        measure, rival, target = _BENCHMARKS[name]
+        with TemporaryDirectory(prefix="trimast-bench-") as directory:
+            # The extra round uploads the whole project, or fills the caches of an index's mirror.
+            _, *samples = measure(Workstation(Path(directory)), options.rounds + 1)
+        trimast_ms, rival_ms = map(Median, zip(*samples, strict=True))
+        print(
+            f"{name:7} {trimast_ms:.0f} ms  {rival:9} {rival_ms:.0f} ms  "
+            f"{trimast_ms / rival_ms:.2f} x (target: at most {target} x)",
+            flush=True,
+        )
+
+
+if __name__ == "__main__":
+    main()
