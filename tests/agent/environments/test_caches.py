@@ -1,4 +1,4 @@
-"""What survives a reboot, and what is evicted."""
+"""Caches and environments across reboots, and the order of their eviction."""
 
 import asyncio
 import os
