@@ -33,7 +33,7 @@ class AcceptingApi(ApiClient):
     def upload_all(self, *_: Any, **__: Any) -> None:
         pass
 
-    def write(self, method: str, path: str, body: Any = None, *_: Any, **__: Any) -> Any:
+    def write(self, method: str, path: str, body: Any = None, /, **_: Any) -> Any:
         if self._is_old and "environment" in body:
             raise jobs.InvalidRequest("unknown field 'environment'; did you mean 'env'?")
         order = order_for(a_job(**body))
