@@ -52,7 +52,7 @@ from trimast.process.clock import monotonic_ms, wall_ms
 
 log = structlog.get_logger()
 
-SECRET_SETTINGS: Final = frozenset({"package_index", "podman_args", "podman_run_args"})
+SECRET_SETTINGS: Final = frozenset({"join", "package_index", "podman_args", "podman_run_args"})
 """Settings that may contain secrets, and are therefore not listed among the flags."""
 
 

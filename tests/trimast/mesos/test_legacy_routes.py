@@ -10,6 +10,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from tests.harness.agent.http_routes import giving_way, showing
 from trimast.agent.config import AgentConfig
+from trimast.agent.server.routes import SECRET_SETTINGS
 from trimast.master.config import MasterConfig
 from trimast.mesos.calls import Refusal
 from trimast.mesos.facts import AGENT
@@ -118,8 +119,16 @@ def test_every_setting_is_shown_as_text() -> None:
     assert all(isinstance(text, str) for text in flags.values())
 
 
-def test_settings_that_may_contain_secrets_can_be_hidden() -> None:
-    config = AgentConfig(masters=("a:1", "b:2"), work_dir=Path("w"), podman_run_args="--env A=b")
-    flags = flags_of(config, frozenset({"podman_run_args"}))
-    assert "podman_run_args" not in flags
+def test_an_agent_hides_the_settings_that_may_contain_secrets() -> None:
+    config = AgentConfig(
+        masters=("a:1", "b:2"),
+        work_dir=Path("w"),
+        identity=Path("identity"),
+        join="hunter2@m1:5050",
+        package_index="https://agent:hunter2@index.example/simple",
+        podman_args="--url ssh://agent:hunter2@localhost",
+        podman_run_args="--env PASSWORD=hunter2",
+    )
+    flags = flags_of(config, SECRET_SETTINGS)
+    assert [name for name, value in flags.items() if "hunter2" in value] == []
     assert flags["executor_token"] == "true"
