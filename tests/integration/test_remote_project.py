@@ -22,15 +22,17 @@ from tests.harness.cluster.remote_cluster import (
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import needs_loop_disks
 from tests.harness.wheel import build_wheel
+from trimast.jobs.environments.inputs import OWN_PYTHON
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200), needs_loop_disks]
 
 TEXTS = 3_000
+RUN_SWEEP = "python sweep.py --multirun hydra/launcher=trimast +x=1"
 PYPROJECT = """
 [project]
 name = "embedder"
 version = "0.1"
-requires-python = ">=3.11"
+requires-python = "=={python}.*"
 dependencies = ["huggingface-hub", "onnxruntime", "tokenizers", "trimast[dask]"]
 
 [project.optional-dependencies]
@@ -118,6 +120,17 @@ job = trimast.jobs.Job("tokens")
 job.wait()
 print(json.dumps([*result, [path.name for path in job.fetch("../fetched")]]))
 """
+SUBMIT = """
+import sys
+import submitit
+
+def find_prefix():
+    import embedder
+
+    return sys.prefix
+
+print(submitit.AutoExecutor("logs", cluster="trimast").submit(find_prefix).result())
+"""
 SWEEP = """
 import hydra
 
@@ -125,14 +138,14 @@ import hydra
 def main(config):
     import embedder, sys
 
-    with open(f"prefix-{config.x}", "w") as file:
+    with open("prefix", "w") as file:
         file.write(sys.prefix)
 
 main()
 """
 SNAKEFILE = """
 rule prefix:
-    output: "prefix-step"
+    output: "prefix"
     shell: "python -c 'import embedder, sys; print(sys.prefix)' > {output}"
 """
 
@@ -147,10 +160,13 @@ def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RemoteCluster]:
             shutil.copy(wheel, laptop.home)
             texts = (f"Machine {n} has run {n % 17} jobs today." for n in range(TEXTS))
             laptop.write("data/texts.txt", "\n".join(texts))
-            laptop.write("pyproject.toml", PYPROJECT.format(wheel=wheel.name))
+            laptop.write("pyproject.toml", PYPROJECT.format(python=OWN_PYTHON, wheel=wheel.name))
             laptop.write("src/embedder/__init__.py", PACKAGE)
             laptop.write("main.py", MAIN)
             laptop.write(".env", "TOKEN=marker")
+            laptop.write("submit.py", SUBMIT)
+            laptop.write("sweep.py", SWEEP)
+            laptop.write("Snakefile", SNAKEFILE)
             laptop.run("uv sync --quiet --extra workflows")
             yield started
 
@@ -178,6 +194,7 @@ def test_100_instances_cause_one_build_and_one_download_on_each_agent(
     results = json.loads(remote.laptop.run("python main.py instances", "ada"))
     assert vectors_of(results) == local_vectors
     assert len({result["load"] for result in results}) == 100
+    assert len({result["agent"] for result in results}) == 2
     assert len({(result["agent"], result["download"]) for result in results}) == 2
     assert [remote.count_builds(agent) for agent in remote.agents] == expected_builds
 
@@ -227,24 +244,30 @@ def test_environments_and_caches_are_private_and_never_results(remote: RemoteClu
     assert output.count("Permission denied") == len(attempts), output
 
 
-def test_workflow_tools_need_a_shared_directory_but_no_shared_packages(
-    remote: RemoteCluster,
-) -> None:
+def test_a_workflow_tool_names_the_directory_that_agents_lack(remote: RemoteCluster) -> None:
     remote.log_in("kim")
-    laptop = remote.laptop
-    laptop.write("sweep.py", SWEEP)
-    laptop.write("Snakefile", SNAKEFILE)
-    sweep = "python sweep.py --multirun hydra/launcher=trimast +x=1,2 2>&1"
-    failed = laptop.run(f"! {sweep}", "kim")
-    assert failed.count(f"so the agents must share {laptop.project} with") == 1, failed
-    assert f"must be able to enter it: {laptop.project}" in failed
+    project = remote.laptop.project
+    output = remote.laptop.run(f"! {RUN_SWEEP},2 2>&1", "kim")
+    assert output.count(f"so the agents must share {project} with") == 1, output
+    assert f"must be able to enter it: {project}" in output
 
-    shared = remote.cluster.directory / "shared"
+
+@pytest.mark.parametrize(
+    ("user", "command"),
+    [
+        pytest.param("sue", "python submit.py > prefix", id="submitit"),
+        pytest.param("hal", RUN_SWEEP, id="hydra"),
+        pytest.param("sam", "snakemake --executor trimast --jobs 1", id="snakemake"),
+    ],
+)
+def test_workflow_tools_need_a_shared_directory_but_no_shared_packages(
+    remote: RemoteCluster, user: str, command: str
+) -> None:
+    remote.log_in(user)
+    shared = remote.cluster.directory / f"shared-with-{user}"
     shared.mkdir()
     shared.chmod(0o777)
-    enter = f"umask 0; cp sweep.py Snakefile {shared}; cd {shared}"
-    laptop.run(f"{enter}; {sweep}", "kim")
-    output = laptop.run(f"{enter}; snakemake --executor trimast --jobs 1 2>&1", "kim")
+    enter = f"umask 0; cp submit.py sweep.py Snakefile {shared}; cd {shared}"
+    output = remote.laptop.run(f"exec 2>&1; {enter}; {command}", user)
     assert output.count(f"so the agents must share {shared} with") == 1, output
-    for name in ("prefix-1", "prefix-2", "prefix-step"):
-        assert "/caches/kim." in (shared / name).read_text()
+    assert f"/caches/{user}." in (shared / "prefix").read_text()
