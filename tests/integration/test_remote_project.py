@@ -78,12 +78,12 @@ def embed(batch):
     tokens = session.run(None, inputs)[0] * mask[..., None]
     return {"vectors": (tokens.sum(1) / mask.sum(1, keepdims=True)).tolist(), **origin}
 """
-MAIN = f"""
+MAIN = """
 import json, sys
 import trimast.jobs
 from embedder import embed
 
-env = {network_variables()!r}
+env = {variables!r}
 batches = range(100)
 match sys.argv[1]:
     case "local":
@@ -162,7 +162,7 @@ def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RemoteCluster]:
             laptop.write("data/texts.txt", "\n".join(texts))
             laptop.write("pyproject.toml", PYPROJECT.format(python=OWN_PYTHON, wheel=wheel.name))
             laptop.write("src/embedder/__init__.py", PACKAGE)
-            laptop.write("main.py", MAIN)
+            laptop.write("main.py", MAIN.format(variables=network_variables()))
             laptop.write(".env", "TOKEN=marker")
             laptop.write("submit.py", SUBMIT)
             laptop.write("sweep.py", SWEEP)

@@ -17,6 +17,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 import psutil
+import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.faults.dead_machine import kill_tasks_under
@@ -156,6 +157,8 @@ class RemoteCluster:
 @contextmanager
 def start_remote_cluster() -> Iterator[RemoteCluster]:
     with ExitStack() as stack:
+        # Unlike other tests, these need the certificate authorities of the machine.
+        stack.enter_context(pytest.MonkeyPatch.context()).delenv("SSL_CERT_FILE", raising=False)
         # Tasks have other users, and a /tmp of their own.
         directory = Path(stack.enter_context(TemporaryDirectory(dir="/var/lib")))
         directory.chmod(0o755)
