@@ -32,7 +32,7 @@ from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
 from trimast.model.ids import LaunchId
 from trimast.process.durable_files import sync_directory
-from trimast.process.user_paths import open_directory
+from trimast.process.user_paths import access_as, open_directory
 
 CACHE_VARIABLE: Final = "XDG_CACHE_HOME"
 UV_CACHE: Final = "uv"
@@ -216,7 +216,9 @@ class UserCache:
         """Return a string that changes if an environment is moved, or its Python is replaced."""
         venv = self.venv_of(digest)
         interpreter = ""
-        with suppress(OSError, RuntimeError):  # It is gone, or on a share that is closed to root.
+        directory = venv.parent.lstat()
+        # The user chooses where the link leads, and must not learn what root would find there.
+        with suppress(OSError, RuntimeError), access_as(directory.st_uid, directory.st_gid):
             interpreter = (venv / "bin" / "python").resolve(strict=True).name
         return str(crc32(os.fsencode(f"{venv}:{interpreter}")))
 
@@ -227,20 +229,19 @@ class UserCache:
     def _discard_environment(self, name: str) -> None:
         with suppress(FileNotFoundError):
             self._marker_of(name).unlink()
-            # Otherwise the marker could return after a power cut, and vouch for a later build.
+            # Otherwise the marker could return after a power cut, and mark a later build as ready.
             sync_directory(self.environments)
         self._move_to_trash(self.environments / name)
 
     def _move_to_trash(self, path: Path) -> None:
         if not os.path.lexists(path):
             return
-        target = self.path / TRASH / os.urandom(8).hex()
-        target.parent.mkdir(PRIVATE, exist_ok=True)
-        if not stat.S_ISDIR(path.lstat().st_mode):
+        trash = self.path / TRASH
+        trash.mkdir(PRIVATE, exist_ok=True)
+        if stat.S_ISDIR(path.lstat().st_mode):
+            path.rename(trash / os.urandom(8).hex())
+        else:
             path.unlink()
-            return
-        # The slash makes this fail for a link, which a later `chmod -R` would follow.
-        os.rename(f"{path}/", target)
 
 
 class UserCaches:
@@ -310,7 +311,7 @@ class UserCaches:
 
 
 def make_passable(directory: Path) -> None:
-    """Provide a directory of the agent that users can pass, whatever the umask. Raises OSError."""
+    """Provide a directory that users can only traverse, whatever the umask. Raises OSError."""
     directory.mkdir(PASSABLE, exist_ok=True)
     directory.chmod(PASSABLE)
 

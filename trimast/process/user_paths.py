@@ -12,7 +12,8 @@ import ctypes
 import errno
 import os
 import stat
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from typing import Final
 
@@ -75,6 +76,13 @@ def open_below_root(
             return open_beneath(directory, path, flags)
     finally:
         os.close(directory)
+
+
+def access_as(uid: int, gid: int, groups: Sequence[int] = ()) -> AbstractContextManager[None]:
+    """Give this thread the file permissions of a task's user, who may be ours. Raises OSError."""
+    if uid == os.geteuid():
+        return nullcontext()
+    return file_access_as(uid, gid, groups)
 
 
 def open_task_file(path: str | os.PathLike[str], flags: int) -> int:

@@ -87,7 +87,10 @@ def _run_rm(paths: list[str]) -> None:
     A Python thread would wait for the GIL after every system call while the event loop is busy.
     """
     if _run(["rm", "-rf", "--", *paths]):
-        _run(["chmod", "-R", "u+rwX", "--", *paths])  # A task may leave read-only directories.
+        # A task may leave read-only directories. Those do not stop root, whose `chmod` could reach
+        # the files of others through the links of a user who is still running.
+        if os.geteuid() != 0:
+            _run(["chmod", "-R", "u+rwX", "--", *paths])
         if error := _run(["rm", "-rf", "--", *paths]):
             log.warning("sandboxes_not_deleted", error=error)
 

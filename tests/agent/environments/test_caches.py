@@ -136,6 +136,18 @@ def test_an_environment_is_not_ready_without_its_python(rig: Rig) -> None:
     assert not rig.cache.is_ready("used")
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act for other users")
+def test_a_link_in_an_environment_reveals_nothing_about_private_files(rig: Rig) -> None:
+    directory = rig.build("used", finishes=False)
+    os.chown(directory, 4711, 4711)
+    python = directory / "venv/bin/python"
+    private_file = python.rename(rig.root / "private")
+    python.symlink_to(private_file)
+    rig.cache.finish_build("used")
+    private_file.unlink()
+    assert rig.cache.is_ready("used")
+
+
 def test_an_operator_can_delete_the_caches(rig: Rig) -> None:
     shutil.rmtree(rig.caches.root)
     asyncio.run(rig.create_collector(1).review(rig.cache))
