@@ -281,7 +281,8 @@ class AgentConfig:
     """Let tasks fetch URIs from servers on this machine."""
     package_index: str = ""
     """URL of the index from which the environments of jobs are installed. Empty: the one that uv
-    or pip is configured with on this machine. Builds, and so all users, can read its credentials.
+    or pip is configured with on this machine, unless it has private credentials. If this is set,
+    all users can read its credentials, and those in the agent's variables for proxies and for uv.
     """
     build_timeout_ms: Annotated[int, AtLeast(1)] = 1_800_000
     """Time limit for building the environment of a job, in milliseconds."""

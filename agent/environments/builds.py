@@ -30,6 +30,7 @@ from trimast.agent.environments.caches import (
     make_private,
 )
 from trimast.agent.environments.failures import BuildFailed, check_index, check_space, summarize
+from trimast.agent.environments.index_settings import select_index_settings
 from trimast.agent.environments.steps import INTERRUPTED, StepRunner, new_step_id
 from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
@@ -42,7 +43,6 @@ from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.sandboxes import PRIVATE
 from trimast.model.command import Uri
 from trimast.model.jobs.process_options import Environment
-from trimast.process.package_index import index_variables, read_uv_settings
 from trimast.process.uv import find_uv
 
 LOG_BYTES_MAX: Final = 64 * 1024
@@ -56,25 +56,23 @@ class BuildRules:
 
     Attributes:
         hostname: The name of this agent in messages.
-        environ: The variables from which the package index follows.
+        environ: The variables of the agent.
     """
 
     hostname: str
     timeout_ms: int
     memory_mib: int
+    package_index: str = field(repr=False)
     environ: Mapping[str, str] = field(repr=False)
 
 
 def build_rules(config: AgentConfig, hostname: str) -> BuildRules:
-    environ = dict(os.environ)
-    if config.package_index:
-        environ.pop("UV_INDEX_URL", None)
-        environ["UV_DEFAULT_INDEX"] = config.package_index
     return BuildRules(
         hostname=hostname,
         timeout_ms=config.build_timeout_ms,
         memory_mib=config.build_memory_mib,
-        environ=environ,
+        package_index=config.package_index,
+        environ=dict(os.environ),
     )
 
 
@@ -239,11 +237,12 @@ class Builder:
         """Return the variables of uv. Several jobs share the result, so theirs have no effect."""
         request = workspace.request
         cache = request.cache
-        environ = self._rules.environ
-        workspace.write(workspace.uv_settings, read_uv_settings(environ).encode())
+        rules = self._rules
+        index = select_index_settings(rules.environ, rules.package_index, request.task.user)
+        workspace.write(workspace.uv_settings, index.uv_toml.encode())
         search_path = (request.task.environment["PATH"], PATH, f"{sys.base_prefix}/bin")
         directory = cache.environments / request.environment.digest
-        return index_variables(environ) | {
+        return index.variables | {
             "PATH": os.pathsep.join(search_path),
             "HOME": str(workspace.home),
             "TMPDIR": str(workspace.tmp),

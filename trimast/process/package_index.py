@@ -8,10 +8,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-_INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL")
-_INDEX_KEYS: Final = ("index", "index-url", "extra-index-url", "no-index")
+FILE_VARIABLES: Final = (
+    *("HOME", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"),
+    *("PIP_CONFIG_FILE", "UV_CONFIG_FILE"),
+)
+"""The variables that say where the settings files are."""
+INDEX_KEYS: Final = ("index", "index-url", "extra-index-url", "no-index")
+_DEFAULT_INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX_URL")
 _PASSED_PREFIXES: Final = (
-    *_INDEX_VARIABLES,
+    *("UV_DEFAULT_INDEX", "UV_INDEX", "UV_EXTRA_INDEX_URL"),
     *("UV_FIND_LINKS", "UV_INSECURE_HOST", "UV_OFFLINE", "UV_HTTP_", "UV_SYSTEM_CERTS"),
     *("UV_TORCH_BACKEND", "UV_PYTHON_DOWNLOADS", "UV_PYTHON_INSTALL_MIRROR"),
     *("SSL_CERT_", "SSL_CLIENT_CERT", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"),
@@ -27,12 +32,12 @@ _CONNECTION_VARIABLES: Final = {
 def index_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the variables with which uv reaches this machine's index. They may hold passwords.
 
-    The indexes of pip apply unless a variable of uv or a `uv.toml` names one. This reads files, and
-    ignores those that are unreadable or malformed.
+    The indexes of pip apply unless a variable of uv names the default index, or a `uv.toml` names
+    any. This reads files, and ignores those that are unreadable or malformed.
     """
     pip = _read_pip_settings(environ)
     variables = {"UV_SYSTEM_CERTS": "1"}
-    has_uv_index = any(environ.get(name) for name in _INDEX_VARIABLES)
+    has_uv_index = any(environ.get(name) for name in _DEFAULT_INDEX_VARIABLES)
     if not has_uv_index and not _has_index(read_uv_settings(environ)):
         variables |= _translate_indexes(pip)
     if hosts := pip.get("trusted-host", "").split():
@@ -65,7 +70,7 @@ def _has_index(uv_settings: str) -> bool:
     except tomllib.TOMLDecodeError:
         return False
     tables = [table for table in (settings, settings.get("pip")) if isinstance(table, dict)]
-    return any(table.get(key) for table in tables for key in _INDEX_KEYS)
+    return any(table.get(key) for table in tables for key in INDEX_KEYS)
 
 
 def _translate_indexes(pip: Mapping[str, str]) -> dict[str, str]:

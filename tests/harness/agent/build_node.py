@@ -115,7 +115,6 @@ class BuildNode:
         environ = {
             "PIP_CONFIG_FILE": os.devnull,
             "UV_CONFIG_FILE": os.devnull,
-            "PIP_INDEX_URL": self.index.url,
             "UV_HTTP_RETRIES": "0",
         }
         self.registry = CollectorRegistry()
@@ -123,7 +122,13 @@ class BuildNode:
         self.caches.open()
         provider = EnvironmentProvider(
             self.caches,
-            BuildRules(hostname="node", timeout_ms=timeout_ms, memory_mib=200, environ=environ),
+            BuildRules(
+                hostname="node",
+                timeout_ms=timeout_ms,
+                memory_mib=200,
+                package_index=self.index.url,
+                environ=environ,
+            ),
             self._rig.fetcher,
             self.registry,
             send=lambda order: self.tasks.link.send(order),

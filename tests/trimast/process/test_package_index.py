@@ -53,3 +53,8 @@ def test_an_index_in_the_file_of_uv_wins(tmp_path: Path, settings: str, wins: bo
     environ = NO_FILES | {"UV_CONFIG_FILE": f"{tmp_path}/uv.toml", "PIP_INDEX_URL": "http://pip"}
     assert read_uv_settings(environ) == settings
     assert ("UV_DEFAULT_INDEX" not in index_variables(environ)) is wins
+
+
+def test_a_further_index_does_not_replace_that_of_pip_with_the_public_one() -> None:
+    variables = index_variables(NO_FILES | {"UV_INDEX": "http://uv", "PIP_INDEX_URL": "http://pip"})
+    assert variables == ALWAYS | {"UV_INDEX": "http://uv", "UV_DEFAULT_INDEX": "http://pip"}
