@@ -17,7 +17,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -42,12 +42,11 @@ from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.sandboxes import PRIVATE
 from trimast.model.command import Uri
+from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.process_options import Environment
 from trimast.process.uv import find_uv
 
 LOG_BYTES_MAX: Final = 64 * 1024
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,6 +89,10 @@ class BuildRequest:
     user: str
     cache: UserCache
     task: StartTask
+
+    @property
+    def instance(self) -> InstanceId:
+        return InstanceId.parse(self.task.launch.key.task_id)
 
     @property
     def owner(self) -> Owner:
@@ -194,7 +197,7 @@ class Builder:
         request = workspace.request
         archive = replace(request.archive, extract=True, cache=True)
         await self._fetcher.fetch((archive,), workspace.archive, request.owner, request.user)
-        workspace.began_s = time.monotonic()  # The masters may have been away for any time.
+        workspace.began_s = time.monotonic()  # Waiting for the masters does not count.
         wheels = await asyncio.to_thread(workspace.hand_over_archive)
         uv = await asyncio.to_thread(self._provide_uv, request)
         variables = await asyncio.to_thread(self._configure_uv, workspace)
@@ -234,7 +237,7 @@ class Builder:
         return str(copy)
 
     def _configure_uv(self, workspace: _Workspace) -> dict[str, str]:
-        """Return the variables of uv. Several jobs share the result, so theirs have no effect."""
+        """Return the variables of uv. Jobs share environments, so a job contributes only PATH."""
         request = workspace.request
         cache = request.cache
         rules = self._rules
@@ -348,10 +351,10 @@ async def _open_workspace(request: BuildRequest) -> AsyncIterator[_Workspace]:
         yield workspace
 
 
-async def _run_to_completion(work: Callable[[], T]) -> T:
+async def _run_to_completion(work: Callable[[], None]) -> None:
     """Call a function in a thread. A cancellation waits for it, so it cannot harm a later build."""
     call = asyncio.ensure_future(asyncio.to_thread(work))
     try:
-        return await asyncio.shield(call)
+        await asyncio.shield(call)
     finally:
         await asyncio.wait([call])

@@ -1,4 +1,4 @@
-"""Tells from the output of uv whether a build has failed for good, or may succeed later."""
+"""Classifies the errors of uv as permanent or transient."""
 
 import errno
 import os
@@ -28,6 +28,10 @@ class BuildFailed(FetchFailed):
         self.reason = reason
         self.output = output
 
+    def copy(self) -> "BuildFailed":
+        """Return the failure without its traceback, which keeps the secrets of a task alive."""
+        return BuildFailed(self.reason, self.output)
+
 
 class NoSpace(Unavailable):
     """A build has filled the disk."""
@@ -40,7 +44,7 @@ def check_space(message: str) -> None:
 
 
 def check_index(output: str) -> None:
-    """Raise Unavailable if uv has failed because a server is away or overloaded."""
+    """Raise Unavailable if uv has failed because a server is unreachable or overloaded."""
     error = _find_error(output).lower()
     if "peer certificate" in error or not any(phrase in error for phrase in _NETWORK_ERRORS):
         return
@@ -56,6 +60,6 @@ def summarize(output: str) -> str:
 
 
 def _find_error(output: str) -> str:
-    """Return the words of uv itself. The output of a package's build follows after a blank line."""
+    """Return uv's own message. The output of a package's build follows after a blank line."""
     error = f"\n{output}".partition("\nerror: ")[2].partition("\n\n")[0]
     return " ".join(error.split()).replace(" cause: ", ": ")

@@ -1,4 +1,4 @@
-"""Gives a launch its environment, with one build for all launches of a user that need the same.
+"""Gives a launch its environment, with one build for all launches of a user that need it.
 
 See docs/decisions/0112-environments-and-caches-on-agents.md.
 """
@@ -6,13 +6,12 @@ See docs/decisions/0112-environments-and-caches-on-agents.md.
 import asyncio
 import os
 import time
-from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from contextlib import closing, suppress
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import structlog
 from msgspec.structs import replace
@@ -23,6 +22,7 @@ from trimast.agent.environments.activation import Activation, record_activation
 from trimast.agent.environments.builds import Builder, BuildRequest, BuildRules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.failures import BuildFailed, NoSpace
+from trimast.agent.environments.memos import FailedBuilds, Memo
 from trimast.agent.environments.shared_calls import SharedCalls
 from trimast.agent.environments.steps import StepRunner
 from trimast.agent.launcher.messages import Order, StartTask
@@ -41,40 +41,17 @@ BUILDING: Final = "its environment is being built"
 BUILDS_MAX: Final = 4
 PROBES_MAX: Final = 8
 RETRY_S: Final = 5.0
-"""The pause between two builds while the index is away."""
+"""The pause between two builds while the index is unreachable."""
 REMEMBER_S: Final = 60.0
-"""The least time for which a failure, an outage or the outcome of a probe is remembered."""
-_REMEMBERED_MAX: Final = 256
+"""The minimum time for which a failure, an outage or the outcome of a probe is remembered."""
 _IMPORT_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PYTHONHOME", "PYTHONPATH", "PYTHONUSERBASE")
 """The variables of a job that affect what an interpreter can import."""
-
-T = TypeVar("T")
 
 
 class BuildResult(StrEnum):
     BUILT = "built"
     FAILED = "failed"
     UNAVAILABLE = "unavailable"
-
-
-class _Memo(Generic[T]):
-    """A bounded mapping whose entries expire."""
-
-    def __init__(self, now_s: Callable[[], float]) -> None:
-        self._now_s = now_s
-        self._entries = OrderedDict[Hashable, tuple[T, float]]()
-
-    def get(self, key: Hashable) -> T | None:
-        value, expiry_s = self._entries.get(key, (None, 0.0))
-        if self._now_s() >= expiry_s:
-            return None
-        return value
-
-    def put(self, key: Hashable, value: T, duration_s: float) -> None:
-        self._entries[key] = (value, self._now_s() + duration_s)
-        self._entries.move_to_end(key)
-        if len(self._entries) > _REMEMBERED_MAX:
-            self._entries.popitem(last=False)
 
 
 class EnvironmentProvider:
@@ -101,13 +78,13 @@ class EnvironmentProvider:
         self._now_s = now_s
         self._builds = SharedCalls[None]()
         self._build_slots = FairSlots("builds", BUILDS_MAX, per_user_max=1)
-        self._failures = _Memo[BuildFailed](now_s)
-        self._outages = _Memo[str](now_s)
-        self._pauses = _Memo[str](now_s)
+        self._failures = FailedBuilds(now_s)
+        self._outages = Memo[str](now_s)
+        self._pauses = Memo[str](now_s)
         """The outages that are too recent for another build."""
         self._probes = SharedCalls[bool]()
         self._probe_slots = FairSlots("probes of interpreters", PROBES_MAX)
-        self._shared_pythons = _Memo[bool](now_s)
+        self._shared_pythons = Memo[bool](now_s)
         self._results = Counter(
             "trimast_agent_environment_builds_total",
             "Builds of environments. With unavailable, instances wait for the index or for space.",
@@ -142,6 +119,7 @@ class EnvironmentProvider:
             try:
                 await self._wait_for_build(request, wait)
             except BuildFailed as failure:
+                self._failures.record_instance(_key_of(request), request.instance, failure)
                 await asyncio.to_thread(_write_log, request, failure.output)
                 raise
         sandbox = Path(task.directory)
@@ -183,8 +161,7 @@ class EnvironmentProvider:
 
     async def _join_build(self, request: BuildRequest, report_wait: Callable[[], None]) -> None:
         key = _key_of(request)
-        if failure := self._failures.get(key):
-            raise BuildFailed(failure.reason, failure.output)
+        self._failures.check(key, request.instance)
         if outage := self._pauses.get(key):
             raise Unavailable(outage)
         report_wait()
@@ -214,8 +191,7 @@ class EnvironmentProvider:
             self._results.labels(BuildResult.FAILED).inc()
             log.warning("environment_build_failed", **names, reason=str(failure))
             if isinstance(failure, BuildFailed):
-                # It must expire, or a service would keep failing after the agent has been repaired.
-                self._failures.put(key, failure, max(REMEMBER_S, self._now_s() - began_s))
+                self._failures.record_build(key, failure, max(REMEMBER_S, self._now_s() - began_s))
             raise
         self._results.labels(BuildResult.BUILT).inc()
         log.info("environment_built", **names, took_s=round(self._now_s() - began_s, 3))
@@ -238,7 +214,7 @@ def _find_archive(order: StartProcess, digest: str) -> Uri:
 
 
 def _write_log(request: BuildRequest, output: str) -> None:
-    """Put the log beside stderr, where clients would show it once for each instance."""
+    """Write the log to its own file. In stderr, clients would show it once for each instance."""
     sandbox = Path(request.task.directory)
     with suppress(FetchFailed, OSError), closing(SandboxTree(sandbox, request.owner)) as tree:
         file = tree.file(BUILD_LOG)

@@ -98,9 +98,9 @@ def test_a_failed_build_runs_once_as_the_user_and_without_the_variables_of_the_j
             sandbox = node.sandbox_of(key)
             assert f"saw {sandbox.stat().st_uid} None" in (sandbox / BUILD_LOG).read_text()
             assert (sandbox / "stderr").read_text() == ""
+            node.ahead_s += REMEMBER_S
         assert node.count_builds("failed") == 1
-        node.ahead_s = REMEMBER_S
-        await node.finish(node.start(requirements="source==1"))
+        await node.finish(node.start(requirements="source==1", attempt=1))
         assert node.count_builds("failed") == 2
 
     tell(story)

@@ -154,6 +154,7 @@ class BuildNode:
         requirements: str = "tiny==1",
         wheel: bytes = b"",
         python: str = ">=3.9",
+        attempt: int = 0,
         **fields: Any,
     ) -> TaskKey:
         """Start an instance. `fields` are those of its `Environment`."""
@@ -164,7 +165,7 @@ class BuildNode:
         digest = hashlib.sha256(archive).hexdigest()
         self._rig.content[digest] = archive
         uri = Uri(f"trimast:#sha256={digest}", extract=False, output_file=ENVIRONMENT_ARCHIVE)
-        key = TaskKey(JOBS, TaskId(f"job.{len(self._users)}.0"))
+        key = TaskKey(JOBS, TaskId(f"job.{len(self._users)}.{attempt}"))
         self._users[key] = user
         info = CommandInfo(command, uris=(uri,), environment=(("OF_THE_JOB", "marker"),))
         order = StartProcess(
