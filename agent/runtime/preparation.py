@@ -196,6 +196,9 @@ class LaunchPreparer:
             podman_options = [*podman_options, mount_option(str(cache), USER_CACHE)]
         elif cache is not None:
             variables[CACHE_VARIABLE] = str(cache)
+        elif order.key.framework_id == JOBS and variables.get(CACHE_VARIABLE) == "":
+            # Some programs would take this for the working directory, whose files are results.
+            del variables[CACHE_VARIABLE]
         if order.options.peers:
             hostfile = _create_file(f"{sandbox}/hostfile", user)
             Path(hostfile).write_text(_hostfile(order.options.peers), encoding="utf-8")

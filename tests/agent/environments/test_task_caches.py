@@ -47,6 +47,7 @@ def test_a_job_gets_the_cache_unless_it_names_another(
     start, _ = preparer.prepare(StartProcess(AGENT, key, 7, task, ""))
     cache = start.environment.get("XDG_CACHE_HOME", "")
     assert cache.startswith(f"{tmp_path}/caches/ann.") is has_cache
+    assert ("XDG_CACHE_HOME" in start.environment) is has_cache
 
 
 @pytest.mark.parametrize(
