@@ -195,6 +195,7 @@ class Builder:
 
     async def _install(self, workspace: _Workspace) -> None:
         request = workspace.request
+        await asyncio.to_thread(self._check_executable, request.cache.path)
         archive = replace(request.archive, extract=True, cache=True)
         await self._fetcher.fetch((archive,), workspace.archive, request.owner, request.user)
         workspace.began_s = time.monotonic()  # Waiting for the masters does not count.
@@ -220,6 +221,13 @@ class Builder:
         if output is not None:
             check_index(output)
             raise BuildFailed(summarize(output) or "uv has failed", output)
+
+    def _check_executable(self, cache: Path) -> None:
+        if os.statvfs(cache).f_flag & os.ST_NOEXEC:
+            raise BuildFailed(
+                f"{cache.parent} on {self._rules.hostname} is mounted with noexec; an operator must"
+                " allow programs to run there"
+            )
 
     def _provide_uv(self, request: BuildRequest) -> str:
         """Return a path of uv that the task's user can execute."""

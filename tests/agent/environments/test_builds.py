@@ -3,7 +3,9 @@
 import asyncio
 import os
 import signal
-from collections.abc import Awaitable, Callable
+import subprocess
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import psutil
@@ -42,6 +44,16 @@ async def start_hanging_build(node: BuildNode) -> TaskKey:
     await until(node.index.was_asked.is_set)
     assert is_uv_running(node)
     return key
+
+
+@contextmanager
+def mount_without_exec(path: Path) -> Iterator[None]:
+    path.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "noexec", "tmpfs", path], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", path], check=True)
 
 
 def is_uv_running(node: BuildNode) -> bool:
@@ -169,6 +181,16 @@ def test_nothing_is_built_where_the_interpreter_of_the_submitter_works() -> None
         assert await run("/usr/bin/python3", "tiny") == "built"
         assert await run("/missing/python", "json") == "built"
         assert "Python 3.99" in await run("/usr/bin/python3", "json", python="3.99")
+
+    tell(story)
+
+
+@needs_root
+@pytest.mark.long
+def test_a_file_system_that_runs_no_programs_is_named() -> None:
+    async def story(node: BuildNode) -> None:
+        with mount_without_exec(node.caches.root):
+            assert "is mounted with noexec" in await node.finish(node.start())
 
     tell(story)
 
