@@ -56,6 +56,7 @@ def fetch_page(port: int) -> bytes:
     ("name", "fields", "options"),
     [
         ("host", {"ports": 1}, []),
+        ("unallocated", {}, ["--to", "8000"]),
         ("none", {"network": "none"}, ["--to", "8000"]),
         ("bridge", {"network": "bridge", "publish": [8080]}, []),
         ("image", {"image": REAL_IMAGE, "publish": [8080]}, []),
@@ -82,7 +83,7 @@ def test_a_user_reaches_neither_the_tasks_of_others_nor_the_machine(agent: Share
     port_of_machine = str(agent.web.server_port)
     with forwarding(agent, USER_A, "private", "--to", port_of_machine) as (port, messages):
         assert fetch_page(port) == b""
-        assert "is not allocated to the task" in messages.readline()
+        assert "is not a process of the task" in messages.readline()
     [access_log] = agent.cluster.machines[1].rglob("access.jsonl")
     entries = [line for line in access_log.read_text().splitlines() if "private.0.0" in line]
     assert "forward to port" in entries[0]

@@ -87,13 +87,20 @@ class ConnectionOwners:
                 connections of the machine, which takes milliseconds.
         """
         states = {_LISTEN, _ESTABLISHED} if with_connections else {_LISTEN}
+        return {found.uid for found in self._at_address(address, states)}
+
+    def listeners_at(self, address: SocketAddress) -> dict[int, int]:
+        """Return the uid of each socket that listens on a local address, by its inode."""
+        return {found.inode: found.uid for found in self._at_address(address, {_LISTEN})}
+
+    def _at_address(self, address: SocketAddress, states: set[int]) -> list[_Socket]:
         # A socket that is bound to 0.0.0.0 or :: may receive the connection, too.
         addresses = {_packed(address[0]), bytes(4), bytes(16)}
-        return {
-            found.uid
+        return [
+            found
             for found in self._at_port(address[1], states)
             if found.ends.local in addresses and found.state in states and found.inode
-        }
+        ]
 
     def _at_port(self, port: int, states: set[int]) -> list[_Socket]:
         if self._netlink is not None:

@@ -39,6 +39,7 @@ _PAUSE_S: Final = 0.5
 _FINAL_STATUSES: Final = frozenset({400, 401, 403})
 _NO_SUCH_ROUTE: Final = (404, "Not Found")
 """The response of an agent of release 1.0. An unknown task has another message."""
+_NO_PORT: Final = "has no allocated port: name the port of its server, as in --to 8888"
 _READY_STATES: Final = frozenset({"running", "healthy"})
 
 FindAgent = Callable[[str, str], HttpPeer]
@@ -120,7 +121,7 @@ class ServicePort:
         if has_finished(shown["job"]):
             raise Failed(f"{self._name} has finished")
         if self._task_port is None and _find_without_ports(shown):
-            raise Failed(f"{self._name} has no port: submit it with --ports 1")
+            raise Failed(f"{self._name} {_NO_PORT}")
         for row in shown["instances"]:
             # Agents that are known now can be reached while there is no leader.
             if row["agent_http"]:
@@ -212,6 +213,8 @@ class ServicePort:
         path = f"/forward/{JOBS}/{quote(instance.task_id, safe='')}"
         if self._task_port is not None:
             return f"{path}?port={self._task_port}"
+        if not instance.address:
+            raise _NotConnected(400, f"it {_NO_PORT}")
         _, agent_port = split_host_port(instance.address)
         return f"{path}?agent_port={agent_port}"
 
@@ -242,7 +245,7 @@ class ServicePort:
     def _query_instances(self) -> list[_Instance]:
         # During a rolling update, only the addresses name the outgoing task that still serves.
         addresses = self._client.addresses(self._name)
-        if not addresses and self._task_port is not None:
+        if not addresses:
             return _find_without_ports(self._client.show(self._name))
         return [_Instance(row["task_id"], row["agent_id"], row["address"]) for row in addresses]
 

@@ -89,6 +89,13 @@ class Site:
         self.ready = [{"task_id": key.task_id, "agent_id": AGENT, "address": f"{LOOPBACK}:{port}"}]
         return self._state.tasks[key]
 
+    def add_task_without_ports(self) -> Task:
+        task = self.add_task(0)
+        task.metadata = TaskMetadata()
+        self.ready = []
+        self.shown["instances"] = [an_instance(state="running", task_id=task.key.task_id)]
+        return task
+
     async def listen(self, respond: Respond = shout, host: str = LOOPBACK) -> int:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             with closing(writer), suppress(OSError, asyncio.CancelledError):
@@ -270,21 +277,55 @@ def test_a_connection_beyond_the_limit_waits(site: Site, monkeypatch: pytest.Mon
     site.run(story)
 
 
-def test_other_ports_of_the_machine_are_forbidden(site: Site) -> None:
+def give_process(task: Task, pid: int) -> None:
+    stat = stat_of(pid)
+    assert stat is not None
+    task.pid = pid
+    task.start_ticks = int(stat[START_TICKS])
+
+
+def test_an_unallocated_port_is_reached_only_if_the_task_listens_on_it(site: Site) -> None:
     async def story() -> None:
-        site.add_task(await site.listen())
+        task = site.add_task_without_ports()
         await site.start(to=await site.listen())
+        give_process(task, os.getpid())
+        assert await site.request() == b"HELLO"
+        task.start_ticks -= 1
         assert await site.request() == b""
-        await site.wait_for_message("is not allocated to the task")
+        give_process(task, bystander.pid)
+        assert await site.request() == b""
+        await site.wait_for_message("is not a process of the task")
+
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as bystander:
+        site.run(story)
+
+
+@pytest.mark.parametrize(("to", "message"), [(None, "--to 8888"), (1, "nothing listens on port 1")])
+def test_a_job_without_ports_says_what_is_missing(site: Site, to: int | None, message: str) -> None:
+    async def story() -> None:
+        await site.start(to=to)
+        site.add_task_without_ports()
+        async with site.connect():
+            await site.wait_for_message(message)
+
+    site.run(story)
+
+
+@needs_root
+def test_another_user_on_the_port_of_the_task_gets_no_connection(site: Site) -> None:
+    async def story() -> None:
+        port = await site.listen(host=MACHINE_ADDRESS)
+        site.add_task(port)
+        await site.start()
+        with socket.create_server((LOOPBACK, port)) as impostor:
+            os.fchown(impostor.fileno(), 4711, -1)
+            assert await site.request() == b"HELLO"
 
     site.run(story)
 
 
 def give_own_network(task: Task, pid: int, *mapped_ports: tuple[int, int]) -> None:
-    stat = stat_of(pid)
-    assert stat is not None
-    task.pid = pid
-    task.start_ticks = int(stat[START_TICKS])
+    give_process(task, pid)
     task.metadata = replace(task.metadata, has_own_network=True, mapped_ports=mapped_ports)
 
 
@@ -426,7 +467,7 @@ def test_a_service_without_an_instance_is_named(
 
 def test_a_service_without_ports_cannot_be_reached(site: Site) -> None:
     site.shown["instances"] = [an_instance(state="running")]
-    with pytest.raises(Failed, match="web has no port: submit it with --ports 1"):
+    with pytest.raises(Failed, match=r"web has no allocated port: .* --to 8888"):
         asyncio.run(site.create_port().serve(0))
 
 
