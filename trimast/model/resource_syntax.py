@@ -6,14 +6,7 @@ from decimal import Decimal
 from typing import Final
 
 from trimast.model.resource_kind import validate_resource_name
-from trimast.model.resources import (
-    NOTHING,
-    RANGE_END_MAX,
-    SCALAR_MILLI_MAX,
-    Resources,
-    Span,
-    milli_text,
-)
+from trimast.model.resources import RANGE_END_MAX, SCALAR_MILLI_MAX, Resources, Span, milli_text
 from trimast.model.value import Value
 
 
@@ -54,8 +47,6 @@ def resources_from_text(text: str) -> Resources:
     Raises:
         ValueError: names the invalid part and the expected format.
     """
-    if text.strip() == str(NOTHING):
-        return NOTHING
     scalars: dict[str, int] = {}
     ranges: dict[str, list[Span]] = {}
     sets: dict[str, list[str]] = {}

@@ -7,6 +7,7 @@ from trimast.model.jobs.choices import CALLERS_MAX
 from trimast.model.jobs.parser import build_resources
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.resource_syntax import resources_from_text
+from trimast.model.resources import NOTHING, Resources
 from trimast.net.responses import AgentRow
 
 SIZE_FIELDS: Final = ("cpus", "memory", "gpus", "resources", "max_parallel", "max_per_agent")
@@ -26,8 +27,8 @@ def choose_worker_count(spec: JobSpec, agents: Iterable[AgentRow]) -> int:
     for agent in agents:
         if agent["state"] not in _USABLE_STATES:
             continue
-        total = resources_from_text(agent["resources"]).amounts
-        used = resources_from_text(agent["used"]).amounts
+        total = _parse_resources(agent["resources"]).amounts
+        used = _parse_resources(agent["used"]).amounts
         free = total - total.common(used)
         slots += total.times_covered(request.amounts, per_agent_max)
         free_slots += free.times_covered(request.amounts, per_agent_max)
@@ -38,3 +39,9 @@ def choose_worker_count(spec: JobSpec, agents: Iterable[AgentRow]) -> int:
     if not slots:
         slots = spec.max_parallel or WORKERS_WITHOUT_AGENTS
     return min(slots, spec.max_parallel or slots, CALLERS_MAX)
+
+
+def _parse_resources(text: str) -> Resources:
+    if text == str(NOTHING):
+        return NOTHING
+    return resources_from_text(text)
