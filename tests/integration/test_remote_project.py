@@ -33,7 +33,7 @@ PYPROJECT = """
 name = "embedder"
 version = "0.1"
 requires-python = "=={python}.*"
-dependencies = ["huggingface-hub", "onnxruntime", "tokenizers", "trimast[dask]"]
+dependencies = ["huggingface-hub", "onnxruntime", "tokenizers>=0.20,<1", "trimast[dask]"]
 
 [project.optional-dependencies]
 workflows = ["trimast[hydra,snakemake]"]
