@@ -63,7 +63,7 @@ def test_a_model_is_streamed_once_and_survives_the_leader(cluster: JoinedCluster
     assert read_peak_mib(cluster.pid(leader)) < 300
     cluster.kill(leader)
     cluster.set_up("join", cluster.token("agent"))
-    cluster.run("wait", "first", user="ann")
+    cluster.run("job", "wait", "first", user="ann")
     assert sha256 in cluster.run("logs", "first", user="ann")
 
     assert eventually(lambda: all(map(list_large_inodes, survivors)))
