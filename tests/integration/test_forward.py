@@ -28,7 +28,9 @@ def agent() -> Iterator[SharedAgent]:
 
 
 def submit_server(agent: SharedAgent, name: str, **fields: object) -> None:
-    agent.submit(USER_A, name, ["/bin/busybox", "sh", "-c", SERVER], service=True, **fields)
+    command = ["/bin/busybox", "sh", "-c", SERVER]
+    # As process 1 of an image, the server ignores SIGTERM, and would outlive the tests.
+    agent.submit(USER_A, name, command, service=True, kill_grace="1s", **fields)
 
 
 @contextmanager
