@@ -60,7 +60,8 @@ async def execute(kernel: aiohttp.ClientWebSocketResponse, code: str) -> str:
 
 
 def use_notebook(laptop: Laptop, forward_command: str) -> None:
-    [(code, shown)] = re.findall(r">>> (.*)\n(.*)", PAGE)
+    code = "".join(re.findall(r">>> (.*\n)", PAGE))
+    [shown] = re.findall(r">>> .*\n(.*)\n```", PAGE)
     # A developer's own Jupyter may have the port of the tutorial.
     with laptop.begin(f"exec {forward_command.replace('8888', '0')} 2>&1") as forwarding:
         assert forwarding.stdout is not None
