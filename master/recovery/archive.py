@@ -5,14 +5,16 @@ followed by attachments: the key that unseals the certificate authority and the 
 files of jobs. If the cluster has a recovery key, the whole file is encrypted.
 """
 
-from collections.abc import Iterable, Iterator
+import hashlib
+import math
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from msgspec import msgpack
 
-from trimast.master.content.store import content_of
+from trimast.master.content.store import content_of, is_name_of
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.master.server.registry_codec import snapshot_chunks
@@ -27,9 +29,6 @@ NO_SECRETS_KEY: Final = (
     " (--secrets-key), or set the secrets again"
 )
 _PIECE_BYTES: Final = 1024 * 1024
-SCHEDULED_JOB_BYTES_MAX: Final = 128 * 1024 * 1024
-SCHEDULED_BYTES_MAX: Final = 1024 * 1024 * 1024
-"""The limits for files in scheduled backups, of which many are kept on the disk of the log."""
 _NAMED_MAX: Final = 20
 
 
@@ -55,8 +54,8 @@ class ArchiveWriter:
 
     Attributes:
         recipient: The key for which the backup is encrypted, or "".
-        incomplete_jobs: The jobs whose files this master lacks, known once all parts are read.
-        omitted_jobs: The jobs whose files are too large for a scheduled backup, known then too.
+        incomplete_jobs: The jobs whose files the backup lacks, known once all parts are read.
+        corrupt_files: The files that do not have their digest, known then too.
 
     Raises:
         BackupRefused: A backup of this cluster could not be restored.
@@ -79,7 +78,7 @@ class ArchiveWriter:
         self._content = data_dir / CONTENT_DIRECTORY
         self.recipient: Final = snapshot.backups.recipient
         self.incomplete_jobs: list[JobName] = []
-        self.omitted_jobs: list[JobName] = []
+        self.corrupt_files: list[Path] = []
         if snapshot.access.has_authority and not self.recipient:
             raise BackupRefused(
                 "the cluster has no recovery key to encrypt backups for; create one: "
@@ -90,9 +89,17 @@ class ArchiveWriter:
                 "the backup needs registry.key from the identity directory of a master"
             )
 
-    def parts(self, *, is_scheduled: bool = False) -> Iterator[bytes]:
-        """Return the bytes of the file. Read them in a thread, since that blocks."""
-        parts = backup_parts(self._header, self._chunks(is_scheduled=is_scheduled))
+    def count_file_bytes(self) -> int:
+        """Return the size of the files of jobs in a complete backup. This blocks."""
+        return sum(self._measure(self._find_needed()).values())
+
+    def parts(self, file_bytes_max: float = math.inf) -> Iterator[bytes]:
+        """Return the bytes of the file. Read them in a thread, since that blocks.
+
+        Args:
+            file_bytes_max: Above this total, leave the largest files out; see `incomplete_jobs`.
+        """
+        parts = backup_parts(self._header, self._chunks(file_bytes_max))
         if not self.recipient:
             return parts
         from trimast.master.recovery.encryption import (
@@ -101,45 +108,51 @@ class ArchiveWriter:
 
         return encrypt_parts(parts, self.recipient)
 
-    def _chunks(self, *, is_scheduled: bool) -> Iterator[bytes]:
-        needed = files_needed_by(job for job, _ in self._snapshot.jobs)
-        if is_scheduled:
-            needed = self._omit_large_jobs(needed)
+    def _chunks(self, file_bytes_max: float) -> Iterator[bytes]:
+        lacking = self._find_needed()
         yield from snapshot_chunks(self._snapshot)
         if self._seal_key is not None:
             yield msgpack.encode(SealKey(self._seal_key))
-        lacking: set[JobName] = set()
-        for name, jobs in needed.items():
-            try:
-                file = (self._content / name).open("rb")
-            except FileNotFoundError:
-                lacking.update(jobs)
-                continue
-            with file:
-                yield msgpack.encode(FilePiece(name, file.read(_PIECE_BYTES)))  # It may be empty.
-                while data := file.read(_PIECE_BYTES):
-                    yield msgpack.encode(FilePiece(name, data))
-        self.incomplete_jobs = sorted(lacking)
+        sizes = self._measure(lacking)
+        total_bytes = 0
+        for name in sorted(sizes, key=lambda name: sizes[name]):
+            total_bytes += sizes[name]
+            if total_bytes > file_bytes_max:
+                break
+            is_intact = yield from self._attach(name)
+            if is_intact:
+                del lacking[name]
+        self.incomplete_jobs = sorted({job for jobs in lacking.values() for job in jobs})
 
-    def _omit_large_jobs(self, needed: dict[str, list[JobName]]) -> dict[str, list[JobName]]:
-        """Return the files of the jobs that fit into the limits, beginning with the smallest."""
-        sizes_by_job: dict[JobName, dict[str, int]] = {}
-        for name, jobs in needed.items():
-            size = 0
+    def _find_needed(self) -> dict[str, list[JobName]]:
+        return files_needed_by(job for job, _ in self._snapshot.jobs)
+
+    def _measure(self, names: Iterable[str]) -> dict[str, int]:
+        """Return the size of each of these files that this master has."""
+        sizes = {}
+        for name in names:
             with suppress(FileNotFoundError):
-                size = (self._content / name).stat().st_size
-            for job in jobs:
-                sizes_by_job.setdefault(job, {})[name] = size
-        kept: dict[str, list[JobName]] = {}
-        left_bytes = SCHEDULED_BYTES_MAX
-        for job, sizes in sorted(sizes_by_job.items(), key=lambda item: sum(item[1].values())):
-            added_bytes = sum(size for name, size in sizes.items() if name not in kept)
-            if added_bytes > min(left_bytes, SCHEDULED_JOB_BYTES_MAX):
-                self.omitted_jobs.append(job)
-            else:
-                left_bytes -= added_bytes
-                kept.update((name, needed[name]) for name in sizes)
-        return kept
+                sizes[name] = (self._content / name).stat().st_size
+        return sizes
+
+    def _attach(self, name: str) -> Generator[bytes, None, bool]:
+        """Yield the chunks of a file, and return whether it exists and has its digest."""
+        try:
+            file = (self._content / name).open("rb")
+        except FileNotFoundError:
+            return False
+        digest = hashlib.sha256()
+        with file:
+            while True:
+                data = file.read(_PIECE_BYTES)
+                digest.update(data)
+                yield msgpack.encode(FilePiece(name, data))  # An empty file needs a piece too.
+                if len(data) < _PIECE_BYTES:
+                    break
+        is_intact = is_name_of(name, digest.hexdigest())
+        if not is_intact:
+            self.corrupt_files.append(self._content / name)
+        return is_intact
 
 
 def files_needed_by(jobs: Iterable[JobRecord]) -> dict[str, list[JobName]]:

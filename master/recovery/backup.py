@@ -1,11 +1,14 @@
 """Reads and verifies backups, and makes one from the data directory of a stopped master."""
 
 import hashlib
+import os
 import sys
-from collections.abc import Iterator
+import tempfile
+from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -31,7 +34,7 @@ from trimast.master.recovery.data_directories import (
     count_records,
     registry_after,
 )
-from trimast.master.recovery.encryption import decrypt, is_encrypted
+from trimast.master.recovery.encryption import decrypt_parts, is_encrypted, read_keys
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder
@@ -40,7 +43,6 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.results import is_in_store
 from trimast.net.messages import BadMessage
 from trimast.process.clock import wall_ms
-from trimast.process.system_calls import memfd_create
 from trimast.replication.recovery.backup_file import (
     BackupFile,
     BackupHeader,
@@ -51,6 +53,8 @@ from trimast.replication.recovery.backup_file import (
 from trimast.replication.recovery.inspection import READ_ERRORS, Findings
 
 _MIB: Final = 1024 * 1024
+_TEMPORARY_ON_DISK: Final = "/var/tmp"
+"""/tmp is often in memory, which may be too small for a backup."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,8 +81,8 @@ class VerifiedBackup:
     seal_key: bytes
     size_bytes: int
 
-    def read_files(self) -> Iterator[FilePiece]:
-        """Yield the pieces of the files of jobs."""
+    def read_files(self) -> Generator[FilePiece, None, None]:
+        """Yield the pieces of the files of jobs. Close the generator, since it may own a thread."""
         for chunk in islice(self.file.chunks(), self.registry_chunks, None):
             piece = decode_attachment(chunk)
             if isinstance(piece, FilePiece) and piece.name in self.files:
@@ -89,7 +93,7 @@ class VerifiedBackup:
 def open_backup(
     location: str, key_file: str, cluster: str | None = None
 ) -> Iterator[VerifiedBackup]:
-    """Decrypt and verify a backup. Its plaintext stays in memory, and never reaches a disk.
+    """Decrypt and verify a backup. Each pass decrypts it again, so no plaintext reaches a disk.
 
     Args:
         location: A path, the URL of a backup, or the URL of a store for its newest backup.
@@ -103,7 +107,7 @@ def open_backup(
             if is_in_store(location):
                 backup = _open_stored(stack, location, key_file, cluster)
             else:
-                backup = _open_file(stack, Path(location), key_file, name=location)
+                backup = _open_file(Path(location), key_file, name=location)
         except OSError as error:
             raise Failed(f"{location} cannot be read: {error.strerror}") from error
         except BackupRefused as error:
@@ -112,12 +116,15 @@ def open_backup(
 
 
 def _open_stored(stack: ExitStack, url: str, key_file: str, cluster: str | None) -> VerifiedBackup:
-    copy = stack.enter_context(open(memfd_create("download"), "wb"))  # noqa: SIM115
+    directory = os.environ.get("TMPDIR")
+    if not directory and os.access(_TEMPORARY_ON_DISK, os.W_OK):
+        directory = _TEMPORARY_ON_DISK
+    copy = stack.enter_context(tempfile.TemporaryFile(dir=directory))  # noqa: SIM115
     download = download_backup(url, cluster, copy)
     click.echo(f"downloaded {download.url}", err=True)
     path = Path(f"/proc/self/fd/{copy.fileno()}")
     try:
-        backup = _open_file(stack, path, key_file, name=download.url)
+        backup = _open_file(path, key_file, name=download.url)
     except BackupRefused as error:
         if not download.alternatives:
             raise
@@ -128,13 +135,12 @@ def _open_stored(stack: ExitStack, url: str, key_file: str, cluster: str | None)
     return backup
 
 
-def _open_file(stack: ExitStack, path: Path, key_file: str, *, name: str) -> VerifiedBackup:
+def _open_file(path: Path, key_file: str, *, name: str) -> VerifiedBackup:
     file = BackupFile(path, name=name)
     is_age = is_encrypted(path)
     if is_age:
-        plaintext = stack.enter_context(open(memfd_create("backup"), "wb"))  # noqa: SIM115
-        decrypt(path, key_file, plaintext, name=name)
-        file = BackupFile(Path(f"/proc/self/fd/{plaintext.fileno()}"), name=name)
+        decrypt = partial(decrypt_parts, keys=read_keys(name, key_file), name=name)
+        file = BackupFile(path, name=name, read=decrypt)
     return _verify(name, file, is_age=is_age, size_bytes=path.stat().st_size)
 
 

@@ -6,6 +6,7 @@ that use a store block. See docs/decisions/0093-backups-in-stores.md.
 
 import os
 import re
+import shutil
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -17,9 +18,14 @@ import structlog
 
 from trimast.model.jobs.results import normalize_store
 from trimast.process.mounts import is_on_network_file_system
-from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
+from trimast.replication.recovery.backup_file import (
+    BackupHeader,
+    BackupRefused,
+    read_parts,
+    write_backup,
+)
 from trimast.stores.errors import StoreError
-from trimast.stores.result_store import CHUNK_BYTES, FILE_SCHEME, Bucket, open_bucket
+from trimast.stores.result_store import FILE_SCHEME, Bucket, open_bucket
 
 log = structlog.get_logger()
 
@@ -83,9 +89,7 @@ class BackupDirectory:
         return os.listdir(self._path)
 
     def read(self, key: str) -> Iterator[bytes]:
-        with (self._path / key).open("rb") as file:
-            while chunk := file.read(CHUNK_BYTES):
-                yield chunk
+        return read_parts(self._path / key)
 
     def write(self, key: str, _size: int, chunks: Iterable[bytes]) -> None:
         # The directory is never created, because its file system may not be mounted.
@@ -134,10 +138,33 @@ def delete_oldest(store: BackupDirectory | Bucket, latest: BackupHeader, *, kept
     Args:
         latest: The header of the backup that was just written, which always stays.
     """
+    for key in _list_earlier(store, latest)[kept - 1 :]:
+        store.delete(key)
+
+
+def limit_disk_usage(path: Path, latest: BackupHeader) -> None:
+    """Delete earlier backups in a directory, until as much is free as all take. Raises OSError.
+
+    Each backup has its own copy of the files of jobs, so that a large model would soon leave no
+    room for uploads and for the next backup. Newer backups stay first, and `latest` always.
+    """
+    directory = BackupDirectory(path)
+    sizes = {key: (path / key).stat().st_size for key in _list_earlier(directory, latest)}
+    latest_bytes = (path / name_backup(latest)).stat().st_size
+    usable_bytes = shutil.disk_usage(path).free + sum(sizes.values()) + latest_bytes
+    left_bytes = usable_bytes // 2 - latest_bytes
+    for key, size_bytes in sizes.items():
+        if size_bytes <= left_bytes:
+            left_bytes -= size_bytes
+        else:
+            log.warning("backup_deleted_early", backup=key, remedy="give backup_dir more space")
+            directory.delete(key)
+
+
+def _list_earlier(store: BackupDirectory | Bucket, latest: BackupHeader) -> list[str]:
+    """Return the other scheduled backups of a cluster, newest first."""
     others = _select_own(set(store.list_keys()) - {name_backup(latest)}, latest)
-    others.sort(key=_LOG_ORDER, reverse=True)
-    for name in others[kept - 1 :]:
-        store.delete(name.key)
+    return [name.key for name in sorted(others, key=_LOG_ORDER, reverse=True)]
 
 
 def _select_own(keys: Iterable[str], header: BackupHeader) -> list[_BackupName]:
@@ -155,7 +182,7 @@ def upload_backup(path: Path, url: str, header: BackupHeader, *, kept: int) -> s
     """
     try:
         store = _open_store(url)
-        store.write(path.name, path.stat().st_size, BackupDirectory(path.parent).read(path.name))
+        store.write(path.name, path.stat().st_size, read_parts(path))
     except (StoreError, OSError) as error:
         raise BackupRefused(f"cannot upload to {url}: {error}") from error
     try:

@@ -4,7 +4,7 @@ import io
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -35,20 +35,27 @@ def encrypt_parts(parts: Iterator[bytes], recipient: str) -> Iterator[bytes]:
     """
     recipients = [pyrage.x25519.Recipient.from_str(recipient)]
     source = _PartReader(parts)
+    try:
+        yield from _stream_output(lambda pipe: pyrage.encrypt_io(source, pipe, recipients))
+    finally:
+        if source.error is not None:
+            raise source.error
+
+
+def _stream_output(write: Callable[[BinaryIO], None]) -> Iterator[bytes]:
+    """Run a function in a thread, yield what it writes, and raise what it raises."""
     read_end, write_end = os.pipe()
 
-    def encrypt() -> None:
+    def run() -> None:
         with open(write_end, "wb") as pipe:
-            pyrage.encrypt_io(source, pipe, recipients)
+            write(pipe)
 
     # If the consumer stops early, the pipe is closed first, which stops the thread.
     with ThreadPoolExecutor(1) as executor, open(read_end, "rb") as pipe:
-        encryption = executor.submit(encrypt)
+        writer = executor.submit(run)
         while part := pipe.read(_PART_BYTES):
             yield part
-        if source.error is not None:
-            raise source.error
-        encryption.result()
+        writer.result()
 
 
 class _PartReader:
@@ -80,20 +87,18 @@ def is_encrypted(path: Path) -> bool:
         return file.read(len(_MAGIC)) == _MAGIC
 
 
-def decrypt(path: Path, key_file: str, plaintext: BinaryIO, *, name: str) -> None:
-    """Decrypt a backup. The checksums of the backup itself show whether the result is complete.
+def decrypt_parts(path: Path, *, keys: list[object], name: str) -> Generator[bytes, None, None]:
+    """Yield the plaintext of a backup, whose own checksums show whether it is complete.
 
     Args:
         name: The name of the backup in error messages.
 
     Raises:
-        BackupRefused: The key is missing or wrong, or the file is damaged.
+        BackupRefused: The key is wrong, or the file is damaged.
     """
-    identities = _read_keys(name, key_file)
     try:
         with path.open("rb") as file:
-            pyrage.decrypt_io(file, plaintext, identities)
-        plaintext.flush()
+            yield from _stream_output(lambda pipe: pyrage.decrypt_io(file, pipe, keys))
     except (pyrage.DecryptError, OSError) as error:
         if "no matching keys" in str(error).lower():
             raise BackupRefused(
@@ -105,8 +110,8 @@ def decrypt(path: Path, key_file: str, plaintext: BinaryIO, *, name: str) -> Non
         ) from error
 
 
-def _read_keys(backup: str, key_file: str) -> list[object]:
-    """Return all recovery keys in a file or on standard input, or prompt for one."""
+def read_keys(backup: str, key_file: str) -> list[object]:
+    """Return all recovery keys in a file or on standard input, or prompt. Raises BackupRefused."""
     if re.search(KEY_PATTERN, key_file):
         raise BackupRefused(
             "--key-file takes a file, not the key, because other users can read command lines; "

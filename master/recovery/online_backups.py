@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import math
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -18,6 +19,7 @@ from trimast.master.recovery.backup_stores import (
     BackupDirectory,
     delete_drafts,
     delete_oldest,
+    limit_disk_usage,
     locate_file,
     name_backup,
     name_failed_backup,
@@ -50,7 +52,12 @@ AUDITED_READ: Final = "the whole registry of this master, for a backup"
 UNCONFIRMED: Final = "no quorum confirms that this master leads; try again, or use --any"
 CHECK_EVERY_S: Final = 1.0
 RETRY_MS: Final = 60_000
-"""The longest delay after a scheduled backup has failed."""
+RETRY_PAUSE_FACTOR: Final = 10
+"""A failed backup is retried after `RETRY_MS`, or after this multiple of its duration if that is
+longer, but within the interval of the schedule.
+"""
+_INCOMPLETE_SHARE: Final = 0.25
+"""The share of the free space for the files of jobs, if not all of them fit."""
 _CLOCK_SKEW_MS: Final = 60_000
 """How far the clock of the previous leader may be ahead."""
 
@@ -212,10 +219,13 @@ class BackupScheduler:
             return
         self._not_before_ms = now_ms + min(interval_ms, RETRY_MS)
         self._tried_recipient = backups.recipient
+        began_ms = monotonic_ms()
         try:
             header, _, writer = await self._source.begin()
             location = await self._disk.run(self._write, header, writer)
         except Exception as error:  # A bug here must not stop one leader after another.
+            pause_ms = max(RETRY_MS, RETRY_PAUSE_FACTOR * (monotonic_ms() - began_ms))
+            self._not_before_ms = now_ms + min(interval_ms, pause_ms)
             is_expected = isinstance(error, BackupRefused | OSError)
             if is_expected:
                 reason = printable(str(error))
@@ -261,17 +271,31 @@ class BackupScheduler:
         directory = BackupDirectory(self._directory)
         delete_drafts(directory, header)
         path = self._directory / name_backup(header)
-        parts = writer.parts(is_scheduled=True)
-        write_backup(path, parts, overwrite=True, on_progress=self._check_progress)
-        if writer.omitted_jobs:
-            log.warning("backup_omits_large_files", detail=format_incomplete(writer.omitted_jobs))
-        if writer.incomplete_jobs:
-            # Keep the newest of these, but do not let them displace complete backups.
-            path.replace(path.with_name(name_failed_backup(header, "incomplete")))
-            raise BackupRefused(format_incomplete(writer.incomplete_jobs))
+        self._write_file(path, header, writer)
         location = self._upload(path, header)
         delete_oldest(directory, header, kept=self._config.backups_kept)
+        limit_disk_usage(self._directory, header)
         return location
+
+    def _write_file(self, path: Path, header: BackupHeader, writer: ArchiveWriter) -> None:
+        """Write a complete backup, or keep an incomplete one aside and raise BackupRefused."""
+        # Large files of one user must not leave the cluster without a backup of its registry.
+        room_bytes = self._measure_room()
+        has_room = writer.count_file_bytes() < room_bytes
+        parts = writer.parts(math.inf if has_room else _INCOMPLETE_SHARE * room_bytes)
+        write_backup(path, parts, overwrite=True, on_progress=self._check_progress)
+        for file in writer.corrupt_files:
+            log.error("content_corrupt", remedy="check the disk of this master")
+            file.unlink(missing_ok=True)  # The replicator then copies it from another master.
+        fallback = path.with_name(name_failed_backup(header, "incomplete"))
+        if writer.incomplete_jobs:
+            # Keep the newest of these, but do not let them displace complete backups.
+            path.replace(fallback)
+            problem = format_incomplete(writer.incomplete_jobs)
+            if not has_room:
+                problem = f"{self._describe_full_disk()}; {problem}"
+            raise BackupRefused(problem)
+        fallback.unlink(missing_ok=True)
 
     def _upload(self, path: Path, header: BackupHeader) -> str:
         """Copy a backup to the store if there is one, and return its safest location."""
@@ -291,12 +315,18 @@ class BackupScheduler:
     def _check_progress(self, _size_bytes: int) -> None:
         if self._is_stopped:
             raise BackupRefused("the master is stopping")
+        if self._measure_room() < 0:
+            raise BackupRefused(self._describe_full_disk())
+
+    def _measure_room(self) -> int:
         # The directory usually shares its disk with the log, which must not run out of space.
-        if shutil.disk_usage(self._directory).free < 2 * self._config.disk_reserve_bytes:
-            raise BackupRefused(
-                f"the disk of {self._directory} is almost full; free some space, lower "
-                "backups_kept, or change backup_dir"
-            )
+        return shutil.disk_usage(self._directory).free - 2 * self._config.disk_reserve_bytes
+
+    def _describe_full_disk(self) -> str:
+        return (
+            f"the disk of {self._directory} is almost full; free some space, lower backups_kept, "
+            "or change backup_dir"
+        )
 
 
 def backup_error(config: MasterConfig, registry: RegistryState) -> str:

@@ -9,7 +9,7 @@ import json
 import os
 import shutil
 from collections.abc import Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from datetime import UTC, datetime
 from itertools import count, groupby
 from operator import attrgetter
@@ -381,8 +381,9 @@ def _write_secrets_key(backup: VerifiedBackup, path: Path | None) -> None:
 
 
 def _write_files(backup: VerifiedBackup, directory: Path) -> None:
-    for name, pieces in groupby(backup.read_files(), attrgetter("name")):
-        write_private(directory / name, (piece.data for piece in pieces))
+    with closing(backup.read_files()) as all_pieces:
+        for name, pieces in groupby(all_pieces, attrgetter("name")):
+            write_private(directory / name, (piece.data for piece in pieces))
     OsDirectory(directory.parent).sync()
 
 

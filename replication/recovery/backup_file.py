@@ -11,7 +11,8 @@ import os
 import struct
 import time
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -39,7 +40,8 @@ _MAGIC_BEFORE_FORMAT_1: Final = b"TmB1"
 _FORMAT: Final = 1
 _CHECKED_FROM: Final = 8
 _HEADER_BYTES_MAX: Final = 1024 * 1024
-_HASHED_BYTES: Final = 1024 * 1024
+_READ_BYTES: Final = 1024 * 1024
+_SYNC_EVERY_BYTES: Final = 16 * 1024 * 1024
 _PAUSE_S: Final = 0.0001
 """The pause after each chunk, which lets the event loop take the GIL."""
 
@@ -96,26 +98,63 @@ def backup_parts(header: BackupHeader, chunks: Iterator[bytes]) -> Iterator[byte
     yield buffer.take()
 
 
+def read_parts(path: Path) -> Generator[bytes, None, None]:
+    """Yield the bytes of a file. Raises OSError."""
+    with path.open("rb") as file:
+        while part := file.read(_READ_BYTES):
+            yield part
+
+
+class _SequentialReader:
+    """Reads a backup from start to end, and computes its size and digest."""
+
+    def __init__(self, parts: Iterator[bytes]) -> None:
+        self.digest: Final = hashlib.sha256()
+        self.size_bytes = 0
+        self._parts = parts
+        self._buffer = b""
+
+    def read(self, size_bytes: int) -> bytes:
+        while len(self._buffer) < size_bytes and (part := next(self._parts, b"")):
+            self.digest.update(part)
+            self.size_bytes += len(part)
+            self._buffer += part
+        data = self._buffer[:size_bytes]
+        self._buffer = self._buffer[size_bytes:]
+        return data
+
+    def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
+        """Implement `ChunkReader` for a `SnapshotReader`, which never seeks."""
+        return self.read(size_bytes)
+
+
 class BackupFile:
     """A backup on this machine. Every method raises `BackupRefused` if it is damaged.
 
     Args:
         name: The name of the file in error messages, if it is a copy.
+        read: Yields the plaintext of the file. It is called once for each pass.
     """
 
-    def __init__(self, path: Path, name: str = "") -> None:
+    def __init__(
+        self,
+        path: Path,
+        name: str = "",
+        read: Callable[[Path], Generator[bytes, None, None]] = read_parts,
+    ) -> None:
         self._path = path
         self._name = name or str(path)
-        self._start = 0
+        self._read = read
 
     def check(self) -> BackupInfo:
         """Read and check the whole file."""
         try:
-            header = self._read_header()
-            reader = SnapshotReader(self, self._path.name)
-            for _ in reader.chunks():
-                pass
-            digest, size_bytes = self._digest()
+            with closing(self._read(self._path)) as parts:
+                file = _SequentialReader(parts)
+                header = self._read_header(file)
+                reader = SnapshotReader(file, self._path.name)
+                for _ in reader.chunks():
+                    pass
         except OSError as error:
             raise BackupRefused(f"{self._name} cannot be read: {error.strerror}") from error
         except SnapshotDamaged as error:
@@ -123,36 +162,32 @@ class BackupFile:
         assert reader.info is not None
         if (reader.info.index, reader.info.term) != (header.index, header.term):
             raise self._damaged("its header belongs to another snapshot")
-        return BackupInfo(header, reader.info, size_bytes, digest)
+        return BackupInfo(header, reader.info, file.size_bytes, file.digest.hexdigest())
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the chunks of the state. Call `check` first."""
-        self._read_header()
-        yield from SnapshotReader(self, self._path.name).chunks()
+        with closing(self._read(self._path)) as parts:
+            file = _SequentialReader(parts)
+            self._read_header(file)
+            yield from SnapshotReader(file, self._path.name).chunks()
 
-    def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
-        """Implement `ChunkReader` for the snapshot in the file."""
-        with self._path.open("rb") as file:
-            return os.pread(file.fileno(), size_bytes, self._start + start)
-
-    def _read_header(self) -> BackupHeader:
-        with self._path.open("rb") as file:
-            prefix = file.read(_PREFIX.size)
-            if prefix[:4] == _MAGIC_BEFORE_FORMAT_1:
-                raise BackupRefused(
-                    f"{self._name} was written by a development build from before format 1, and "
-                    "cannot be converted. Restore it with that build"
-                )
-            if prefix[:4] != _MAGIC:
-                raise BackupRefused(
-                    f"{self._name} is not a backup: it does not start with a backup header"
-                )
-            if len(prefix) < _PREFIX.size:
-                raise self._damaged("it is truncated")
-            _, crc, file_format, length = _PREFIX.unpack(prefix)
-            if length > _HEADER_BYTES_MAX:
-                raise self._damaged(f"a header of {length} bytes")
-            body = file.read(length)
+    def _read_header(self, file: _SequentialReader) -> BackupHeader:
+        prefix = file.read(_PREFIX.size)
+        if prefix[:4] == _MAGIC_BEFORE_FORMAT_1:
+            raise BackupRefused(
+                f"{self._name} was written by a development build from before format 1, and "
+                "cannot be converted. Restore it with that build"
+            )
+        if prefix[:4] != _MAGIC:
+            raise BackupRefused(
+                f"{self._name} is not a backup: it does not start with a backup header"
+            )
+        if len(prefix) < _PREFIX.size:
+            raise self._damaged("it is truncated")
+        _, crc, file_format, length = _PREFIX.unpack(prefix)
+        if length > _HEADER_BYTES_MAX:
+            raise self._damaged(f"a header of {length} bytes")
+        body = file.read(length)
         if len(body) < length:
             raise self._damaged("it is truncated")
         if zlib.crc32(prefix[_CHECKED_FROM:] + body) != crc:
@@ -161,7 +196,6 @@ class BackupFile:
             raise BackupRefused(
                 f"{self._name} has format {file_format}, not {_FORMAT}: a newer release wrote it"
             )
-        self._start = _PREFIX.size + length
         return self._header(body)
 
     def _header(self, body: bytes) -> BackupHeader:
@@ -174,15 +208,6 @@ class BackupFile:
         if not ID_PATTERN.fullmatch(header.cluster_id):
             raise self._damaged(f"its header names the cluster {header.cluster_id!r}")
         return header
-
-    def _digest(self) -> tuple[str, int]:
-        digest = hashlib.sha256()
-        size_bytes = 0
-        with self._path.open("rb") as file:
-            while part := file.read(_HASHED_BYTES):
-                digest.update(part)
-                size_bytes += len(part)
-        return digest.hexdigest(), size_bytes
 
     def _damaged(self, reason: str) -> BackupRefused:
         return BackupRefused(f"{self._name} is damaged: {reason}; no part of it may be used")
@@ -204,6 +229,7 @@ def write_backup(
         raise BackupRefused(f"{path} already exists; name another file, or use --force")
     draft = path.with_name(path.name + ".partial")
     size_bytes = 0
+    synced_bytes = 0
     try:
         with draft.open("wb") as file:
             os.fchmod(file.fileno(), 0o600)
@@ -211,6 +237,10 @@ def write_backup(
                 file.write(part)
                 size_bytes += len(part)
                 on_progress(size_bytes)
+                if size_bytes - synced_bytes >= _SYNC_EVERY_BYTES:
+                    # Writing back a large file at once would delay the syncs of the log.
+                    os.fsync(file.fileno())
+                    synced_bytes = size_bytes
             file.flush()
             os.fsync(file.fileno())
         draft.rename(path)

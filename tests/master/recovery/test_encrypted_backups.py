@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import shutil
+import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -26,7 +27,7 @@ from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
 from trimast.master.recovery.archive import ArchiveWriter
 from trimast.master.recovery.data_directories import inspect_directory, registry_after
-from trimast.master.recovery.encryption import encrypt_parts
+from trimast.master.recovery.encryption import decrypt_parts, encrypt_parts, read_keys
 from trimast.master.registry.records import BackupRecord, SecretKey, SecretRecord
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
@@ -260,14 +261,11 @@ def test_the_url_of_a_store_means_the_newest_backup_of_its_only_cluster(site: Si
     assert "intact" in run("inspect", f"{store}/{newest}", stdin=KEY.secret).out
 
 
-@pytest.mark.parametrize("limit", ["SCHEDULED_JOB_BYTES_MAX", "SCHEDULED_BYTES_MAX"])
-@pytest.mark.parametrize("is_scheduled", [True, False])
-def test_only_scheduled_backups_leave_large_files_out(
-    site: Site, monkeypatch: pytest.MonkeyPatch, limit: str, is_scheduled: bool
-) -> None:
-    monkeypatch.setattr(f"trimast.master.recovery.archive.{limit}", len(CONTENT) - 1)
-    header = BackupHeader("prod", THREE, 9, 2, 1_000, "m1", {})
-    writer = ArchiveWriter(header, capture(a_registry()), SEAL.key, site.root / "lost")
-    size = sum(map(len, writer.parts(is_scheduled=is_scheduled)))
-    assert (size < len(CONTENT)) == (writer.omitted_jobs == ["job"]) == is_scheduled
-    assert writer.incomplete_jobs == []
+def test_decryption_waits_for_its_reader_and_stops_with_it(site: Site) -> None:
+    (site.root / "key").write_text(KEY.secret)
+    keys = read_keys("backup", str(site.root / "key"))
+    parts = decrypt_parts(site.back_up(), keys=keys, name="backup")
+    before = set(threading.enumerate())
+    assert len(next(parts)) < len(CONTENT)
+    parts.close()
+    assert set(threading.enumerate()) <= before

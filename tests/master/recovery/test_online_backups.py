@@ -8,6 +8,7 @@ import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import aiohttp
@@ -15,6 +16,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from tests.harness.conditions import until
+from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
 from tests.harness.master.fake_context import FakeContext
 from tests.harness.master.http_port import http_port
@@ -25,6 +27,7 @@ from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested
 from trimast.master.recovery import online_backups as backups
 from trimast.master.recovery.archive import ArchiveWriter
+from trimast.master.recovery.backup import open_backup
 from trimast.master.recovery.online_backups import (
     BACKUPS_MAX,
     BackupScheduler,
@@ -387,3 +390,61 @@ def test_a_backup_from_the_future_delays_none_and_expires(tmp_path: Path, ahead_
         "prod-20270115T080000Z.9.disk-m1.backup",
         "prod-20270115T090000Z.9.disk-m1.backup",
     ]
+
+
+def with_files(data_dir: Path, **sizes: int) -> BackupSource:
+    """Return a source with a job of each name, which has a file of that many bytes."""
+    cluster = JobCluster()
+    (data_dir / "content").mkdir()
+    for name, size in sizes.items():
+        sha256 = hashlib.sha256(bytes(size)).hexdigest()
+        (data_dir / "content" / sha256).write_bytes(bytes(size))
+        cluster.submit(name=name, uris=[{"value": f"trimast:#sha256={sha256}", "output_file": "x"}])
+    source = a_source(cluster.registry, data_dir)
+    return dataclasses.replace(source, config=dataclasses.replace(source.config, backups_kept=24))
+
+
+def limit_disk(monkeypatch: pytest.MonkeyPatch, size_bytes: int) -> None:
+    def measure(directory: Path) -> SimpleNamespace:
+        used_bytes = sum(path.stat().st_size for path in directory.iterdir())
+        return SimpleNamespace(free=size_bytes - used_bytes)
+
+    monkeypatch.setattr("shutil.disk_usage", measure)
+
+
+def test_a_small_disk_gets_fewer_backups_but_complete_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = with_files(tmp_path, model=100_000, empty=0)
+    limit_disk(monkeypatch, 450_000)
+    for hours in range(6):
+        tick(BackupScheduler(source, tmp_path / "backups"), source, hours * HOUR_MS)
+        assert not source.registry.backups.error
+    assert len(list(tmp_path.glob("backups/*"))) == 2
+    with open_backup(source.registry.backups.path, "-") as backup:
+        assert backup.incomplete_jobs == []
+
+
+def test_files_that_do_not_fit_fail_a_backup_which_keeps_the_rest(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = with_files(tmp_path, model=100_000, script=100)
+    scheduler = BackupScheduler(source, tmp_path / "backups")
+    limit_disk(monkeypatch, 50_000)
+    tick(scheduler, source, 0)
+    assert "is almost full" in source.registry.backups.error
+    assert not source.registry.backups.made_at_ms
+    incomplete = tmp_path / "backups/prod-incomplete.disk-m1.backup"
+    with open_backup(str(incomplete), "-") as backup:
+        assert backup.incomplete_jobs == ["model"]
+    limit_disk(monkeypatch, 500_000)
+    tick(scheduler, source, HOUR_MS)
+    assert not incomplete.exists()
+
+
+def test_a_corrupt_file_fails_a_backup(tmp_path: Path) -> None:
+    source = with_files(tmp_path, script=1)
+    next(tmp_path.glob("content/*")).write_bytes(b"x")
+    tick(BackupScheduler(source, tmp_path / "backups"), source, 0)
+    assert source.registry.backups.error.endswith("after a restore: script")
+    assert not any(tmp_path.glob("content/*"))
