@@ -523,7 +523,7 @@ def _mount_api(
         ),
         AgentRoutes(),
         FrameworkRoutes(),
-        JobRoutes(waits, config.default_store),
+        JobRoutes(waits, replicator.obtain, config.default_store),
         VersionRoutes(replicator.obtain),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),

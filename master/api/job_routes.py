@@ -16,6 +16,7 @@ from trimast.master.api.job_waiters import JobWaiters
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
 from trimast.master.api.redaction import may_read_output, redact_details, redact_job, without_output
 from trimast.master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
+from trimast.master.api.stored_files import ObtainFile, check_retry, check_revival
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.leader.jobs.replacements import can_move
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
@@ -178,7 +179,10 @@ class JobStates:
 
 
 class JobRoutes:
-    def __init__(self, waiters: JobWaiters, default_store: str = "") -> None:
+    def __init__(
+        self, waiters: JobWaiters, obtain_file: ObtainFile, default_store: str = ""
+    ) -> None:
+        self._obtain_file = obtain_file
         self._default_store = default_store
         self._waiters = waiters
 
@@ -255,6 +259,8 @@ class JobRoutes:
         job = bind_stored_files(call.registry, job, principal.uploader)
         if known := call.registry.jobs.records.get(job.name):
             job = await keep_grace_of_1_0(job, known.info, body)
+            if job != known.info:
+                await check_revival(self._obtain_file, known, job)
         return await commit_job(call, SubmitJob(job, request_id))
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
@@ -410,7 +416,10 @@ class JobRoutes:
         Args:
             name: The name of the job, or `last`.
         """
-        return await _control(call, name, JobAction.RETRY, body)
+        job = find_job(call, name)
+        if job.failed or job.cancelled or job.withdrawn or body.lost:
+            await check_retry(self._obtain_file, call.registry.jobs, job)
+        return await _control(call, job.info.name, JobAction.RETRY, body)
 
     @route("POST", "/v1/jobs/{name}/restart", Verb.CONTROL)
     async def restart_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:

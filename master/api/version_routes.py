@@ -1,7 +1,6 @@
 """The routes that list the versions of a service, roll it back, and roll out a newer image."""
 
 import dataclasses
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -11,6 +10,8 @@ from trimast.auth.principal import current_principal
 from trimast.master.api.job_routes import Submission, commit_job, find_job, refresh_job
 from trimast.master.api.redaction import may_read_output, without_output
 from trimast.master.api.router import ApiError, Body, Call, Count, route
+from trimast.master.api.stored_files import ObtainFile, obtain_files
+from trimast.master.content.store import files_of
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
 from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
@@ -89,7 +90,7 @@ class PullRequest(Body, frozen=True):
 
 
 class VersionRoutes:
-    def __init__(self, obtain_file: Callable[[str], Awaitable[str | None]]) -> None:
+    def __init__(self, obtain_file: ObtainFile) -> None:
         self._obtain_file = obtain_file
 
     @route("GET", "/v1/jobs/{name}/versions", Verb.VIEW)
@@ -120,10 +121,9 @@ class VersionRoutes:
             advice = f"see: trimast job versions {job.info.name}"
             raise ApiError(404, f"{job.info.name} has no version {body.version}; {advice}")
         info = _definition_of(job, version)
-        for uri in info.run.template.command.uris:
-            if uri.is_stored and (error := await self._obtain_file(uri.content_name)):
-                problem = f"a file of version {version.number} is not available: {error}"
-                raise ApiError(409, f"{problem}; submit the job file of that version instead")
+        if error := await obtain_files(self._obtain_file, files_of(info)):
+            problem = f"a file of version {version.number} is not available: {error}"
+            raise ApiError(409, f"{problem}; submit the job file of that version instead")
         job = refresh_job(call, job)
         if not info.run.items:  # Otherwise there is one instance for each item.
             info = replace(info, count=job.info.count)

@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from trimast.master.content.store import ContentStore, NoSpace, files_of, find_references
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.server.peers import PeerDirectory
 from trimast.model.ids import JobName
 from trimast.model.strings import pluralize
@@ -81,6 +81,8 @@ class ContentReplicator:
                 if not self._store.has(name):
                     self._missing.setdefault(name, "it is being copied")
                     self._wake.set()
+        if isinstance(entry.command, ControlJob) and entry.command.action is JobAction.RETRY:
+            self._wake.set()  # Only the leader is sure to have the files of a retried job.
 
     def on_snapshot_installed(self) -> None:
         self._snapshots += 1
@@ -137,14 +139,16 @@ class ContentReplicator:
         for name in names:
             if self._missing or self._store.held_bytes > self._store.bytes_max // 2:
                 return
-            await self.obtain(name)
+            if not self._store.has(name):
+                await self.obtain(name)
 
     async def obtain(self, name: str) -> str | None:
-        """Copy a file unless this master has it. Return why that has failed, or None."""
-        if self._store.has(name):
-            return None
+        """Postpone the expiry of a file, or else copy it. Return why that has failed, or None."""
         try:
-            await self._fetch(name)
+            if await self._store.missing([name]):
+                await self._fetch(name)
+        except OSError as error:
+            return f"this master cannot store it ({error.strerror})"
         except ContentMissing:
             return "no master has it any more"
         except (ContentUnavailable, NoSpace) as error:

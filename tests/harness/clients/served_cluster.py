@@ -62,7 +62,7 @@ class ServedCluster:
         app.middlewares.append(self._identify_caller)
         reports = ReportRoutes(ClusterHistory(), lambda: self.core.now_ms + WALL_OFFSET_MS)
         routes = [
-            JobRoutes(edge.waits),
+            JobRoutes(edge.waits, obtain_no_file),
             VersionRoutes(obtain_no_file),
             reports,
             AgentRoutes(),

@@ -28,7 +28,7 @@ def served(story: Story) -> Callable[[], None]:
         Router(edge.leader_check, edge.cluster.registry, edge).mount(
             app,
             [
-                JobRoutes(edge.waits),
+                JobRoutes(edge.waits, obtain_no_file),
                 VersionRoutes(obtain_no_file),
                 AgentRoutes(),
                 TaskRoutes(ClusterHistory()),

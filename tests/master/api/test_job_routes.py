@@ -242,3 +242,19 @@ async def test_every_finished_task_can_be_found(edge: JobEdge, send: Send) -> No
     assert (await send("GET /v1/tasks/jobs/sweep.110.0?fence=1"))["status"] == 404
     for search, count in (("SWE+failed", 1), ("sweep+running", 0)):
         assert len((await send(f"GET /v1/jobs?completed=true&search={search}"))["items"]) == count
+
+
+@served
+async def test_a_retry_is_refused_if_files_were_deleted(edge: JobEdge, send: Send) -> None:
+    uris = [{"value": f"trimast:#sha256={'0' * 64}", "output_file": "data"}]
+    edge.cluster.submit(name="first", retries=0)
+    edge.cluster.submit(name="second", after=["first"], uris=uris)
+    edge.cluster.end("first.0.0", state=TaskState.FAILED)
+    for name in ("second", "first"):
+        refusal = await send(f"POST /v1/jobs/{name}/retry")
+        assert refusal["status"] == 409
+        assert "trimast job forget second" in refusal["error"]
+    extended = await send("POST /v1/jobs", {**JOB, "name": "second", "uris": uris})
+    assert "no master has it" in extended["error"]
+    await send("POST /v1/jobs/second/forget")
+    assert (await send("POST /v1/jobs/first/retry"))["is_changed"]
