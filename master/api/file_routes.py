@@ -1,6 +1,7 @@
 """The HTTP API for uploading the files of jobs."""
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -26,6 +27,8 @@ from trimast.net.uploads import BYTES_MAX_IN_1_0, FILES_PATH, MISSING_PATH, NEED
 
 IDLE_MAX_S: Final = 30.0
 """An upload without new data for this long is discarded, which frees its share of the store."""
+TIE_BREAK_S: Final = 2.0
+"""How long to wait for each further master, if those of a majority disagree about a file."""
 
 T = TypeVar("T")
 _Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
@@ -95,7 +98,7 @@ class FileRoutes:
         The others are kept as if you had just uploaded them. Files of other users do not count.
 
         Args:
-            replicate: Ask a majority of the masters, and list what any of them lacks.
+            replicate: Ask the other masters too, and list the files that no majority has.
         """
         principal = current_principal()
         digests = {content_name(sha256, principal.uploader): sha256 for sha256 in body.sha256}
@@ -103,9 +106,28 @@ class FileRoutes:
             stored = await self.store.renew(digests, self.store.budget_for(principal))
             missing = {digests[name] for name in digests.keys() - stored}
             if replicate:
-                for report in await self._ask_majority(call.request, partial(_find_missing, body)):
-                    missing.update(report.missing)
+                missing = await self._find_unreplicated(call.request, body, missing)
         return MissingFiles(sorted(missing))
+
+    async def _find_unreplicated(
+        self, request: web.Request, query: FileQuery, missing_here: set[str]
+    ) -> set[str]:
+        """Return the files that no majority has. One master that lags must not cause an upload."""
+        majority = len(self.directory.masters) // 2 + 1
+
+        def count_absences(reports: list[MissingFiles]) -> dict[str, int]:
+            """Return how many masters lack each file that no majority has confirmed."""
+            absences = Counter(missing_here)
+            for report in reports:
+                absences.update(report.missing)
+            tolerated = len(reports) + 1 - majority
+            return {sha256: count for sha256, count in absences.items() if count > tolerated}
+
+        def is_decided(reports: list[MissingFiles]) -> bool:
+            return all(count >= majority for count in count_absences(reports).values())
+
+        reports = await self._ask_majority(request, partial(_find_missing, query), is_decided)
+        return set(count_absences(reports))
 
     @contextmanager
     def _admit(self, call: Call, size_bytes: int) -> Iterator[None]:
@@ -130,8 +152,13 @@ class FileRoutes:
         self,
         request: web.Request,
         ask: Callable[[aiohttp.ClientSession, HttpPeer], Coroutine[Any, Any, T]],
+        is_decided: Callable[[list[T]], bool] = lambda _results: True,
     ) -> list[T]:
-        """Ask the other masters as the caller, until they are a majority with this one."""
+        """Ask the other masters as the caller, until they are a majority with this one.
+
+        Args:
+            is_decided: Returns False if the results of further masters are worth a short wait.
+        """
         masters = self.directory.masters
         needed = len(masters) // 2
         results: list[T] = []
@@ -145,8 +172,13 @@ class FileRoutes:
                 if master_id != self.directory.own_id
             }
             try:
-                while pending and len(results) < needed:
-                    done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                while pending and (len(results) < needed or not is_decided(results)):
+                    timeout_s = None if len(results) < needed else TIE_BREAK_S
+                    done, pending = await asyncio.wait(
+                        pending, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED
+                    )
+                    if not done:
+                        break
                     for task in done:
                         try:
                             results.append(task.result())

@@ -215,22 +215,25 @@ class ApiClient:
 
         The timeout applies to each pause of a master. Only the budget limits the whole upload.
         """
-        try:
-            membership: Membership = self.get("/v1/masters")
-        except NoLeader as error:
-            raise NoLeader(f"{error}; {NO_EFFECT}") from None
-        masters = [Destination(member["http"], member["grpc"]) for member in membership["members"]]
         with self._budget.spend(math.inf) as left_s:
-            if balancer := self._find_balancer([master.http for master in masters]):
-                masters = [Destination(balancer, replicates=True)]
             store_on_majority(
                 self._locator,
-                masters,
+                self._find_destinations,
                 uploads,
                 stall_s=max(self._timeout_s, RESPONSE_MIN_S),
                 deadline_s=time.monotonic() + max(left_s, RESPONSE_MIN_S),
                 on_progress=on_progress,
             )
+
+    def _find_destinations(self) -> Sequence[Destination]:
+        try:
+            membership: Membership = self.get("/v1/masters")
+        except NoLeader as error:
+            raise NoLeader(f"{error}; {NO_EFFECT}") from None
+        masters = [Destination(member["http"], member["grpc"]) for member in membership["members"]]
+        if balancer := self._find_balancer([master.http for master in masters]):
+            return [Destination(balancer, replicates=True)]
+        return masters
 
     def _find_balancer(self, members: Sequence[str]) -> str | None:
         """Return the address in use, if no master can be reached at its own address."""

@@ -25,6 +25,7 @@ far. After that, they fetch the files from their peers.
 """
 RENEW_AFTER_S: Final = 20.0
 """Masters protect a file without a job for a minute, so a slower upload is confirmed at its end."""
+ROUNDS_MAX: Final = 4
 COPY_BYTES_PER_S: Final = 4 * 1024 * 1024
 """The lowest rate that is expected of a master that passes a file on."""
 POLL_S: Final = 0.1
@@ -74,7 +75,7 @@ class Destination(NamedTuple):
 
 def store_on_majority(
     locator: MasterLocator,
-    masters: Sequence[Destination],
+    find_masters: Callable[[], Sequence[Destination]],
     uploads: Sequence[Upload],
     *,
     stall_s: float,
@@ -86,6 +87,7 @@ def store_on_majority(
     Masters delete one an hour after the last job that needs it has finished, or for lack of space.
 
     Args:
+        find_masters: Returns the current masters, which may change during a slow upload.
         stall_s: How long a master may make no progress.
         deadline_s: The monotonic time at which to give up; it may be infinite.
         on_progress: Receives the number of bytes that a majority has, in the caller's thread.
@@ -94,17 +96,19 @@ def store_on_majority(
         ClusterError: Too few masters have stored a file.
         ContentChanged: A file does not have its digest.
     """
-
-    def store() -> None:
-        transfers = [_Transfer(locator, master, uploads, stall_s) for master in masters]
+    for _ in range(ROUNDS_MAX):
+        transfers = [_Transfer(locator, master, uploads, stall_s) for master in find_masters()]
+        began_s = time.monotonic()
         _run_transfers(transfers, uploads, deadline_s, on_progress)
         if not _is_on_majority(uploads, transfers):
             raise _explain_failure(transfers)
-
-    began_s = time.monotonic()
-    store()
-    if time.monotonic() - began_s > RENEW_AFTER_S:
-        store()
+        is_slow = time.monotonic() - began_s > RENEW_AFTER_S
+        if not (is_slow and any(transfer.has_added for transfer in transfers)):
+            return
+    raise ClusterError(
+        "the masters are so short of space that they evict files of the job before the others "
+        f"arrive; send fewer files, or wait for other jobs to finish; {NO_EFFECT}"
+    )
 
 
 class _Transfer:
@@ -113,6 +117,7 @@ class _Transfer:
     Attributes:
         stored: The digests of the files that the master has confirmed.
         done_bytes: The size of those files, and what was sent of the next one.
+        has_added: Whether the master has reported a file as missing, and then received it.
     """
 
     def __init__(
@@ -120,6 +125,7 @@ class _Transfer:
     ) -> None:
         self.stored: Final[set[str]] = set()
         self.done_bytes = 0
+        self.has_added = False
         self.error: Exception | None = None
         self.is_running = True
         self.is_cancelled = False
@@ -160,6 +166,7 @@ class _Transfer:
             if upload.sha256 not in self.stored:
                 if send(upload) != upload.sha256:
                     raise ContentChanged
+                self.has_added = not is_old
                 self.stored.add(upload.sha256)
 
     def _send(self, upload: Upload) -> str:

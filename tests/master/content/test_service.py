@@ -6,6 +6,7 @@ import math
 import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -81,7 +82,7 @@ async def upload_all(members: Sequence[Destination], *files: Upload) -> None:
     await asyncio.to_thread(
         store_on_majority,
         MasterLocator([], None, {}),
-        members,
+        lambda: members,
         files,
         stall_s=10,
         deadline_s=math.inf,
@@ -189,6 +190,65 @@ def test_a_slow_upload_repeats_what_was_evicted_meanwhile(
         async with http_port(file_routes(ContentStore(tmp_path, 0))) as address:
             await upload_all([Destination(address)], first, second)
         assert set(os.listdir(tmp_path)) == {first.sha256, second.sha256}
+
+    asyncio.run(story())
+
+
+def test_a_slow_upload_fails_if_its_files_keep_evicting_each_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.net.uploads.RENEW_AFTER_S", 0)
+
+    def evict_and_read(data: bytes) -> list[bytes]:
+        for path in tmp_path.glob("[!.]*"):
+            path.unlink()
+        return [data]
+
+    async def story() -> None:
+        files = [
+            Upload.from_bytes(data)._replace(read=partial(evict_and_read, data))
+            for data in (b"first", b"second")
+        ]
+        async with http_port(file_routes(ContentStore(tmp_path, 0))) as address:
+            with pytest.raises(ClusterError, match="short of space"):
+                await upload_all([Destination(address)], *files)
+
+    asyncio.run(story())
+
+
+def test_a_slow_upload_reaches_a_master_that_has_replaced_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.net.uploads.RENEW_AFTER_S", 0)
+
+    async def story() -> None:
+        async with (
+            http_port(file_routes(ContentStore(tmp_path / "old", 0))) as old,
+            http_port(file_routes(ContentStore(tmp_path / "new", 0))) as new,
+        ):
+            members = [Destination(old)]
+
+            def replace_and_read() -> list[bytes]:
+                members[0] = Destination(new)
+                return [b"x"]
+
+            await upload_all(members, Upload.from_bytes(b"x")._replace(read=replace_and_read))
+
+    asyncio.run(story())
+    assert os.listdir(tmp_path / "new")
+
+
+def test_behind_a_balancer_a_file_on_a_majority_is_not_sent_again(tmp_path: Path) -> None:
+    async def story() -> None:
+        lagging = ContentStore(tmp_path / "m2", 0)
+        async with (
+            http_port(file_routes(ContentStore(tmp_path / "m1", 0))) as first,
+            http_port(file_routes(ContentStore(tmp_path / "m3", 0))) as third,
+            http_port(file_routes(lagging, first, third)) as second,
+        ):
+            await upload(Destination(first), Destination(third), data=b"x")
+            await upload(Destination(second, replicates=True), data=b"x")
+        assert lagging.held_bytes == 0
 
     asyncio.run(story())
 
