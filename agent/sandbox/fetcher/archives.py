@@ -247,6 +247,9 @@ def _write(
             write_all(target, chunk)
         if mtime_s is not None:
             set_mtime(target, mtime_s)
+    except OSError:
+        os.ftruncate(target, 0)  # On a full disk, partial copies would block each other.
+        raise
     finally:
         os.close(target)
 

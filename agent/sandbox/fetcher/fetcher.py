@@ -1,6 +1,7 @@
 """Fetches the URIs of a task into its sandbox before the task starts."""
 
 import asyncio
+import errno
 import os
 import stat
 import time
@@ -21,7 +22,7 @@ from trimast.agent.sandbox.fetcher.cache import FetchCache
 from trimast.agent.sandbox.fetcher.download import Downloader
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, StartWait
 from trimast.agent.sandbox.fetcher.transfer import (
     CheckedWriter,
@@ -178,18 +179,19 @@ class Fetcher:
     async def _fetch_uri(self, fetch: _Fetch, uri: Uri) -> None:
         tree = SandboxTree(fetch.sandbox, fetch.owner)
         tree.is_bundle = uri.is_stored
-        tree.created = fetch.created
+        tree.created_earlier = fetch.created
         context = f"cannot fetch {redact_uri(uri.value)}"
         try:
             if uri.is_stored:
                 # The task is not to blame while the masters are away, so it has no timeout.
                 with fetch.wait.report_if_slow("its files have not yet arrived from the masters"):
                     await self._fetch(uri, tree, fetch.user)
-                return
-            began_s = time.monotonic()
-            async with asyncio.timeout(fetch.left_s):
-                await self._fetch(uri, tree, fetch.user)
-            fetch.left_s -= time.monotonic() - began_s
+            else:
+                began_s = time.monotonic()
+                async with asyncio.timeout(fetch.left_s):
+                    await self._fetch(uri, tree, fetch.user)
+                fetch.left_s -= time.monotonic() - began_s
+            fetch.created |= tree.created
         except FetchFailed as error:
             raise error.within(context) from None
         except StoreError as error:
@@ -198,6 +200,9 @@ class Fetcher:
             reason = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
             raise FetchFailed(f"{context}: {reason}") from None
         except OSError as error:
+            if uri.is_stored and error.errno == errno.ENOSPC:
+                # Each instance has a copy of the files, which is deleted when it has finished.
+                raise Unavailable(f"its files do not fit on the agent: {error.strerror}") from None
             raise FetchFailed(f"{context}: {error.strerror}") from None
         finally:
             tree.close()

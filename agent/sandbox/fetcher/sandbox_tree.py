@@ -32,6 +32,7 @@ class SandboxTree:
         is_bundle: Whether the files come from `--file`. They keep their modes, and may not replace
             what an earlier URI has fetched.
         created: The paths of all that was created.
+        created_earlier: The paths that earlier URIs have created.
     """
 
     def __init__(self, sandbox: Path, owner: Owner | None) -> None:
@@ -39,6 +40,7 @@ class SandboxTree:
         self._owner = owner
         self.is_bundle = False
         self.created: set[str] = set()
+        self.created_earlier: set[str] = set()
 
     @property
     def uid(self) -> int:
@@ -173,7 +175,7 @@ class SandboxTree:
     def _clear(self, parent: int, name: str, path: str) -> None:
         """Make room for a new file or link, and record it."""
         path = "/".join(parts_of(path))
-        if self.is_bundle and path in self.created:
+        if self.is_bundle and path in self.created_earlier:
             raise FetchFailed(f"{path[:200]!r} is in both `files` and `uris`; rename one of them")
         self.created.add(path)
         with contextlib.suppress(FileNotFoundError):

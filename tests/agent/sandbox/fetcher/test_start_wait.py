@@ -1,7 +1,9 @@
 """An instance waits out a transient error, and is not charged for it."""
 
 import asyncio
+import errno
 import hashlib
+import os
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -10,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.agent.fetcher_rig import fetching
+from tests.harness.agent.hostile_archives import a_file, tar
 from tests.harness.agent.job_tasks import KEY, a_job, order_for
 from tests.harness.agent.one_agent import (
     AGENT,
@@ -158,3 +161,29 @@ def test_a_wait_does_not_delay_a_restart_of_the_agent() -> None:
     agent = agent_with_postponed_instance()
     feed(agent, ev.StopRequested(end_tasks=False))
     assert of_type(on_disk(agent), ExitAgent)
+
+
+def test_files_that_do_not_fit_wait_without_holding_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    archive = tar(a_file("model", b"weights"))
+    uri = Uri(f"trimast:#sha256={hashlib.sha256(archive).hexdigest()}", output_file="files.tar")
+
+    def fill_disk(file: int, data: bytes) -> None:
+        os.write(file, data[:1])
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    async def main() -> None:
+        async with fetching(tmp_path) as rig:
+
+            def free_disk(reason: str) -> None:
+                assert "do not fit" in reason
+                assert (rig.box / "model").read_bytes() == b""
+                monkeypatch.undo()
+
+            rig.content[uri.content_name] = archive
+            monkeypatch.setattr("trimast.agent.sandbox.fetcher.archives.write_all", fill_disk)
+            await rig.fetcher.fetch((uri,), rig.box, None, wait=StartWait(free_disk, 60))
+            assert (rig.box / "model").read_bytes() == b"weights"
+
+    asyncio.run(main())
