@@ -24,10 +24,14 @@ SOURCES_ENTRIES_MAX: Final = 5_000
 """The limits of the search for Python files, which replaces a project that is too large."""
 
 _OMITTED_NAMES: Final = frozenset(
-    (".aws", ".git", ".git-credentials", ".gnupg", ".netrc", ".pypirc", ".ssh", "__pycache__")
+    (
+        *(".git", "__pycache__"),
+        *(".aws", ".azure", ".gnupg", ".kube", ".ssh"),
+        *(".git-credentials", ".netrc", ".npmrc", ".pgpass", ".pypirc"),
+    )
 )
 _OMITTED_PREFIXES: Final = (".env", "id_dsa", "id_ecdsa", "id_ed25519", "id_rsa")
-_OMITTED_SUFFIXES: Final = (".key", ".pem")
+_OMITTED_SUFFIXES: Final = (".env", ".key", ".p12", ".pem", ".pfx")
 _OMITTED_MARKERS: Final = ("CACHEDIR.TAG", "conda-meta", "pyvenv.cfg")
 """A directory with one of these is a cache or an environment."""
 _IDENTITY_FILES: Final = ("key.pem", "masters.json")

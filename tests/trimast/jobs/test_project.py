@@ -73,6 +73,7 @@ def test_ignored_files_are_those_of_git(root: Path, outer: str, inner: str) -> N
 def test_credentials_and_environments_are_sent_only_by_name(root: Path) -> None:
     write("main.py .env sub/.env.local tls.key id_rsa .aws/config env/pyvenv.cfg env/lib.py")
     write("login/key.pem login/masters.json __pycache__/main.pyc notes.txt")
+    write("prod.env client.p12 .kube/config")
     assert set(send(root, exclude="*.txt")) == {"main.py"}
     os.chdir("sub")
     sent = send(root, files=[".env.local", "../main.py"])
