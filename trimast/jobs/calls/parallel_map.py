@@ -17,7 +17,7 @@ from trimast.jobs.calls.receiver import Receiver
 from trimast.jobs.calls.worker import INSIDE_CALL, RESULTS, RETURNED, Outcome
 from trimast.jobs.calls.worker_count import SIZE_FIELDS, choose_worker_count
 from trimast.jobs.connections import as_addresses, connect
-from trimast.jobs.description import BadDescription, check_description, new_name
+from trimast.jobs.description import NONE, BadDescription, check_description, new_name
 from trimast.jobs.engines.archive import ARCHIVE, START
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.jobs.errors import CallFailed, warn_about
@@ -191,7 +191,14 @@ def _submit(
         time_limit_s = parse_duration(time_limit) / 1000
     fields |= {"count": count, "calls": len(items)}
     pack = partial(
-        pack_calls, function, items, count, waves=waves, retries=retries, time_limit_s=time_limit_s
+        pack_calls,
+        function,
+        items,
+        count,
+        waves=waves,
+        retries=retries,
+        time_limit_s=time_limit_s,
+        sends_code=fields.get("project") != NONE,
     )
     submission = cluster.submit(_upload(cluster, fields, python, pack))
     warn_about(submission)

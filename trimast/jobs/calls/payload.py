@@ -15,6 +15,7 @@ import cloudpickle
 from trimast.jobs.calls import worker
 from trimast.jobs.calls.worker import CRASHED, RETURNED, Outcome, indexes_of, summarize
 from trimast.jobs.engines.archive import pack_worker
+from trimast.jobs.engines.snapshot import snapshot_modules
 from trimast.jobs.environments.workers import WorkerSetup
 from trimast.jobs.errors import CallFailed
 
@@ -40,8 +41,12 @@ def pack_calls(
     waves: int = 1,
     retries: int = 0,
     time_limit_s: float | None = None,
+    sends_code: bool = True,
 ) -> bytes:
     """Return a zip file with the worker and its inputs for `count` instances.
+
+    Args:
+        sends_code: Include the user's modules, unless the workers get a project.
 
     Raises:
         ValueError: The archive is too large.
@@ -58,7 +63,10 @@ def pack_calls(
     }
     files = {"settings": pickle.dumps(settings), **_pickle_calls(function, items, count, waves)}
     caller_path = [str(directory), *map(os.path.abspath, sys.path)]
-    data = pack_worker(Path(worker.__file__), files, setup, caller_path)
+    modules = None
+    if sends_code and not setup.project:
+        modules = snapshot_modules()
+    data = pack_worker(Path(worker.__file__), files, setup, caller_path, modules)
     if len(data) > ARCHIVE_BYTES_MAX:
         raise ValueError(
             f"the function and its items have {len(data) >> 20} MiB, and only"

@@ -1,6 +1,6 @@
 """Packs a worker with its input into an executable zip file, so that agents need no Trimast."""
 
-import json
+import pickle
 from collections.abc import Mapping, Sequence
 from io import BytesIO
 from pathlib import Path
@@ -20,7 +20,11 @@ START: Final = (
 
 
 def pack_worker(
-    program: Path, files: Mapping[str, bytes], setup: WorkerSetup, caller_path: Sequence[str] = ()
+    program: Path,
+    files: Mapping[str, bytes],
+    setup: WorkerSetup,
+    caller_path: Sequence[str] = (),
+    modules: Mapping[str, bootstrap.ModuleCopy] | None = None,
 ) -> bytes:
     """Return the archive of a worker.
 
@@ -29,17 +33,19 @@ def pack_worker(
         files: Further members of the archive, by name.
         caller_path: Directories of this machine from which a worker without a built environment
             may import. Only the first one takes precedence over the packages of its interpreter.
+        modules: The result of `snapshot_modules`.
     """
-    paths = {
+    imports = {
         "import_paths": setup.import_paths,
         "project": setup.project,
         "caller_path": caller_path,
+        "modules": modules or {},
     }
     data = BytesIO()
     with ZipFile(data, "w", ZIP_DEFLATED, compresslevel=1, strict_timestamps=False) as archive:
         archive.write(bootstrap.__file__, "__main__.py")
         archive.write(program, f"{bootstrap.WORKER_MODULE}.py")
-        archive.writestr(bootstrap.PATHS, json.dumps(paths))
+        archive.writestr(bootstrap.IMPORTS, pickle.dumps(imports))
         for name, content in files.items():
             archive.writestr(name, content)
     return data.getvalue()

@@ -5,17 +5,51 @@ This is the `__main__.py` of a worker's archive, so it uses only the standard li
 
 import filecmp
 import importlib
-import json
 import os
+import pickle
 import sys
 from collections.abc import Sequence
-from importlib.machinery import ModuleSpec, PathFinder
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import spec_from_file_location
 from pathlib import Path
+from types import CodeType
 from typing import Any
 from zipfile import ZipFile
 
-PATHS = "paths.json"
+IMPORTS = "imports"
 WORKER_MODULE = "trimast_worker"
+ModuleCopy = tuple[str, bytes | None]
+"""The path and the source of a module, or the directory of a namespace package and None."""
+
+
+class SnapshotLoader(SourceFileLoader):
+    """Runs the submitted source under its original path, so that it finds the files beside it."""
+
+    def __init__(self, name: str, path: str, source: bytes) -> None:
+        super().__init__(name, path)
+        self._source = source
+
+    def get_code(self, _name: str) -> CodeType:
+        # Cached bytecode belongs to the current file, so it is neither read nor written.
+        return self.source_to_code(self._source, self.path)
+
+
+class SnapshotFinder:
+    """Imports modules as they were submitted, even if their files have changed or are gone."""
+
+    def __init__(self, modules: dict[str, ModuleCopy]) -> None:
+        self._modules = modules
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, _target: object = None
+    ) -> ModuleSpec | None:
+        if name not in self._modules:
+            return None
+        location, source = self._modules[name]
+        if source is None:
+            return PathFinder.find_spec(name, path) or ModuleSpec(name, None, is_package=True)
+        loader = SnapshotLoader(name, location, source)
+        return spec_from_file_location(name, location, loader=loader)
 
 
 class SharedProjectFinder:
@@ -31,8 +65,8 @@ class SharedProjectFinder:
     def find_spec(
         self, name: str, path: Sequence[str] | None, _target: object = None
     ) -> ModuleSpec | None:
-        if path is not None:  # A submodule comes from where its package is.
-            return None
+        if path is not None:
+            return self._find_submodule(name, path)
         spec = PathFinder.find_spec(name)
         if spec is None:
             return None
@@ -44,6 +78,14 @@ class SharedProjectFinder:
             spec.submodule_search_locations = [str(self._original_of(copy)), *parts]
             return spec
         return PathFinder.find_spec(name, [str(self._original_of(copy).parent)])
+
+    def _find_submodule(self, name: str, path: Sequence[str]) -> ModuleSpec | None:
+        """Let the copy of an edited package use the modules that only the original has."""
+        copies = [Path(entry) for entry in path if Path(entry).is_relative_to(self._sandbox)]
+        if not copies:
+            return None
+        originals = [str(self._original_of(copy)) for copy in copies]
+        return PathFinder.find_spec(name, [*path, *originals])
 
     def _original_of(self, copy: Path) -> Path:
         return self._project / copy.relative_to(self._sandbox)
@@ -58,26 +100,29 @@ class SharedProjectFinder:
             return False
 
 
-def extend_imports(sandbox: Path, paths: dict[str, Any]) -> None:
+def extend_imports(sandbox: Path, imports: dict[str, Any]) -> None:
     """Add the project to `sys.path`, and the caller's directories if nothing was built."""
-    copies = [str(sandbox / relative) for relative in paths["import_paths"]]
+    copies = [str(sandbox / relative) for relative in imports["import_paths"]]
+    snapshot = SnapshotFinder(imports["modules"])
     if os.environ.get("TRIMAST_PYTHON"):
         sys.path[:0] = copies
+        sys.meta_path.append(snapshot)  # An installed package comes first, since it has its data.
         return
-    caller_path = paths["caller_path"]
+    sys.meta_path.insert(sys.meta_path.index(PathFinder), snapshot)
+    caller_path = imports["caller_path"]
     sys.path[:0] = [*copies, *caller_path[:1]]
     sys.path += [entry for entry in caller_path if entry not in sys.path]
-    if paths["project"] and os.path.isdir(paths["project"]):
-        finder = SharedProjectFinder(sandbox, Path(paths["project"]))
+    if imports["project"] and os.path.isdir(imports["project"]):
+        finder = SharedProjectFinder(sandbox, Path(imports["project"]))
         sys.meta_path.insert(sys.meta_path.index(PathFinder), finder)
 
 
 def main() -> None:
     archive_path = Path(__file__).parent
     with ZipFile(archive_path) as archive:
-        paths = json.loads(archive.read(PATHS))
+        imports = pickle.loads(archive.read(IMPORTS))
     worker = importlib.import_module(WORKER_MODULE)
-    extend_imports(archive_path.parent, paths)
+    extend_imports(archive_path.parent, imports)
     worker.main(archive_path)
 
 

@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.clients.python_projects import write_files
 from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.jobs import CallFailed
 from trimast.jobs.calls import payload
@@ -157,10 +158,14 @@ def test_shared_data_is_sent_once(tmp_path: Path) -> None:
     assert run_archive(tmp_path, 3).results == [3, 28]
 
 
-def test_without_a_project_modules_come_from_the_directory_of_the_script(tmp_path: Path) -> None:
-    (tmp_path / "home" / "package").mkdir(parents=True)
-    (tmp_path / "home" / "package" / "__init__.py").write_text("N = 2")
-    (tmp_path / "home" / "mine.py").write_text("import package\ndouble = lambda n: package.N * n")
+def test_without_a_project_modules_stay_as_they_were_submitted(tmp_path: Path) -> None:
+    modules = {
+        "mine.py": "import spaced.inner.part\ndef double(n): import late.sub; return late.sub.N * n",
+        "spaced/inner/part.py": "",
+        "late/__init__.py": "",
+        "late/sub.py": "N = 2",
+    }
+    write_files(tmp_path / "home", modules)
     (tmp_path / "home" / "script.py").write_text(
         "import mine, multiprocessing, sys; from trimast.jobs.calls.payload import pack_calls\n"
         "def inner(n): return mine.double(n), mine.__file__\n"
@@ -171,7 +176,24 @@ def test_without_a_project_modules_come_from_the_directory_of_the_script(tmp_pat
     )
     data = subprocess.check_output([sys.executable, tmp_path / "home" / "script.py"])
     (tmp_path / ARCHIVE).write_bytes(data)
-    assert run_archive(tmp_path).results == [(8, f"{tmp_path}/home/mine.py")]
+    expected = [(8, f"{tmp_path}/home/mine.py")]
+    write_files(tmp_path / "home", dict.fromkeys(modules, "raise RuntimeError('edited')"))
+    assert run_archive(tmp_path).results == expected
+    shutil.rmtree(tmp_path / "home")
+    assert run_archive(tmp_path).results == expected
+
+
+def test_an_edited_package_keeps_the_modules_that_were_not_sent(tmp_path: Path) -> None:
+    files = {
+        "sandbox/lab/__init__.py": "from lab.generated import N",
+        "project/lab/__init__.py": "N = 'edited'",
+        "project/lab/generated.py": "N = 2",
+    }
+    write_files(tmp_path, files)
+    setup = WorkerSetup([sys.executable], {}, (".",), str(tmp_path / "project"))
+    data = pack_calls(lambda name: importlib.import_module(name).N, ["lab"], 1, setup)
+    (tmp_path / "sandbox" / ARCHIVE).write_bytes(data)
+    assert run_archive(tmp_path / "sandbox").results == [2]
 
 
 def test_a_shared_project_is_used_only_where_it_is_as_submitted(tmp_path: Path) -> None:
