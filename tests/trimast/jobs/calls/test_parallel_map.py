@@ -107,6 +107,14 @@ def test_results_reads_maps_with_one_wave_and_those_of_earlier_releases(
     assert jobs.results("job") == [0, -1, -2, -3]
 
 
+def test_the_layout_of_release_1_0_gives_an_error_for_one_wave(served: ServedCluster) -> None:
+    served.core.submit(calls=4, count=2)  # That release ignores the label.
+    served.finish("job.0.0", **files({0: "a", 2: "c"}))
+    served.finish("job.1.0", **files({1: "b", 3: "d"}))
+    with pytest.raises(jobs.ResultsMissing):
+        jobs.results("job", return_exceptions=True)
+
+
 def test_the_log_of_a_failed_build_is_read_once(served: ServedCluster) -> None:
     core = served.core
     core.submit(calls=2, count=2)
