@@ -4,7 +4,6 @@ submitit passes calls and results through files in a shared directory. This modu
 jobs, reports their states, and is the program of their tasks. See docs/python.md.
 """
 
-import functools
 import logging
 import math
 import os
@@ -29,6 +28,7 @@ from trimast.jobs.engines.shared_directory import describe_shared_directories, i
 from trimast.jobs.environment import escape_placeholders, resolve_cwd
 from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.environments.workers import prepare_workers
+from trimast.jobs.project_files import warn_once
 from trimast.model.jobs.choices import BUILD_FAILED, SLURM_IDS
 from trimast.model.units import duration_ms
 from trimast.slurm.engines import translate_submitit, with_setup
@@ -244,23 +244,24 @@ def _prepare_job(given: dict[str, Any], fields: dict[str, Any], folder: Path) ->
     needs = ["submitit"]
     if "hydra_plugins.hydra_submitit_launcher" in sys.modules:  # Its launcher may be the callable.
         needs.append("hydra-submitit-launcher")
-    python = given.get("python") or given.get("slurm", {}).get("python")
+    slurm = given.get("slurm", {})
+    python = given.get("python") or slurm.get("python")
     setup = prepare_workers(
-        cluster, {**fields, "cwd": directory}, python=python, needs=needs, sends_project=False
+        cluster,
+        {**fields, "cwd": directory},
+        python=python,
+        needs=needs,
+        sends_project=False,
+        has_prologue=bool(slurm.get("setup")),
     )
     command = _build_command(given, setup.python, fields["count"])
     job = {**setup.fields, "command": command}
     if not cluster.is_local:
         logs = utils.JobPaths.get_first_id_independent_folder(folder)
         if notice := describe_shared_directories("submitit", [Path(directory), logs]):
-            _warn_once(notice)
+            warn_once(notice)
         job["command"] = in_shared_directory(job.pop("cwd"), command)
     return job
-
-
-@functools.cache
-def _warn_once(notice: str) -> None:
-    logging.getLogger("trimast").warning("trimast: %s", notice)
 
 
 def _build_command(given: dict[str, Any], python: list[str], count: int) -> list[str]:

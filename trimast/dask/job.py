@@ -83,7 +83,11 @@ class JobTemplate:
         if self._setup is None or not jobs.list_jobs(name=self._pattern, masters=self._masters):
             cluster = connect(self._masters)
             self._setup = prepare_workers(
-                cluster, self._fields, python=self._python, needs=["distributed"]
+                cluster,
+                self._fields,
+                python=self._python,
+                needs=["distributed"],
+                has_prologue=bool(self._prologue),
             )
         return self._setup
 

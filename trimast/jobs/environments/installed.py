@@ -178,7 +178,8 @@ def _index_distributions(paths: list[str]) -> dict[str, Distribution]:
     # The egg-info that a build leaves in a source directory must not hide the installation.
     for file in ("METADATA", "PKG-INFO"):
         for distribution in distributions(path=paths):
-            if distribution.read_text(file):
+            # An interrupted installation may have left metadata without a name.
+            if "Name:" in (distribution.read_text(file) or ""):
                 found.setdefault(normalize_name(distribution.name), distribution)
     return dict(sorted(found.items()))
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 from trimast.jobs.environments.contents import Contents
 from trimast.jobs.environments.declarations import PYPROJECT, normalize_name, read_toml
 from trimast.jobs.environments.inputs import Request
-from trimast.jobs.environments.programs import has_module
+from trimast.jobs.environments.programs import find_module
 from trimast.jobs.environments.python_versions import allows_own_python
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import read_wheel, write_metadata_wheel
@@ -80,7 +80,7 @@ class LocalPackages:
         source = directory / "src"
         for root in (source, directory):
             self._contents.depend_on("presence", root, root / module, root / f"{module}.py")
-            if has_module(root, module):
+            if find_module(root, module):
                 return root
         if is_package and source.is_dir() and not (source / "__init__.py").exists():
             return source

@@ -48,27 +48,35 @@ def names_python(interpreter: str) -> bool:
     return any(program == "uv" or program.startswith("python") for program in programs)
 
 
-def runs_project_code(command: Sequence[str]) -> bool:
-    """Return whether a command runs a module or an entry point of the project that we are in."""
+def find_project_code(command: Sequence[str]) -> Path | None:
+    """Return the module of the current project that a command runs, if it runs one.
+
+    For an entry point, this is the pyproject.toml that declares it.
+    """
     try:
         here = Path.cwd()
     except FileNotFoundError:
-        return False
+        return None
     directories = (here, *here.parents)
     project = next((path for path in directories if os.path.isfile(path / PYPROJECT)), None)
     if project is None or not command:
-        return False
-    if command[0] not in _PYTHONS:
-        return _is_entry_point(command[0], project / PYPROJECT)
+        return None
+    if command[0] not in _PYTHONS and _is_entry_point(command[0], project / PYPROJECT):
+        return project / PYPROJECT
     position = _find_python_argument(command)
     if position is None or command[position] != "-m" or position + 1 == len(command):
-        return False
-    module = command[position + 1].partition(".")[0]
-    return any(has_module(path, module) for path in (here, project, project / "src"))
+        return None
+    name = command[position + 1].partition(".")[0]
+    modules = (find_module(path, name) for path in (here, project, project / "src"))
+    return next(filter(None, modules), None)
 
 
-def has_module(directory: Path, name: str) -> bool:
-    return os.path.isdir(directory / name) or os.path.isfile(directory / f"{name}.py")
+def find_module(directory: Path, name: str) -> Path | None:
+    if os.path.isdir(directory / name):
+        return directory / name
+    if os.path.isfile(directory / f"{name}.py"):
+        return directory / f"{name}.py"
+    return None
 
 
 def find_main_program() -> MainProgram | None:
@@ -110,8 +118,10 @@ def _is_portable_script(path: str) -> bool:
     head = read_script(path)
     if not head.startswith("#!"):
         return bool(head) and path.endswith(".py")
-    interpreter = head[2:].partition("\n")[0].strip()
-    return interpreter.startswith(("/usr/bin/", "/bin/")) and names_python(interpreter)
+    words = head[2:].partition("\n")[0].split()
+    names = (word.removeprefix("/usr/bin/").removeprefix("/bin/") for word in words)
+    program = next((name for name in names if name not in ("env", "-S")), "")
+    return program in (*_PYTHONS, "uv")
 
 
 def _is_entry_point(program: str, pyproject: Path) -> bool:

@@ -6,7 +6,7 @@ Every submission passes through here, so slow modules are imported only for jobs
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from trimast.jobs.description import NONE, BadDescription, as_list
 from trimast.jobs.environment import has_project, inherits_environment
@@ -19,8 +19,19 @@ from trimast.jobs.environments.declarations import (
     read_inline_metadata,
 )
 from trimast.jobs.environments.layout import moves_files
-from trimast.jobs.environments.programs import MainProgram, find_python_script, runs_project_code
+from trimast.jobs.environments.programs import MainProgram, find_project_code, find_python_script
 from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
+
+_INTERPRETER_VARIABLES: Final = (
+    "CONDA_PREFIX",
+    "HOME",
+    "PATH",
+    "PYTHONHOME",
+    "PYTHONPATH",
+    "PYTHONUSERBASE",
+    "VIRTUAL_ENV",
+)
+"""A job that sets one of these gets its interpreter or its packages from a place on the agents."""
 
 
 class Sources(NamedTuple):
@@ -43,6 +54,8 @@ def choose_for_command(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
     command = fields.get("command") or ()
     if isinstance(command, str) or any(fields.get(name) for name in ("image", "cwd", "uris")):
         command = ()  # Its words need not name files of this machine.
+    if _selects_interpreter(fields) and not (asks_for_environment(fields) or has_project(fields)):
+        command = ()
     position = find_python_script(command)
     if position is not None and not inherits and _may_be_shared(command[position], position):
         position = None
@@ -57,10 +70,10 @@ def choose_for_command(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
             declaration = script
     elif project is not None:
         declaration = _find_declaration(project, project) or _find_requirements_file(project)
-    elif not inherits and (script is not None or runs_project_code(command)):
+    elif not inherits and (code := script or find_project_code(command)):
         start = Path.cwd() if script is None else script.parent
         root = _find_root(start)
-        if root is not None and not moves_files(fields, root):
+        if root is not None and not (_is_in_files(code, fields) or moves_files(fields, root)):
             declaration = _find_declaration(start, root)
         if declaration is not None and fields.get("project") != NONE:
             project = root
@@ -184,6 +197,16 @@ def _read_project(fields: Mapping[str, Any]) -> Path | None:
     if not os.path.isdir(path):
         raise BadDescription(f"project: must be a directory or `none`, not {fields['project']!r}")
     return Path(path)
+
+
+def _selects_interpreter(fields: Mapping[str, Any]) -> bool:
+    variables = fields.get("env") or {}
+    return any(name in variables for name in _INTERPRETER_VARIABLES)
+
+
+def _is_in_files(code: Path, fields: Mapping[str, Any]) -> bool:
+    """Return whether the user sends the code by name, and so has chosen what the job needs."""
+    return any(code.is_relative_to(os.path.abspath(file)) for file in as_list(fields.get("files")))
 
 
 def _may_be_shared(script: str, position: int) -> bool:

@@ -1,6 +1,5 @@
 """Gives the workers of an engine, such as `map` or Dask, the code and packages of their caller."""
 
-import logging
 import os
 import sys
 import time
@@ -10,19 +9,20 @@ from typing import Any, Final, NamedTuple
 
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import NONE, BadDescription, check_client_fields
-from trimast.jobs.environment import inherits_environment
+from trimast.jobs.environment import has_project, inherits_environment
 from trimast.jobs.environments.archives import Archive, obtain_archive
 from trimast.jobs.environments.attachment import attach_environment, attach_files
 from trimast.jobs.environments.declarations import CURRENT, Unsatisfiable
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
 from trimast.jobs.environments.sources import asks_for_environment, choose_for_engine
+from trimast.jobs.project_files import warn_once
+from trimast.net.errors import InvalidRequest
 
 RETRY_AFTER_S: Final = 300.0
 """The time for which an optional environment is not tried again after a failure."""
 _CHOOSE_PYTHON: Final = ("/bin/sh", "-c", 'exec "${TRIMAST_PYTHON:-$0}" "$@"')
 """Runs the interpreter that the agent has built, or else the one that follows."""
-_log: Final = logging.getLogger("trimast")
 _failed_at_s: Final[dict[Request, float]] = {}
 
 
@@ -49,6 +49,7 @@ def prepare_workers(
     python: str | None,
     needs: Sequence[str],
     sends_project: bool = True,
+    has_prologue: bool = False,
 ) -> WorkerSetup:
     """Upload the caller's project and environment.
 
@@ -60,6 +61,7 @@ def prepare_workers(
         python: An interpreter that the agents have, or None to provide one.
         needs: The distributions that workers import. The first must have a module of its name.
         sends_project: False if workers get the user's code in another way, unless `project` is set.
+        has_prologue: Shell commands of the user, such as `module load`, run before the worker.
 
     Raises:
         BadDescription, ClusterError
@@ -70,12 +72,15 @@ def prepare_workers(
             f"python_version: workers need the Python of this program, {OWN_PYTHON}, to load its"
             " functions; omit the field, or run this program with the other version"
         )
+    is_optional = not asks_for_environment(fields)
+    if has_prologue and is_optional and not has_project(fields):
+        # Agents would test the interpreter without the prologue, and take it for unusable.
+        python = python or sys.executable
     is_local = cluster.is_local
     main = find_main_program()
     sources = choose_for_engine(
         fields, main, is_local=is_local, has_python=bool(python), sends_project=sends_project
     )
-    is_optional = not asks_for_environment(fields)
     archive = None
     if sources.requirements is not None:
         request = Request(
@@ -87,14 +92,22 @@ def prepare_workers(
         )
         archive = _obtain_optional(request) if is_optional else obtain_archive(request)
 
-    job = attach_files(cluster.api, fields, sources.project, is_local=is_local, is_engine=True)
+    try:
+        job = attach_files(cluster.api, fields, sources.project, is_local=is_local, is_engine=True)
+    except (BadDescription, InvalidRequest) as error:
+        if sources.project is None or has_project(fields):
+            raise
+        # If the error is in `files`, this raises it again.
+        setup = prepare_workers(cluster, fields, python=python, needs=needs, sends_project=False)
+        warn_once(f"the agents must share {sources.project}, which cannot be sent; {error}")
+        return setup
     import_paths = _list_import_paths(sources.project, main, archive)
     if archive is not None:
-        job = attach_environment(cluster.api, job, archive)
-        job["environment"]["import_paths"] = list(import_paths)
+        archive = archive._replace(import_paths=list(import_paths))
         if is_optional:
-            job["environment"]["shared_python"] = sys.executable
-            job["environment"]["shared_module"] = needs[0].replace("-", "_")
+            job = _attach_optional(cluster, job, archive, module=needs[0].replace("-", "_"))
+        else:
+            job = attach_environment(cluster.api, job, archive)
 
     if is_local and not inherits_environment(fields, is_local=True):
         job["clean"] = True  # The fields that imply it are removed below.
@@ -106,6 +119,20 @@ def prepare_workers(
     if job.get("environment"):
         command = [*_CHOOSE_PYTHON, *command]
     return WorkerSetup(command, job, import_paths, str(sources.project or ""))
+
+
+def _attach_optional(
+    cluster: JobApi, fields: dict[str, Any], archive: Archive, *, module: str
+) -> dict[str, Any]:
+    """Return a job whose environment is built only where this interpreter cannot import `module`."""
+    try:
+        job = attach_environment(cluster.api, fields, archive)
+    except InvalidRequest as error:
+        warn_once(f"the agents must have {sys.executable}; {error}")
+        return fields
+    job["environment"]["shared_python"] = sys.executable
+    job["environment"]["shared_module"] = module
+    return job
 
 
 def _obtain_optional(request: Request) -> Archive | None:
@@ -123,9 +150,9 @@ def _obtain_optional(request: Request) -> Archive | None:
         except BadDescription as error:
             _failed_at_s[request] = time.monotonic()
             if is_last_resort:
-                _log.warning("warning: the agents must have %s; %s", sys.executable, error)
+                warn_once(f"the agents must have {sys.executable}; {error}")
             else:
-                _log.warning("warning: workers get the packages of %s; %s", sys.executable, error)
+                warn_once(f"workers get the packages of {sys.executable}; {error}")
     if is_last_resort:
         return None
     return _obtain_optional(request._replace(requirements=(CURRENT,)))

@@ -41,6 +41,11 @@ def choose(line: str, *, is_local: bool = False) -> str:
         ("-- python3 -c pass", "none none"),
         ("-- python3 -m http.server", "none none"),
         ("--cwd . tools/train.py", "none none"),
+        ("--env PATH=/shared/bin tools/train.py", "none none"),
+        ("--env PYTHONPATH=/shared inline.py", "none none"),
+        ("--env PATH=/shared/bin --requirements beta tools/train.py", ". beta"),
+        ("--file tools -- python3 tools/train.py", "none none"),
+        ("--file . -- python3 -m lab.train", "none none"),
         ("--image alpine inline.py", "none none"),
         ("/shared/bin/python tools/train.py", "none none"),
         ("python3 {}/tools/train.py", "none none"),
@@ -55,6 +60,9 @@ def test_the_defaults_of_a_command(project: Path, line: str, expected: str) -> N
     [
         ("#!/usr/bin/env -S uv run --script", "none tool"),
         ("#!/usr/bin/python3", "none tool"),
+        ("#!/usr/bin/env -S conda run -n lab python", "none none"),
+        ("#!/usr/bin/env /shared/venv/bin/python", "none none"),
+        ("#!/usr/bin/python2", "none none"),
         ("#!/shared/venv/bin/python", "none none"),
         ("#!/usr/bin/python3\n#SBATCH --time=5", "none none"),
     ],
@@ -74,7 +82,7 @@ def test_a_local_cluster_builds_only_what_is_missing(project: Path) -> None:
 
 def test_a_default_project_moves_no_files(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir("tools")
-    assert choose("--file train.py train.py") == ".. ../pyproject.toml"
+    assert choose("--file model.bin train.py") == ".. ../pyproject.toml"
     assert choose("--file ../inline.py train.py") == "none none"
 
 

@@ -123,6 +123,31 @@ def test_only_a_conflict_stops_an_engine_that_has_asked_for_nothing(
         prepare(client)
 
 
+@pytest.mark.usefixtures("main")
+def test_a_prologue_provides_the_interpreter() -> None:
+    client = JobApi(AcceptingApi())
+    setup = prepare_workers(client, {}, python=None, needs=["cloudpickle"], has_prologue=True)
+    assert setup.python == [sys.executable]
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("main")
+def test_defaults_that_masters_refuse_do_not_stop_an_engine(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    class FullApi(AcceptingApi):
+        def upload_all(self, *_: Any, **__: Any) -> None:
+            raise jobs.InvalidRequest("it is too large")
+
+    client = JobApi(FullApi())
+    setup = prepare(client)
+    assert (setup.python, setup.project) == ([sys.executable], "")
+    assert caplog.text.count("it is too large") == 2
+    for fields in ({"project": "."}, {"files": ["inline.py"]}, {"requirements": "current"}):
+        with pytest.raises(jobs.InvalidRequest):
+            prepare(client, **fields)
+
+
 def test_a_failed_job_shows_the_log_of_its_build_once(served: ServedCluster) -> None:
     served.core.submit(count=3)
     for number in range(3):
