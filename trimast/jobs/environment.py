@@ -71,9 +71,8 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
     Services and cron jobs get only PATH, since a change to any other variable would restart them.
     A job that names files in its sandbox runs there.
     """
-    is_long_lived = fields.get("service") or fields.get("cron")
     variables: Mapping[str, str]
-    if is_long_lived:
+    if is_long_lived(fields):
         variables = {"PATH": os.environ.get("PATH", os.defpath)}
     else:
         variables = _environment()
@@ -88,6 +87,11 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
     if stays_in_sandbox(fields):
         return job
     return {**job, "cwd": resolve_cwd(fields)}
+
+
+def is_long_lived(fields: Mapping[str, Any]) -> bool:
+    """Return whether submitting the job again with any difference would update it."""
+    return bool(fields.get("service") or fields.get("cron"))
 
 
 def stays_in_sandbox(fields: Mapping[str, Any]) -> bool:

@@ -26,7 +26,7 @@ class Archive(NamedTuple):
         python: The version of Python, or a range.
         import_paths: The directories with the project's own packages, relative to the project.
         built_directories: The packages that are wheels, and must not be imported from their source.
-        expires_at_s: In seconds since the Unix epoch; None if no index was asked.
+        expires_at_s: In seconds since the Unix epoch; None if it does not expire.
     """
 
     data: bytes
@@ -70,6 +70,9 @@ def _resolve(request: Request) -> Archive:
 
     contents = resolve(request)
     data = contents.pack()
+    expires_at_s = None
+    if not (contents.is_locked or request.keeps_versions):
+        expires_at_s = time.time() + LIFETIME_S
     return Archive(
         data=data,
         digest=sha256(data).hexdigest(),
@@ -77,13 +80,15 @@ def _resolve(request: Request) -> Archive:
         import_paths=contents.import_paths,
         built_directories=contents.built_directories,
         fingerprints=contents.fingerprints,
-        expires_at_s=None if contents.is_locked else time.time() + LIFETIME_S,
+        expires_at_s=expires_at_s,
     )
 
 
 def _choose_path(request: Request) -> Path:
     settings = sorted(item for item in os.environ.items() if item[0].startswith(("UV_", "PIP_")))
     key = ascii((VERSION, request, os.getcwd(), sys.version, sys.path, settings))
+    if request.keeps_versions:  # Other jobs must not displace these entries.
+        return locate_cache_entry("service-environments", key)
     return locate_cache_entry("environments", key)
 
 

@@ -13,6 +13,7 @@ from trimast.jobs.description import BadDescription, as_list
 from trimast.jobs.environment import (
     escape_placeholders,
     inherits_environment,
+    is_long_lived,
     list_task_uris,
     resolve_client_fields,
     stays_in_sandbox,
@@ -44,8 +45,13 @@ def attach_sources(
         from trimast.jobs.environments.archives import obtain_archive
         from trimast.jobs.environments.inputs import Request
 
-        python = fields.get("python_version") or ""
-        archive = obtain_archive(Request(sources.requirements, sources.project, python))
+        request = Request(
+            requirements=sources.requirements,
+            project=sources.project,
+            python=fields.get("python_version") or "",
+            keeps_versions=is_long_lived(fields),
+        )
+        archive = obtain_archive(request)
     job = _add_script(fields, sources, is_local=is_local)
     job = attach_files(api, job, sources.project, is_local=is_local, is_engine=False)
     if archive is not None:

@@ -8,12 +8,14 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-from trimast.jobs.environments.declarations import read_inline_metadata, read_text
+from trimast.jobs.environments.declarations import PYPROJECT, read_inline_metadata, read_text
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 _BUILD_OUTPUT: Final = ("build", "dist", "target")
 
-Aspect = Literal["text", "inline metadata", "presence", "tree", "installed packages"]
+Aspect = Literal[
+    "text", "inline metadata", "presence", "tree", "installed packages", "index settings"
+]
 """The property of a path on which a resolution depends."""
 
 
@@ -26,6 +28,7 @@ class Request(NamedTuple):
         python: A version or a range; "" for the one that the requirements declare.
         needs: For an engine, the distributions that its workers import.
         is_optional: The job may work without the environment, so uv is given little time.
+        keeps_versions: The result never expires, since newer versions would update the job.
     """
 
     requirements: tuple[str, ...]
@@ -33,6 +36,7 @@ class Request(NamedTuple):
     python: str = ""
     needs: tuple[str, ...] = ()
     is_optional: bool = False
+    keeps_versions: bool = False
 
 
 class Fingerprint(NamedTuple):
@@ -58,7 +62,24 @@ def take_fingerprint(aspect: Aspect, path: Path) -> Fingerprint:
             state = [_describe_file(file) for file in _walk_sources(str(path))]
         case "installed packages":
             state = [_describe_file(str(file)) for file in sorted(path.glob("*.dist-info"))]
+        case "index settings":
+            state = _read_index_settings(path)
     return Fingerprint(aspect, str(path), sha256(ascii(state).encode()).hexdigest())
+
+
+def _read_index_settings(directory: Path) -> list[object]:
+    """Return the settings with which uv resolves in a directory."""
+    # Jobs with a lock file do not pay for this import.
+    from trimast.process.package_index import index_variables, read_uv_settings
+
+    files: list[Path] = []
+    for parent in (directory, *directory.parents):
+        files += [parent / "uv.toml", parent / PYPROJECT]
+    for name in ("UV_CONSTRAINT", "UV_OVERRIDE"):
+        files += [directory / file for file in os.environ.get(name, "").split()]
+    variables = index_variables(os.environ).items()
+    indexes = sorted((name, value) for name, value in variables if name.startswith("UV_"))
+    return [indexes, read_uv_settings(os.environ), *map(read_text, files)]
 
 
 def _walk_sources(top: str) -> Iterator[str]:

@@ -1,18 +1,21 @@
 """Adds packages from directories and files of this machine to an environment."""
 
+import io
 import sys
 from collections.abc import Mapping
 from importlib import metadata
 from pathlib import Path
 from typing import Any, Final
+from zipfile import ZipFile
 
+from trimast.jobs.description import as_list
 from trimast.jobs.environments.contents import Contents
 from trimast.jobs.environments.declarations import PYPROJECT, normalize_name, read_toml
-from trimast.jobs.environments.inputs import Request
+from trimast.jobs.environments.inputs import Request, take_fingerprint
 from trimast.jobs.environments.programs import find_module
 from trimast.jobs.environments.python_versions import allows_own_python
 from trimast.jobs.environments.uv_commands import Uv
-from trimast.jobs.environments.wheels import read_wheel, write_metadata_wheel
+from trimast.jobs.environments.wheels import Wheel, read_wheel, write_metadata_wheel
 
 _GENERATING_TOOLS: Final = ("maturin", "scikit", "meson", "cython", "cmake", "rust", "scm", "vcs")
 """Parts of the names of build requirements that compile or generate modules."""
@@ -54,6 +57,8 @@ class LocalPackages:
         self._contents.depend_on("text", directory / PYPROJECT, directory / "setup.py")
         settings = read_toml(directory / PYPROJECT)
         table = settings.get("project", {})
+        if "dependencies" in table.get("dynamic", ()):
+            self._contents.depend_on("tree", *_list_dependency_files(directory, settings))
         module = normalize_name(table.get("name", "")).replace("-", "_")
         if module == "trimast":
             self._contents.needs_trimast = True
@@ -71,9 +76,17 @@ class LocalPackages:
             self._contents.add_wheel(write_metadata_wheel(table, version))
             self._contents.import_paths.append(import_path)
         elif is_package:
-            self._contents.depend_on("tree", *_list_sources(directory, root, module))
-            self._contents.built_directories.append(str(directory))
-            self._build(directory)
+            self._build_directory(directory)
+
+    def _build_directory(self, directory: Path) -> None:
+        """Add a wheel. If possible, logs and data beside its source do not make it stale."""
+        sources = _list_sources(directory)
+        self._contents.depend_on("tree", *sources)
+        whole_tree = take_fingerprint("tree", directory)
+        self._contents.built_directories.append(str(directory))
+        wheel = self._build(directory)
+        if not _is_made_of(wheel, sources):
+            self._contents.fingerprints.append(whole_tree)
 
     def _find_import_root(self, directory: Path, module: str, *, is_package: bool) -> Path | None:
         """Return the directory with the modules, or None if only the build system knows it."""
@@ -94,11 +107,13 @@ class LocalPackages:
             return None  # pip clones editable packages into the virtual environment.
         return str(root.relative_to(self._project))
 
-    def _build(self, source: Path) -> None:
+    def _build(self, source: Path) -> Wheel:
         python = self._contents.python
         if allows_own_python(python):
             python = sys.executable
-        self._contents.add_wheel(self._uv.build(source, python))
+        wheel = self._uv.build(source, python)
+        self._contents.add_wheel(wheel)
+        return wheel
 
 
 def _is_pure(directory: Path, settings: Mapping[str, Any]) -> bool:
@@ -122,9 +137,27 @@ def _find_version(table: Mapping[str, Any]) -> str | None:
         return None
 
 
-def _list_sources(directory: Path, root: Path | None, module: str) -> list[Path]:
-    """Return the paths that can change a wheel; if possible, without logs and data beside them."""
-    if root != directory:
-        return [root or directory]
-    packages = (path.parent for path in directory.glob("*/__init__.py"))
-    return sorted({directory / module, *packages, *directory.glob("*.py")})
+def _list_dependency_files(directory: Path, settings: Mapping[str, Any]) -> list[Path]:
+    """Return the paths from which a build system may read dynamic dependencies."""
+    dynamic = settings.get("tool", {}).get("setuptools", {}).get("dynamic", {})
+    names = as_list(dynamic.get("dependencies", {}).get("file"))
+    return sorted({*directory.glob("requirements*"), *(directory / name for name in names)})
+
+
+def _list_sources(directory: Path) -> list[Path]:
+    """Return the paths from which the wheel of a pure Python package is usually made."""
+    paths = {directory / name for name in ("src", "setup.cfg", "MANIFEST.in")}
+    paths.update(path.parent for path in directory.glob("*/__init__.py"))
+    paths.update(directory.glob("*.py"), directory.glob("requirements*"))
+    return sorted(paths)
+
+
+def _is_made_of(wheel: Wheel, sources: list[Path]) -> bool:
+    """Return whether each file of a wheel is also among these paths."""
+    if not wheel.filename.endswith("-none-any.whl"):
+        return False
+    with ZipFile(io.BytesIO(wheel.data)) as archive:
+        names = [name for name in archive.namelist() if ".dist-info/" not in name]
+    roots = {source.name: source.parent for source in sources}
+    default_root = roots["src"] / "src"
+    return all((roots.get(name.partition("/")[0], default_root) / name).exists() for name in names)

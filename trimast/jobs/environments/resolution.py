@@ -38,7 +38,7 @@ from trimast.jobs.environments.wheels import read_metadata, write_wheel
 
 _PACKAGE_SUFFIXES: Final = (".whl", ".tar.gz", ".zip")
 _FILE_SUFFIXES: Final = (".txt", ".in", ".toml", ".lock", ".yml", *_PACKAGE_SUFFIXES)
-_INCLUDE: Final = re.compile(r"(?:-r|-c|--requirement|--constraint)[ =]{0,9}([^ =]\S*)")
+_INCLUDE_OPTIONS: Final = ("-r", "-c", "--requirement", "--constraint")
 _REMOTE: Final = re.compile(r"[\w.,\[\]-]+(?:==| @ (?!file:)[a-z+]+://)")
 _MINOR_VERSION: Final = re.compile(r"(?m)^(?:c?python[-@]?)?(3\.[0-9]{1,2})")
 _INTERPRETER_ABI: Final = re.compile(r"-cp3[0-9]{1,2}-cp3([0-9]{1,2})-")
@@ -126,8 +126,6 @@ class _Resolution:
         if lock is None:
             self._apply_version_file(directory)
             self._unresolved_files.append(pyproject)
-            if "dependencies" in table.get("dynamic", ()):
-                self._contents.depend_on("text", *sorted(directory.glob("requirements*")))
         else:
             self._contents.depend_on("text", lock, lock.with_name(PYPROJECT))
             self._apply_version_file(directory, lock.parent)
@@ -170,9 +168,7 @@ class _Resolution:
         files = [path]
         for file in files:  # The list grows by the files that are included.
             self._contents.depend_on("text", file)
-            matches = (_INCLUDE.match(line.strip()) for line in read_text(file).splitlines())
-            included = {(file.parent / match[1]).resolve() for match in matches if match}
-            files += sorted(included.difference(files))
+            files += sorted(_list_included(file).difference(files))
 
     def _apply_version_file(self, *directories: Path) -> None:
         """Use the minor version in the first .python-version, unless the job has its own."""
@@ -192,6 +188,7 @@ class _Resolution:
         """Replace the pins so far by a resolution of all sources, which keeps their versions."""
         contents = self._contents
         contents.is_locked = False
+        contents.depend_on("index settings", self._directory)
         with TemporaryDirectory(prefix="trimast-") as temporary:
             lines = Path(temporary, "requirements.in")
             text = contents.format_pins() + "\n".join(self._unresolved_lines)
@@ -236,6 +233,18 @@ class _Resolution:
                 location = unquote(urlsplit(location).path)
             if not marker or applies_here(Marker(marker)):
                 self._local_packages.add(directory / location)
+
+
+def _list_included(file: Path) -> set[Path]:
+    """Return the files that a requirements file names with -r or -c."""
+    text = os.path.expandvars(read_text(file)).replace("\\\n", " ")
+    included = set()
+    for line in map(str.strip, text.splitlines()):
+        for option in filter(line.startswith, _INCLUDE_OPTIONS):
+            name = line.removeprefix(option).partition("#")[0].strip("= \t\"'")
+            # Links are not resolved, because they may later lead elsewhere.
+            included.add(Path(os.path.normpath(file.parent / name.removeprefix("file://"))))
+    return included
 
 
 def _check_requirement(entry: str) -> None:

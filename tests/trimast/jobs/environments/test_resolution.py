@@ -188,3 +188,48 @@ def test_no_index_is_asked_for_trimast(project: Path) -> None:
     assert "wheels/trimast" in list_packages(obtain("trimast").data)
     wheel = publish(project / "wheels", "trimast", "0.1")
     assert "wheels/trimast" in list_packages(obtain(str(wheel)).data)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("line", ["-r\tmore.txt", "-r my pins.txt # all", "--requirement=${PINS}"])
+def test_an_edit_of_an_included_file_is_noticed(
+    project: Path, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    monkeypatch.setenv("PINS", "more.txt")
+    for pin in ("beta==1.0", "beta==2.0"):
+        write_files(project, {"requirements.txt": line, "more.txt": pin, "my pins.txt": pin})
+        assert list_packages(obtain("requirements.txt").data) == [pin]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("file", "text"), [("pip.conf", "[global]\nindex-url = {}"), ("uv.toml", 'index-url = "{}"')]
+)
+def test_another_index_is_asked_at_once(
+    project: Path, monkeypatch: pytest.MonkeyPatch, file: str, text: str
+) -> None:
+    monkeypatch.setenv("PIP_CONFIG_FILE", str(project / "pip.conf"))
+    monkeypatch.setenv("UV_CONFIG_FILE", str(project / "uv.toml"))
+    monkeypatch.delenv("UV_DEFAULT_INDEX")
+    (project / "uv.toml").touch()
+    for build in ("cpu", "cu128"):
+        publish(project / build, "gamma", f"1.0+{build}")
+        write_files(project, {file: text.format((project / build).as_uri())})
+        assert list_packages(obtain("gamma").data) == [f"gamma==1.0+{build}"]
+
+
+@pytest.mark.long
+def test_a_wheel_depends_on_its_files_but_not_on_logs(project: Path) -> None:
+    far = project.parent / "far"
+    files = {"pyproject.toml": a_pyproject("far"), "setup.py": "", "src/far/__init__.py": ""}
+    write_files(far, files)
+    archive = obtain("../far")
+    write_files(far, {"logs/1.out": ""})
+    assert archive.is_current()
+
+    (far / "setup.py").unlink()
+    settings = a_pyproject("far") + '[tool.uv.build-backend]\ndata = {data = "assets"}'
+    write_files(far, {"pyproject.toml": settings, "assets/table": "old"})
+    archive = obtain("../far")
+    write_files(far, {"assets/table": "newer"})
+    assert not archive.is_current()

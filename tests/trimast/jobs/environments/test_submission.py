@@ -9,11 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.agent.job_tasks import a_job, order_for
-from tests.harness.clients.python_projects import a_script, write_files
+from tests.harness.clients.python_projects import a_script, publish, write_files
 from tests.harness.clients.served_cluster import ServedCluster
 from trimast import jobs
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import BadDescription
+from trimast.jobs.environments import archives
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.model.ids import TaskId
 from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG, ENVIRONMENT_ARCHIVE
@@ -146,6 +147,18 @@ def test_defaults_that_masters_refuse_do_not_stop_an_engine(
     for fields in ({"project": "."}, {"files": ["inline.py"]}, {"requirements": "current"}):
         with pytest.raises(jobs.InvalidRequest):
             prepare(client, **fields)
+
+
+def test_a_service_keeps_its_versions(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(archives, "LIFETIME_S", -1)
+    api = AcceptingApi()
+    service = {"command": ["tools/train.py"], "service": True}
+    JobApi(api).submit(service)
+    first = api.job
+    publish(project.parent / "index", "beta", "1.5")
+    archives._in_use.clear()
+    JobApi(api).submit(service)
+    assert api.job == first
 
 
 def test_a_failed_job_shows_the_log_of_its_build_once(served: ServedCluster) -> None:
