@@ -2,13 +2,12 @@
 
 import os
 import re
-from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
 from importlib import metadata
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final
+from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from packaging.markers import Marker
@@ -23,7 +22,6 @@ from trimast.jobs.environments.declarations import (
     CannotDescribe,
     Unsatisfiable,
     find_lock,
-    normalize_name,
     parse_toml,
     read_inline_metadata,
     read_text,
@@ -32,6 +30,7 @@ from trimast.jobs.environments.declarations import (
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.installed import InstalledPackages
 from trimast.jobs.environments.local_packages import LocalPackages
+from trimast.jobs.environments.lock_check import check_lock
 from trimast.jobs.environments.python_versions import AGENT_MINOR, intersect, list_lower_bounds
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import read_metadata, write_wheel
@@ -135,12 +134,7 @@ class _Resolution:
     def _add_lock(self, lock: Path, pyproject: Path) -> None:
         output = self._uv.export(pyproject.parent)
         locked = read_toml(lock)
-        for text in read_toml(pyproject).get("project", {}).get("dependencies", ()):
-            requirement = Requirement(text)
-            if applies_here(requirement.marker) and not _is_locked(requirement, locked):
-                raise CannotDescribe(
-                    f"{lock} lacks {requirement.name} as {PYPROJECT} requires it; run: uv lock"
-                )
+        check_lock(lock, locked, pyproject.parent, self._contents)
         self._require_python(locked.get("requires-python", ""))
         self._add_output(output, lock.parent)
 
@@ -259,24 +253,6 @@ def _check_requirement(entry: str) -> None:
             f"requirements: {entry[:200]!r} is neither a file nor a requirement such as"
             " 'numpy>=2'; give each package as an entry of its own"
         ) from None
-
-
-def _is_locked(requirement: Requirement, lock: Mapping[str, Any]) -> bool:
-    """Return whether a lock file has a package that satisfies a requirement."""
-    name = normalize_name(requirement.name)
-    manifest = lock.get("manifest", {})
-    overridden = [override.get("name") for override in manifest.get("overrides", ())]
-    if name in overridden or name in manifest.get("excludes", ()):
-        return True
-    for package in lock.get("package", ()):
-        if package["name"] != name:
-            continue
-        # uv ignores the version that is required of a directory or a URL.
-        if "registry" not in package["source"]:
-            return True
-        if requirement.specifier.contains(package["version"], prereleases=True):
-            return True
-    return False
 
 
 def _offer_trimast(directory: Path) -> list[str]:

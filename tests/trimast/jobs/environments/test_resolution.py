@@ -233,3 +233,51 @@ def test_a_wheel_depends_on_its_files_but_not_on_logs(project: Path) -> None:
     archive = obtain("../far")
     write_files(far, {"assets/table": "newer"})
     assert not archive.is_current()
+
+
+@pytest.mark.long
+def test_a_stale_lock_is_refused(project: Path) -> None:
+    def settings(*dependencies: str) -> str:
+        return a_pyproject("lab", "far", *dependencies) + (
+            '[project.optional-dependencies]\nmore = ["gamma"]\n'
+            '[dependency-groups]\nDev = ["beta", {include-group = "docs"}]\ndocs = []\n'
+            '[tool.uv.sources]\nfar = {path = "far"}\n'
+        )
+
+    publish(project.parent / "index", "gamma", "1.0")
+    locked = {"pyproject.toml": settings("Alpha"), "far/pyproject.toml": a_pyproject("far")}
+    write_files(project, {**locked, "far/src/far/__init__.py": ""})
+    run_uv("lock")
+    obtain("uv.lock")
+    edits = [
+        {"pyproject.toml": settings("alpha", "gamma")},
+        {"pyproject.toml": settings("alpha[fast]")},
+        {"pyproject.toml": settings("alpha @ https://example.com/alpha-2.tar.gz")},
+        {"pyproject.toml": settings("alpha").replace("docs = []", 'docs = ["gamma"]')},
+        {"far/pyproject.toml": a_pyproject("far", "gamma")},
+    ]
+    for edit in edits:
+        write_files(project, locked | edit)
+        with pytest.raises(BadDescription, match="run: uv lock"):
+            obtain("uv.lock")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_source", [False, True])
+def test_a_lock_of_another_git_revision_is_refused(project: Path, has_source: bool) -> None:
+    far = project.parent / "far"
+    write_files(far, {"pyproject.toml": a_pyproject("far")})
+    git = ["git", "-c", "user.name=Ann", "-c", "user.email=ann@example.com"]
+    for command in ("init", "add .", "commit -m first", "tag release/1"):
+        subprocess.run([*git, *command.split()], cwd=far, check=True)
+    settings = a_pyproject("lab", f"far @ git+{far.as_uri()}@release/1")
+    if has_source:
+        source = f'[tool.uv.sources.far]\ngit = "{far.as_uri()}"\ntag = "release/1"'
+        settings = a_pyproject("lab", "far") + source
+    write_files(project, {"pyproject.toml": settings})
+    run_uv("lock")
+    with pytest.raises(BadDescription, match="cannot clone"):  # This follows the check of the lock.
+        obtain("uv.lock")
+    write_files(project, {"pyproject.toml": settings.replace("release/1", "release/2")})
+    with pytest.raises(BadDescription, match="run: uv lock"):
+        obtain("uv.lock")
