@@ -4,7 +4,7 @@ import io
 import tarfile
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from packaging.markers import Marker
@@ -13,6 +13,9 @@ from packaging.requirements import Requirement
 from trimast.jobs.environments.declarations import CannotDescribe, normalize_name
 from trimast.jobs.environments.inputs import Aspect, Fingerprint, take_fingerprint
 from trimast.jobs.environments.wheels import Wheel, check_size
+
+_PUBLIC_QUERIES: Final = ("", "download=true", "raw=true")
+"""Any other query of a URL may be a token or a signature."""
 
 
 class Pin(NamedTuple):
@@ -56,9 +59,10 @@ class Contents:
             return
         url = urlsplit(pin.requirement.url or "")
         # A token often takes the place of the user name.
-        if url.password or (url.username and not url.scheme.endswith("ssh")):
+        has_token = url.username and not url.scheme.endswith("ssh")
+        if url.password or has_token or url.query not in _PUBLIC_QUERIES:
             raise CannotDescribe(
-                f"the URL of {name} contains credentials, which would be stored with the job;"
+                f"the URL of {name} may contain credentials, which would be stored with the job;"
                 " download the package, and name the file instead"
             )
         if url.scheme.endswith("file"):

@@ -68,10 +68,10 @@ def test_an_invalid_entry_is_named(entry: str) -> None:
         obtain(entry)
 
 
-@pytest.mark.parametrize("user", ["ann:hidden", "hidden"])
-def test_credentials_are_neither_sent_nor_shown(user: str) -> None:
+@pytest.mark.parametrize("url", ["ann:hidden@host/a", "hidden@host/a", "host/a?token=hidden"])
+def test_credentials_are_neither_sent_nor_shown(url: str) -> None:
     with pytest.raises(BadDescription, match="credentials") as caught:
-        Contents().add_pin(Pin(Requirement(f"a @ git+https://{user}@example.com/a")))
+        Contents().add_pin(Pin(Requirement(f"a @ https://{url}")))
     assert "hidden" not in str(caught.value)
 
 
