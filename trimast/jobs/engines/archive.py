@@ -1,6 +1,6 @@
 """Packs a worker with its input into an executable zip file, so that agents need no Trimast."""
 
-import pickle
+import json
 from collections.abc import Mapping, Sequence
 from io import BytesIO
 from pathlib import Path
@@ -45,7 +45,7 @@ def pack_worker(
     with ZipFile(data, "w", ZIP_DEFLATED, compresslevel=1, strict_timestamps=False) as archive:
         archive.write(bootstrap.__file__, "__main__.py")
         archive.write(program, f"{bootstrap.WORKER_MODULE}.py")
-        archive.writestr(bootstrap.IMPORTS, pickle.dumps(imports))
+        archive.writestr(bootstrap.IMPORTS, json.dumps(imports))
         for name, content in files.items():
             archive.writestr(name, content)
     return data.getvalue()

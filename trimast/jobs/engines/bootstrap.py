@@ -5,10 +5,11 @@ This is the `__main__.py` of a worker's archive, so it uses only the standard li
 
 import filecmp
 import importlib
+import json
 import os
-import pickle
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import spec_from_file_location
 from pathlib import Path
@@ -16,9 +17,11 @@ from types import CodeType
 from typing import Any
 from zipfile import ZipFile
 
-IMPORTS = "imports"
+IMPORTS = "imports.json"
 WORKER_MODULE = "trimast_worker"
-ModuleCopy = tuple[str, bytes | None]
+BYTES_AS_TEXT = "latin-1"
+"""The encoding that carries any source through JSON unchanged."""
+ModuleCopy = tuple[str, str | None]
 """The path and the source of a module, or the directory of a namespace package and None."""
 
 
@@ -46,9 +49,13 @@ class SnapshotFinder:
         if name not in self._modules:
             return None
         location, source = self._modules[name]
+        found = PathFinder.find_spec(name, path)
         if source is None:
-            return PathFinder.find_spec(name, path) or ModuleSpec(name, None, is_package=True)
-        loader = SnapshotLoader(name, location, source)
+            return found or ModuleSpec(name, None, is_package=True)
+        with suppress(OSError):
+            if found and found.origin and not os.path.samefile(found.origin, location):
+                return found  # The function has changed `sys.path` to get this one.
+        loader = SnapshotLoader(name, location, source.encode(BYTES_AS_TEXT))
         return spec_from_file_location(name, location, loader=loader)
 
 
@@ -120,7 +127,7 @@ def extend_imports(sandbox: Path, imports: dict[str, Any]) -> None:
 def main() -> None:
     archive_path = Path(__file__).parent
     with ZipFile(archive_path) as archive:
-        imports = pickle.loads(archive.read(IMPORTS))
+        imports = json.loads(archive.read(IMPORTS))
     worker = importlib.import_module(WORKER_MODULE)
     extend_imports(archive_path.parent, imports)
     worker.main(archive_path)

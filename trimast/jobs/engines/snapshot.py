@@ -4,11 +4,12 @@ import os
 import pkgutil
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Final
 
-from trimast.jobs.engines.bootstrap import ModuleCopy
+from trimast.jobs.engines.bootstrap import BYTES_AS_TEXT, ModuleCopy
 from trimast.jobs.environments.programs import find_main_program, is_installed
 from trimast.jobs.project import find_project_root
 
@@ -27,20 +28,21 @@ def snapshot_modules() -> dict[str, ModuleCopy]:
     modules = {}
     unused_bytes = 0
     for top_name in _list_modules("", directories):
-        if top_name == "trimast":
+        spec = PathFinder.find_spec(top_name, search_path)
+        if spec is None or top_name == "trimast":
             continue
-        for name, (path, source) in _copy_tree(top_name, search_path, root):
+        if spec.origin is not None and not _is_in_project(spec.origin, root):
+            continue  # An installed package of this name comes first.
+        for name, (path, source) in _copy_tree(top_name, search_path):
             if top_name not in sys.modules:
-                unused_bytes += len(source or b"")
+                unused_bytes += len(source or "")
                 if unused_bytes > UNUSED_BYTES_MAX:
                     break
             modules[name] = (path, source)
     return modules
 
 
-def _copy_tree(
-    name: str, search_path: Sequence[str], root: Path
-) -> Iterator[tuple[str, ModuleCopy]]:
+def _copy_tree(name: str, search_path: Sequence[str]) -> Iterator[tuple[str, ModuleCopy]]:
     """Yield a module and its submodules, without importing them."""
     spec = PathFinder.find_spec(name.rpartition(".")[2], search_path)
     if spec is None:
@@ -48,23 +50,26 @@ def _copy_tree(
     directories = list(spec.submodule_search_locations or ())
     if spec.origin is None:
         yield name, (directories[0], None)
-    elif spec.origin.endswith(".py") and _is_in_project(spec.origin, root):
+    elif spec.origin.endswith(".py"):
         try:
-            yield name, (spec.origin, Path(spec.origin).read_bytes())
+            with open(spec.origin, "rb") as file:
+                source = file.read().decode(BYTES_AS_TEXT)
         except OSError:
             return  # Workers cannot import it either.
+        yield name, (spec.origin, source)
     else:
         return
     for submodule in _list_modules(f"{name}.", directories):
-        yield from _copy_tree(submodule, directories, root)
+        yield from _copy_tree(submodule, directories)
 
 
 def _list_modules(prefix: str, directories: Sequence[str]) -> list[str]:
     """Return full names. A directory without __init__.py counts only if it has been imported."""
     names = {module.name for module in pkgutil.iter_modules(directories, prefix)}
     for directory in directories:
-        children = (prefix + child.name for child in Path(directory).glob("*"))
-        names.update(name for name in children if name in sys.modules)
+        with suppress(OSError):
+            children = (prefix + child for child in os.listdir(directory))
+            names.update(name for name in children if name in sys.modules)
     return sorted(names)
 
 

@@ -160,7 +160,7 @@ def test_shared_data_is_sent_once(tmp_path: Path) -> None:
 
 def test_without_a_project_modules_stay_as_they_were_submitted(tmp_path: Path) -> None:
     modules = {
-        "mine.py": "import spaced.inner.part\ndef double(n): import late.sub; return late.sub.N * n",
+        "mine.py": "import spaced.inner.part\ndef double(n): from late.sub import N; return N * n",
         "spaced/inner/part.py": "",
         "late/__init__.py": "",
         "late/sub.py": "N = 2",
