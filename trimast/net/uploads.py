@@ -8,7 +8,7 @@ from threading import Event, Thread
 from typing import Final, NamedTuple
 
 from trimast.net.coroutine_thread import run_in_thread
-from trimast.net.errors import NO_EFFECT, ClusterError, Denied, error_from_response
+from trimast.net.errors import NO_EFFECT, ClusterError, Denied, InvalidRequest, error_from_response
 from trimast.net.master_locator import MasterLocator
 from trimast.net.responses import MissingFiles, UploadedFile
 from trimast.net.short_http import HttpResponse, ShortConnection
@@ -181,7 +181,7 @@ class _Transfer:
         if self._master.replicates:
             raise ClusterError("uploads through a load balancer need release 1.1 on all masters")
         if upload.size > BYTES_MAX_IN_1_0:
-            raise ClusterError(NEEDS_UPGRADE)
+            raise InvalidRequest(NEEDS_UPGRADE)
         data = b"".join(self._read(upload))
         work = put_file(self._master.grpc, self._locator.identity, data, self._stall_s)
         return run_in_thread(work, self._stall_s)
@@ -272,6 +272,8 @@ def _explain_failure(transfers: Sequence[_Transfer]) -> Exception:
     problem = f"too few masters have stored the files of the job: {'; '.join(reasons)}"
     if any(isinstance(error, Denied) for error in errors):
         return Denied(problem)
+    if errors and all(isinstance(error, InvalidRequest) for error in errors):
+        return InvalidRequest(f"{problem}; {NO_EFFECT}")
     return ClusterError(f"{problem}; {NO_EFFECT}")
 
 

@@ -124,7 +124,7 @@ def prepare_workers(
 def _attach_optional(
     cluster: JobApi, fields: dict[str, Any], archive: Archive, *, module: str
 ) -> dict[str, Any]:
-    """Return a job whose environment is built only where this interpreter cannot import `module`."""
+    """Add an environment that is built only where this interpreter cannot import `module`."""
     try:
         job = attach_environment(cluster.api, fields, archive)
     except InvalidRequest as error:

@@ -82,6 +82,7 @@ def test_a_local_cluster_builds_only_what_is_missing(project: Path) -> None:
 
 def test_a_default_project_moves_no_files(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir("tools")
+    Path("model.bin").touch()
     assert choose("--file model.bin train.py") == ".. ../pyproject.toml"
     assert choose("--file ../inline.py train.py") == "none none"
 
