@@ -225,6 +225,7 @@ class _SandboxNames:
         self._files: dict[str, str] = {}
         self._directories: dict[str, str] = {}
         self._local_paths: dict[str, str] = {}
+        self._is_map = bool(fields.get("calls"))
         if fields.get("gang"):
             self._add("hostfile", "the list of the gang's hosts")
         for entry in fields.get("uris") or ():
@@ -242,6 +243,13 @@ class _SandboxNames:
         sources[name] = source
         self._directories.update(dict.fromkeys(_parents_of(name), source))
 
+    def _is_written_by_task(self, name: str) -> bool:
+        if not self._is_map:
+            return is_output_name(name)
+        from trimast.jobs.calls.worker import COUNTS, has_outcomes  # Only a map has loaded it.
+
+        return is_output_name(name) or has_outcomes(name) or name == COUNTS
+
     def validate(self, entry: Entry) -> str | None:
         """Return an error if something else takes the place of the entry, or None."""
         local_path = self._local_paths.get(entry.name)
@@ -249,7 +257,7 @@ class _SandboxNames:
             return None
         lineage = (entry.name, *_parents_of(entry.name))
         other = next(filter(None, map(self._files.get, lineage)), None)
-        if is_output_name(lineage[-1]):
+        if self._is_written_by_task(lineage[-1]):
             other = f"the task's own {lineage[-1]}"
         if other is None and not entry.is_directory:
             other = self._directories.get(entry.name)

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.clients.upload_sink import UploadSink
 from trimast.jobs import packs, progress, project_files
-from trimast.jobs.bundle import upload_files
+from trimast.jobs.bundle import collect_entries, upload_files
 from trimast.jobs.description import BadDescription
 from trimast.jobs.project import find_project_root
 
@@ -196,3 +196,9 @@ def test_a_terminal_shows_the_progress(
     write("file")
     send(root)
     assert ("uploading [####" in stderr.getvalue()) == is_terminal
+
+
+def test_a_map_gets_no_outcomes_of_an_earlier_one(root: Path) -> None:
+    write("results.0 results.csv call-counts")
+    entries = collect_entries({"project": str(root), "calls": 1}, is_implicit=True)
+    assert [entry.name for entry in entries] == ["results.csv"]

@@ -7,7 +7,7 @@ from typing import Final
 
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import unpack_outcomes
-from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, indexes_of
+from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, has_outcomes, indexes_of
 from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.job import Job
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate
@@ -107,7 +107,7 @@ class Receiver:
             problems.merge(read_files(asked.only(numbers), escape_pattern(path), keep))
         outcomes: list[Outcome] = []
         for file, data in files:
-            if not file.path.removeprefix(RESULTS).isdecimal():
+            if not has_outcomes(file.path):
                 continue  # The function has written it.
             self._read.setdefault(file.number, set()).add(file)
             missing = self._missing[file.number]

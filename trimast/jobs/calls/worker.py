@@ -24,6 +24,7 @@ from typing import Any, NoReturn
 from zipfile import ZipFile
 
 RESULTS = "results."
+COUNTS = "call-counts"
 INSIDE_CALL = "TRIMAST_INSIDE_CALL"
 """The variable that tells a nested `map` that it runs in a call."""
 RETURNED = "returned"
@@ -37,6 +38,11 @@ _LENGTH = struct.Struct("<Q")
 _POLL_S = 0.05
 _EXIT_S = 5.0
 _TAIL_BYTES = 2_000
+
+
+def has_outcomes(path: str) -> bool:
+    """Return whether a path in the sandbox is that of a batch of outcomes."""
+    return path.startswith(RESULTS) and path.removeprefix(RESULTS).isdecimal()
 
 
 def indexes_of(total: int, count: int, number: int, waves: int) -> range:
@@ -110,7 +116,7 @@ class Writer:
     def write(self) -> None:
         if self._pending:
             # The counts come first, since `map` cancels the job as soon as it reads a failure.
-            self._replace("call-counts", b"%d %d\n" % (self._done, self.failed))
+            self._replace(COUNTS, b"%d %d\n" % (self._done, self.failed))
             self._replace(f"{RESULTS}{self._files}", pickle.dumps(self._pending))
             self._pending = []
             self._files += 1
