@@ -5,6 +5,9 @@ from collections.abc import Mapping
 from random import Random
 from typing import Any, Final
 
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
+
+_DIGEST: Final = "0" * 64
 _SMALL: Final = {"cpus": 0.01, "memory": 1}
 JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {"command": ["true"]},
@@ -76,6 +79,18 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {"command": "sleep 5", "service": True, "scale": {"min": 1, "max": 2, "cpu": 0.5}},
     {"image": "busybox", "args": ["true"], "publish": [8000], "volumes": ["/nowhere:/data:ro"]},
     {"command": "true", "secrets": ["PASSWORD"]},
+    {
+        "command": "true",
+        "uris": [{"value": f"trimast:#sha256={_DIGEST}", "output_file": ENVIRONMENT_ARCHIVE}],
+        "environment": {
+            "digest": _DIGEST,
+            "python": "3",
+            "import_paths": ["src"],
+            # Agents that can import the module need no archive.
+            "shared_python": "/usr/bin/python3",
+            "shared_module": "json",
+        },
+    },
 )
 
 
