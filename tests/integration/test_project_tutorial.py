@@ -30,7 +30,7 @@ async def run_cell(address: str, code: str) -> str:
     login = {"Authorization": f"token {JUPYTER_TOKEN}"}
     async with asyncio.timeout(300), aiohttp.ClientSession(f"http://{address}") as session:
         await wait_for_login_page(session)
-        async with session.post("/api/kernels") as response:
+        async with session.get("/api/kernels") as response:
             assert response.status == 403
         async with session.post("/api/kernels", headers=login, raise_for_status=True) as response:
             kernel_id = (await response.json())["id"]
