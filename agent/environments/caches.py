@@ -5,6 +5,7 @@
         cache/                      the XDG_CACHE_HOME of the user's tasks
         environments/DIGEST/        an environment
         environments/DIGEST.ready   a marker: its build has succeeded
+        sandboxes/                  symlinks to sandboxes whose paths cannot be in PYTHONPATH
 
 The user owns only `cache/` and `DIGEST/`, and so can replace none of these paths. A marker is a
 symlink, which cannot be half written.
@@ -62,6 +63,7 @@ class UserCache:
         self.is_overfull = False
         self._incarnation = incarnation
         self._dirty = path / "dirty"
+        self._links = path / "sandboxes"
         self._is_marked_dirty = False
         self._reserved: set[str] = set()
         self._build_count = 0
@@ -92,6 +94,13 @@ class UserCache:
         self.used_s = time.time()
         self.change_count += 1
         self.holders.pop(launch, None)
+
+    def link_to(self, sandbox: Path) -> Path:
+        """Return another path to a sandbox, which lasts as long as the sandbox. Raises OSError."""
+        make_passable(self._links)
+        link = self._links / os.urandom(8).hex()
+        link.symlink_to(sandbox)
+        return link
 
     # Building.
 
@@ -162,12 +171,16 @@ class UserCache:
             return True
 
     def sweep(self) -> None:
-        """Delete the trash, and what builds and power cuts have left behind. Raises OSError."""
+        """Delete the trash, and what tasks, builds and power cuts have left. Raises OSError."""
         with self._lock:
             self._discard_unsynced_cache()
             for name in self._list_environments():
                 if name not in self._reserved and not self._is_complete(name):
                     self._discard_environment(name)
+        with suppress(FileNotFoundError):
+            for link in self._links.iterdir():
+                if not link.exists():
+                    link.unlink(missing_ok=True)
         empty_trash(self.path)
 
     def sync(self) -> None:

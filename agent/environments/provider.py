@@ -123,7 +123,11 @@ class EnvironmentProvider:
                 await asyncio.to_thread(_write_log, request, failure.output)
                 raise
         sandbox = Path(task.directory)
-        import_paths = tuple(str(sandbox / path) for path in environment.import_paths)
+        import_root = sandbox
+        if environment.import_paths and os.pathsep in task.directory:
+            # The run of a cron job has a colon in its name, and PYTHONPATH cannot escape that.
+            import_root = await asyncio.to_thread(cache.link_to, sandbox)
+        import_paths = tuple(str(import_root / path) for path in environment.import_paths)
         activation = Activation(digest, str(cache.venv_of(digest)), import_paths)
         await asyncio.to_thread(record_activation, sandbox, activation)
         return replace(task, environment=activation.apply(task.environment))

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Awaitable, Callable, Iterator
@@ -82,6 +83,22 @@ def test_a_task_imports_from_wheels_of_the_archive_and_from_its_project() -> Non
         key = node.start(command, requirements="", wheel=make_wheel("local"), import_paths=("src",))
         assert await node.finish(key) == "local"
         assert not list(node.sandbox_of(key).glob("*.tar"))
+
+    tell(story)
+
+
+@pytest.mark.long
+def test_the_run_of_a_cron_job_imports_from_its_project() -> None:
+    async def story(node: BuildNode) -> None:
+        command = "touch own.py; cd /; python -c 'import own; print(own.__file__)'"
+        key = node.start(command, job="report@2026-01-01T02:30Z", import_paths=(".",))
+        module = Path(await node.finish(key))
+        [cache] = node.caches
+        cache.sweep()
+        assert (node.sandbox_of(key) / "own.py").samefile(module)
+        shutil.rmtree(node.sandbox_of(key))
+        cache.sweep()
+        assert not module.parent.is_symlink()
 
     tell(story)
 

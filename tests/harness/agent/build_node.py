@@ -154,6 +154,7 @@ class BuildNode:
         requirements: str = "tiny==1",
         wheel: bytes = b"",
         python: str = ">=3.9",
+        job: str = "job",
         attempt: int = 0,
         **fields: Any,
     ) -> TaskKey:
@@ -165,7 +166,7 @@ class BuildNode:
         digest = hashlib.sha256(archive).hexdigest()
         self._rig.content[digest] = archive
         uri = Uri(f"trimast:#sha256={digest}", extract=False, output_file=ENVIRONMENT_ARCHIVE)
-        key = TaskKey(JOBS, TaskId(f"job.{len(self._users)}.{attempt}"))
+        key = TaskKey(JOBS, TaskId(f"{job}.{len(self._users)}.{attempt}"))
         self._users[key] = user
         info = CommandInfo(command, uris=(uri,), environment=(("OF_THE_JOB", "marker"),))
         order = StartProcess(
