@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, JobAttempts
+from trimast.master.registry.jobs.end_reasons import was_stopped_before_start
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
@@ -113,7 +114,9 @@ class FailureCounter:
             self._by_ending[ending] = tally
             if not tally.count:
                 tally.example = attempt
-        if is_deciding or tally.example.is_failure:
+        if is_deciding or (
+            tally.example.is_failure and not was_stopped_before_start(tally.example)
+        ):
             tally.agents[agent_id] += 1
             if is_deciding:
                 tally.count += 1

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from trimast.master.registry.jobs.attempts import Attempt, EndReason
+from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame, EndReason
 from trimast.master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.records import TaskRecord
@@ -29,6 +29,9 @@ _STOPS: Final = {
     StopReason.GANG: (EndReason.GANG, "another instance of its gang had to restart"),
     StopReason.DONE: (EndReason.SUPERSEDED, "an earlier attempt has succeeded"),
 }
+_REQUEST_MESSAGES: Final = frozenset(
+    message for reason, message in _STOPS.values() if BLAME[reason] is Blame.REQUEST
+)
 _FAILURES: Final = {
     StatusReason.CONTAINER_LIMITATION_MEMORY: EndReason.OUT_OF_MEMORY,
     StatusReason.CONTAINER_LIMITATION_DISK: EndReason.OUT_OF_DISK,
@@ -80,6 +83,11 @@ def describe_attempt(
         last_error_line=summary.last_error_line[:LINE_CHARS_MAX],
         is_stored=summary.upload is Upload.STORED,
     )
+
+
+def was_stopped_before_start(attempt: Attempt) -> bool:
+    """Return whether an attempt was stopped on purpose while it waited, as for its environment."""
+    return attempt.reason is EndReason.NEVER_STARTED and attempt.message in _REQUEST_MESSAGES
 
 
 def explain_loss(update: StatusUpdate, *, is_inherited: bool) -> EndReason:

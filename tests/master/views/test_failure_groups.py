@@ -31,6 +31,12 @@ def test_the_example_is_the_first_instance_that_is_not_retried() -> None:
     assert (group.number, group.count, group.retried) == (0, 0, 3)
 
 
+@pytest.mark.parametrize(("message", "count"), [("its job was cancelled", 0), ("no index", 1)])
+def test_a_cancellation_before_the_start_is_no_failure(message: str, count: int) -> None:
+    registry, job = a_job_with(an_attempt(reason=EndReason.NEVER_STARTED, message=message))
+    assert len(groups_of(registry, replace(job, failed=0, again=0b1))) == count
+
+
 def test_a_group_lists_only_its_first_instances() -> None:
     failures = [an_attempt(number, exit_code=1) for number in range(NUMBERS_SHOWN + 1)]
     [group] = groups_of(*a_job_with(*failures))
