@@ -96,12 +96,17 @@ class Contents:
 
     outputs: Collection[str]
     inputs: Mapping[bytes, _Stamp]
+    has_environment: bool = False
 
     @classmethod
     def load(cls, sandbox: Path) -> "Contents":
         """Read the notes of a sandbox. Without them, all files are results. Raises OSError."""
         outputs = read_note(sandbox, Note.OUTPUTS, list[str])
-        return cls(outputs or (), read_note(sandbox, Note.INPUT, dict[bytes, _Stamp]) or {})
+        return cls(
+            outputs=outputs or (),
+            inputs=read_note(sandbox, Note.INPUT, dict[bytes, _Stamp]) or {},
+            has_environment=os.path.exists(f"{sandbox}{Note.ENVIRONMENT}"),
+        )
 
     def kind_of(self, path: str, info: os.stat_result) -> FileKind:
         """Classify a file. An input that the task has changed is like any file that it wrote."""
@@ -122,6 +127,8 @@ class Contents:
             explicit = filter(is_in_cache, self.outputs)
             return any(matches_output(path, pattern) for pattern in explicit)
         is_named = any(matches_output(path, pattern) for pattern in self.outputs)
+        if self.has_environment and "__pycache__" in path.split("/"):
+            return is_named  # Each instance compiles the modules of its project again.
         return is_named or not self.outputs or is_output_name(path)
 
     def covers(self, pattern: str) -> bool:

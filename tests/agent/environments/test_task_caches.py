@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from tests.harness.agent import job_tasks, one_agent
 from tests.harness.agent.one_agent import AGENT, task_info
 from trimast.agent.core.effects import StartProcess
+from trimast.agent.environments.activation import Activation, record_activation
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.isolation import NO_ISOLATION
 from trimast.agent.runtime.preparation import LaunchPreparer
@@ -68,3 +69,13 @@ def test_a_cache_in_a_sandbox_is_a_result_only_by_its_name(
     files = read_results(tmp_path, pattern, threading.Lock(), outputs)
     assert {fields["path"] for fields, _ in files} == {".cache.json", *cached}
     assert not Contents(outputs, {}).covers(".cache/*")
+
+
+def test_the_bytecode_of_a_project_is_no_result(tmp_path: Path) -> None:
+    sandbox = tmp_path / "1"
+    (sandbox / "src/__pycache__").mkdir(parents=True)
+    (sandbox / "src/__pycache__/own.pyc").touch()
+    (sandbox / "model").touch()
+    record_activation(sandbox, Activation("digest", "/venv", ()))
+    files = read_results(sandbox, "*", threading.Lock(), ())
+    assert [fields["path"] for fields, _ in files] == ["model"]
