@@ -157,7 +157,10 @@ def test_a_missing_output_fails_the_attempt(cluster: JoinedCluster) -> None:
         cluster, "--name lazy --outputs model.pt", "ln -s /etc/passwd model.pt", code=1
     )
     assert "no file in its sandbox matches the output 'model.pt'" in message
-    assert "output_missing" in cluster.run("job", "attempts", "lazy")
+    table = cluster.run("job", "attempts", "lazy")
+    assert "output_missing" in table
+    [attempt] = json.loads(cluster.run("job", "attempts", "lazy", "--json"))
+    assert attempt["message"] in table
 
 
 @needs_small_disks

@@ -44,6 +44,9 @@ def _row(attempt: AttemptRow) -> Row:
     exit_status: int | str | None = attempt["exit_code"]
     if attempt["signal"] is not None:
         exit_status = f"signal {attempt['signal']}"
+    error = attempt["last_error_line"]
+    if attempt["reason"] in ("never_started", "upload_failed", "output_missing"):
+        error = attempt["message"]  # The agent has found the problem, so stderr does not name it.
     return {
         "task": attempt["task_id"],
         "decides": attempt["is_deciding"],
@@ -53,5 +56,5 @@ def _row(attempt: AttemptRow) -> Row:
         "took": format_elapsed(attempt["ended_at_ms"] - attempt["started_at_ms"]),
         "cpu": None if cpu_ms is None else format_elapsed(cpu_ms),
         "memory": None if peak is None else f"{peak / 2**20:.1f} MiB",
-        "error": attempt["last_error_line"],
+        "error": error,
     }
