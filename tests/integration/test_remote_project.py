@@ -92,6 +92,8 @@ match sys.argv[1]:
         results = trimast.jobs.map(embed, batches, env=env)
     case "instances":
         results = trimast.jobs.map(embed, batches, env=env, chunk=1)
+    case "each-agent":
+        results = trimast.jobs.map(embed, batches[:2], env=env, max_per_agent=1)
     case "dask":
         from distributed import Client
         from trimast.dask import TrimastCluster
@@ -182,8 +184,8 @@ def vectors_of(results: list[dict[str, Any]]) -> list[list[float]]:
     return [vector for result in results for vector in result["vectors"]]
 
 
-def find_in_environments(agent: Path, user: str, pattern: str) -> list[Path]:
-    return list(agent.glob(f"agent/*/caches/{user}.*/environments/{pattern}"))
+def find_in_cache(agent: Path, user: str, pattern: str) -> list[Path]:
+    return list(agent.glob(f"agent/*/caches/{user}.*/{pattern}"))
 
 
 def test_100_instances_cause_one_build_and_one_download_on_each_agent(
@@ -208,18 +210,23 @@ def test_the_first_attempt_survives_a_failover_and_a_power_cut_during_a_build(
     agent = remote.agents[0]
     with remote.laptop.begin(f"python main.py {engine}", user) as program:
 
-        def is_installing() -> bool:
+        def has_unpacked_a_package() -> bool:
             assert program.poll() is None
-            return bool(find_in_environments(agent, user, "*/venv/pyvenv.cfg"))
+            return bool(find_in_cache(agent, user, "cache/uv/archive-*/*"))
 
-        assert eventually(is_installing, COMMAND_TIMEOUT_S)
+        assert eventually(has_unpacked_a_package, COMMAND_TIMEOUT_S)
         remote.cut_power()
-        assert not find_in_environments(agent, user, "*.ready")
+        assert not find_in_cache(agent, user, "environments/*.ready")
         remote.cluster.restart_leader()
         remote.restore_power()
         results = json.loads(finish(program))
     assert vectors_of(results) == local_vectors
     assert len({result["load"] for result in results}) <= 4, "one for each worker"
+
+    # Retries avoid the agent that lost power, so it may not have replaced its partial build yet.
+    results = json.loads(remote.laptop.run("python main.py each-agent", user))
+    assert len({result["agent"] for result in results}) == 2
+    assert vectors_of(results) == local_vectors[: 2 * TEXTS // 100]
     assert remote.count_builds(agent) == 1
 
 
@@ -240,6 +247,7 @@ def test_environments_and_caches_are_private_and_never_results(remote: RemoteClu
         f"ls {remote.laptop.project}",
     ]
     script = "; ".join(["exec 2>&1", *attempts, "true"])
+    assert remote.laptop.run(f"trimast run -- cat {cache}/hub/token", "bob").strip() == "marker"
     output = remote.laptop.run(f"trimast run -- sh -c '{script}'", "eve")
     assert output.count("Permission denied") == len(attempts), output
 
