@@ -25,6 +25,7 @@ from trimast.master.api.router import ApiError, Call, Count, route
 from trimast.master.registry.ownership import owner_of_task
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.info import JOBS
 from trimast.output.errors import ReadError
 from trimast.output.protocol import Entry, FileRange, Launch, as_plain_file
@@ -342,7 +343,7 @@ class SandboxRoutes:
         self, call: Call, found: LocatedAttempt, path: str, wanted: FileRange
     ) -> AttemptFilePart:
         """Read a part of a file of an attempt whose output the caller may read."""
-        _check_started(found)
+        _check_started(found, path)
         reader = self._reads.attempt_reader(call, found)
         file, data = await self._reads.run(reader, lambda: reader.read_part(path, wanted))
         begin, end = wanted.clip(file.size, file.dropped)
@@ -393,7 +394,7 @@ class SandboxRoutes:
                 f"the instance has no result, since it is {found.location.state}; for what it has "
                 f"written so far, pass attempt={found.location.attempt}",
             )
-        _check_started(found)
+        _check_started(found, path)
         reader = self._reads.attempt_reader(call, found, DOWNLOAD_TIMEOUT_S)
         with self._count_download():
             return await self._relay(call.request, reader, path)
@@ -458,7 +459,9 @@ class SandboxRoutes:
             record_read(what, owner)
 
 
-def _check_started(found: LocatedAttempt) -> None:
+def _check_started(found: LocatedAttempt, path: str) -> None:
+    if path == BUILD_LOG:  # It explains why the attempt never started.
+        return
     location = found.location
     if not (location.has_output or location.is_stored or location.state == "running"):
         raise ApiError(404, f"{found.task_id} never started; see: trimast job attempts")

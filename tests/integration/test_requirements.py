@@ -8,6 +8,8 @@ import pytest
 
 from tests.harness.clients.python_projects import enter_project, run_uv
 from tests.harness.cluster.local_cluster import StartCluster
+from trimast import jobs
+from trimast.model.jobs.choices import BUILD_FAILED
 
 pytestmark = pytest.mark.long
 
@@ -44,7 +46,17 @@ def test_commands_run_with_their_packages_and_failures_are_explained(
 
     (tmp_path / "index/alpha/index.html").write_text("")
     unbuilt = "--project .. --python-version >=3.11,<4"
-    for kind in ("--count 3", "--service"):
+    healthy = trimast(
+        "submit --wait --service --name updated --update-min-healthy-time 1s sleep 99"
+    )
+    assert healthy.returncode == 0, healthy.stderr
+    for kind in ("--count 3", "--service", "--service --name updated"):
         failed = trimast(f"submit --wait {kind} {unbuilt} -- lab-tool")
         assert failed.returncode == 1
         assert failed.stderr.count("the output of the failed build") == 1, failed.stderr
+
+    with pytest.raises(jobs.CallFailed, match=BUILD_FAILED) as raised:
+        jobs.map(
+            abs, range(3), chunk=1, project="..", return_exceptions=True, requirements="../uv.lock"
+        )
+    assert str(raised.value).count("Creating virtual environment") == 1

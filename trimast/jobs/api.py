@@ -31,6 +31,7 @@ from trimast.net.responses import (
     Address,
     Addresses,
     AgentRow,
+    AttemptFilePart,
     AttemptRow,
     Explanation,
     InstanceRow,
@@ -133,6 +134,12 @@ class JobApi:
     def attempts(self, name: str, number: int | None = None) -> list[AttemptRow]:
         """Return the `AttemptRow`s of the job, or of one instance."""
         return list(self.api.list(f"{_path(self._resolve(name))}/attempts", instance=number))
+
+    def read_tail(self, name: str, number: int, attempt: int, path: str) -> str:
+        """Return the last 64 KiB of a text file in the sandbox of an attempt."""
+        route = f"{_path(name, number)}/file"
+        part: AttemptFilePart = self.api.get(route, attempt=attempt, path=path)
+        return part["text"]
 
     def locations(self, name: str, start: int, number: int | None) -> OutputLocations:
         """Return the `OutputLocations` of the instances from `start` on, or of one instance."""

@@ -1,16 +1,14 @@
 """Reads the output of a failed build of a job's environment."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
 from trimast.jobs.api import JobApi
-from trimast.jobs.locations import JobLocations, Location
-from trimast.jobs.outputs import collect
-from trimast.model.identity import IdentityKind
 from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG
 from trimast.model.strings import printable_lines
 from trimast.net.errors import ClusterError
-from trimast.net.responses import InstanceRow, JobRow
+from trimast.net.responses import AttemptRow, InstanceRow
 
 AGENTS_ASKED_MAX: Final = 3
 
@@ -18,15 +16,16 @@ AGENTS_ASKED_MAX: Final = 3
 def read_build_log(cluster: JobApi, name: str) -> str:
     """Return the log of one failed build of a job, or "" if there is none that can be read."""
     with suppress(ClusterError):  # The caller is about to report a more important error.
-        shown = cluster.show(name)
         latest_by_agent = {
             failure["agent_id"]: failure
-            for failure in shown["failures"]
-            if BUILD_FAILED in failure["message"] and failure["agent_http"]
+            for failure in _list_failures(cluster, name)
+            if BUILD_FAILED in failure["message"]
         }
         for failure in list(latest_by_agent.values())[-AGENTS_ASKED_MAX:]:
-            if log := _read_log(cluster, shown["job"], failure):
-                return printable_lines(log.decode(errors="replace").rstrip())
+            attempt = int(failure["task_id"].rpartition(".")[2])
+            with suppress(ClusterError):  # Another agent may still have its log.
+                if log := cluster.read_tail(name, failure["number"], attempt, BUILD_LOG):
+                    return printable_lines(log.rstrip())
     return ""
 
 
@@ -37,16 +36,9 @@ def append_build_log(cluster: JobApi, name: str, message: str) -> str:
     return message
 
 
-def _read_log(cluster: JobApi, job: JobRow, failure: InstanceRow) -> bytes:
-    # `locate` would name the latest attempt, which for a service is not the failed one.
-    agent = cluster.api.peer(failure["agent_http"], IdentityKind.AGENT, failure.get("agent_key"))
-    location = Location(
-        state="failed",
-        numbers=[failure["number"]],
-        attempt=int(failure["task_id"].rpartition(".")[2]),
-        agent_id=failure["agent_id"],
-        agent_state="active",
-        agent=agent,
-    )
-    contents, _ = collect(JobLocations(job, [location]), BUILD_LOG)
-    return contents.get(failure["number"], b"")
+def _list_failures(cluster: JobApi, name: str) -> Sequence[AttemptRow | InstanceRow]:
+    shown = cluster.show(name)
+    if shown["job"]["is_service"]:  # Its instances are restarted, so only their attempts fail.
+        newest = cluster.versions(name)["versions"][0]
+        return newest["failures"]
+    return shown["failures"]
