@@ -42,7 +42,8 @@ dependencies = ["numpy", "onnxruntime", "tokenizers"]
 _RAY_CLUSTER: Final = """
 import sys, ray
 
-print(ray.init(include_dashboard=False, logging_level="error")["gcs_address"], flush=True)
+context = ray.init(include_dashboard=False, logging_level="error")
+print(context.address_info["gcs_address"], flush=True)
 sys.stdin.read()
 """
 
@@ -67,6 +68,8 @@ class Workstation:
         self._variables = {
             **os.environ,
             **index_variables(os.environ),
+            # A wrapper named python3, such as that of pyenv, would slow only the plain job.
+            "PATH": f"{sys.base_prefix}/bin{os.pathsep}{os.environ['PATH']}",
             "PYTHONPATH": IMPORT_ROOT,
             "PYTHONDONTWRITEBYTECODE": "",
             "TRIMAST_CLUSTERS": str(directory / "logins"),
