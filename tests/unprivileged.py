@@ -25,6 +25,8 @@ from typing import Final
 
 import psutil
 
+from trimast.process.uv import find_uv
+
 ROOT: Final = Path(__file__).parents[1]
 NOBODY: Final = 65_534
 _DEPENDS_ON_PRIVILEGES: Final = re.compile(
@@ -67,6 +69,7 @@ def copy_project(directory: Path) -> None:
         dirs_exist_ok=True,
     )
     (site_packages / "checkout.pth").write_text(str(checkout))
+    _link_or_copy(find_uv(), str(directory / "venv" / "bin" / "uv"))
     (directory / "tmp").mkdir()
     # Agents call podman if they find it, and rootless podman leaves files in /tmp and /dev/shm.
     (directory / "bin").mkdir()
