@@ -53,7 +53,8 @@ def run_archive(sandbox: Path, number: int = 0, **variables: str) -> Run:
 
 
 def run(sandbox: Path, function: Callable[[Any], Any], items: Sequence[Any], **options: Any) -> Run:
-    (sandbox / ARCHIVE).write_bytes(pack_calls(function, items, 1, NO_PROJECT, **options))
+    data = pack_calls(function, items, 1, NO_PROJECT, sends_code=False, **options)
+    (sandbox / ARCHIVE).write_bytes(data)
     return run_archive(sandbox)
 
 
@@ -151,7 +152,11 @@ def test_a_retry_gets_the_original_item_and_each_call_the_original_directory(
 def test_shared_data_is_sent_once(tmp_path: Path) -> None:
     shared = [random.Random(0).randbytes(500_000)]
     data = pack_calls(
-        lambda item: item[0] is shared and item[1], [(shared, n) for n in range(50)], 25, NO_PROJECT
+        lambda item: item[0] is shared and item[1],
+        [(shared, n) for n in range(50)],
+        25,
+        NO_PROJECT,
+        sends_code=False,
     )
     assert len(data) < 700_000
     (tmp_path / ARCHIVE).write_bytes(data)
@@ -235,4 +240,4 @@ def test_large_functions_are_refused_with_the_remedy(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(payload, "ARCHIVE_BYTES_MAX", 1000)
     data = os.urandom(1000)
     with pytest.raises(ValueError, match="write large data to a file"):
-        pack_calls(lambda _item: data, [1], 1, NO_PROJECT)
+        pack_calls(lambda _item: data, [1], 1, NO_PROJECT, sends_code=False)
