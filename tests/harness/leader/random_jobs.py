@@ -11,6 +11,7 @@ from trimast.master.registry.jobs.submission import ControlJob, JobAction, Scale
 from trimast.master.registry.records import SecretKey
 from trimast.master.registry.secrets import SetSecret
 from trimast.model.ids import JobName
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 
@@ -74,7 +75,12 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     ),
 }
 """The values of each field. None leaves the field out."""
-DRAWN_SEPARATELY: Final = ("name", "after", "input_from")
+DRAWN_SEPARATELY: Final = ("name", "after", "input_from", "environment")
+_DIGEST: Final = "0" * 64
+_WITH_ENVIRONMENT: Final = {
+    "uris": [{"value": f"trimast:#sha256={_DIGEST}", "output_file": ENVIRONMENT_ARCHIVE}],
+    "environment": {"digest": _DIGEST, "python": "3"},
+}
 _CHANGEABLE: Final = (
     *("command", "cpus", "count", "max_parallel", "max_per_agent"),
     *("constraints", "priority", "strategy"),
@@ -85,6 +91,8 @@ def draw_fields(random: Random, name: str, others: Sequence[str]) -> dict[str, A
     """Return the fields of a valid job, which may depend on one of the other jobs."""
     while True:
         fields = {field: random.choice(values) for field, values in CHOICES.items()}
+        if fields["uris"] and not (fields["image"] or fields["cwd"]):
+            fields |= _WITH_ENVIRONMENT
         if others and random.random() < 0.25:
             fields["after"] = [random.choice(others) + random.choice(("", ":any"))]
             if random.random() < 0.25:
