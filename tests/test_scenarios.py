@@ -1,4 +1,4 @@
-"""The tables of faults, scenarios and rights in the documentation name existing tests."""
+"""The guarantees, faults, scenarios and rights in the documentation name existing tests."""
 
 import re
 from pathlib import Path
@@ -43,6 +43,16 @@ def test_each_right_names_existing_tests() -> None:
     assert {row[0] for row in rows} >= {"anonymous", *Level, "an agent", "the account trimast"}
     for row in rows:
         assert_names_existing_tests(row[-1])
+
+
+def test_each_guarantee_names_its_faults_limits_and_existing_tests() -> None:
+    page = (TESTS.parent / "docs" / "guarantees.md").read_text(encoding="utf-8")
+    _introduction, *guarantees = page.split("\n### ")
+    assert guarantees
+    for guarantee in guarantees:
+        labels = re.findall(r"(?m)^- \*\*(.+?):\*\*", guarantee)
+        assert labels == ["Holds under", "Limits", "Tests"], guarantee
+        assert_names_existing_tests(guarantee.partition("**Tests:**")[2])
 
 
 def assert_names_existing_tests(text: str) -> None:
