@@ -258,8 +258,18 @@ bench-setup: setup
 	@if command -v micromamba >/dev/null; then micromamba create -qy -p .venv/nomad -c conda-forge nomad; \
 	else echo "Nomad is not installed: micromamba is missing, which installs it from conda-forge."; fi
 
+# The site has its own copy of Mermaid, which draws the diagrams.
+MERMAID_VERSION := 11.12.1
+MERMAID := .venv/mermaid/mermaid-$(MERMAID_VERSION).tgz
+$(MERMAID): | .venv/installed
+	@if [ "$$(id -u)" = 0 ]; then $(call install_tools,npm,npm); fi
+	@command -v npm >/dev/null || { echo "npm is missing. Install it as root (apt-get install npm), then run make again."; exit 1; }
+	mkdir -p $(@D)
+	npm pack --loglevel error --pack-destination $(@D) mermaid@$(MERMAID_VERSION)
+
 # Warnings, such as those about broken links between pages, are errors.
-docs: .venv/installed
+docs: .venv/installed $(MERMAID)
+	tar -xzf $(MERMAID) -C .venv/mermaid --no-same-owner --strip-components=2 package/dist/mermaid.min.js
 	@$(call install,-e '.[docs]')
 	$(BIN)/python -m tests.reference_pages
 	$(BIN)/sphinx-build -q --fail-on-warning --fresh-env docs build/site

@@ -1,5 +1,6 @@
 """The Sphinx settings of the documentation site, which `make docs` builds."""
 
+import html
 import re
 from pathlib import Path
 from typing import Any
@@ -8,19 +9,17 @@ from trimast.model.version import VERSION
 
 project = "Trimast"
 release = VERSION
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "sphinxcontrib.mermaid"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
 
 html_theme = "furo"
 html_show_copyright = False
+# `make docs` downloads Mermaid, so that readers of the site need no internet.
+html_static_path = ["diagrams.js", "../.venv/mermaid/mermaid.min.js"]
 
 # The pages are plain Markdown, which is also read in the repository.
 myst_heading_anchors = 4
-myst_fence_as_directive = ["mermaid"]
 default_role = "literal"
 highlight_language = "none"
-
-mermaid_height = "auto"
-mermaid_fullscreen = False
 
 autodoc_default_options = {"members": True, "undoc-members": True, "member-order": "bysource"}
 napoleon_use_ivar = True
@@ -41,6 +40,27 @@ def _name_repository_pages(_app: Any, page: str, source: list[str]) -> None:
     source[0] = re.sub(r"\[([^]]+)\]\((\.\./[^)]+)\)", replace, source[0])
 
 
+def _mark_diagrams(_app: Any, _page: str, source: list[str]) -> None:
+    """Turn Mermaid blocks into the elements that diagrams.js draws.
+
+    sphinxcontrib-mermaid imports Mermaid as a module, which browsers refuse for local files.
+    """
+
+    def replace(block: re.Match[str]) -> str:
+        return f'<pre class="diagram">{html.escape(block[1])}</pre>'
+
+    source[0] = re.sub(r"(?ms)^```mermaid\n(.*?)^```$", replace, source[0])
+
+
+def _add_diagram_scripts(
+    app: Any, _page: str, _template: str, context: dict[str, Any], _doctree: Any
+) -> None:
+    """Load Mermaid, which is large, only on pages with a diagram."""
+    if '<pre class="diagram">' in context.get("body", ""):
+        app.add_js_file("mermaid.min.js")
+        app.add_js_file("diagrams.js")
+
+
 def _join_attribute_names(*arguments: Any) -> None:
     """Write "a/b" for attributes with one description. Sphinx takes the "a" of "a, b" as a type."""
     lines = arguments[-1]
@@ -49,4 +69,6 @@ def _join_attribute_names(*arguments: Any) -> None:
 
 def setup(app: Any) -> None:
     app.connect("source-read", _name_repository_pages)
+    app.connect("source-read", _mark_diagrams)
+    app.connect("html-page-context", _add_diagram_scripts)
     app.connect("autodoc-process-docstring", _join_attribute_names, priority=600)  # After napoleon.
