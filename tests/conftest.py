@@ -29,6 +29,7 @@ from hypothesis import HealthCheck, settings
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
+from tests.harness.shards import Shard
 from tests.harness.wheel import install_wheel
 from trimast.auth.principal import ANYBODY, set_current_principal
 
@@ -102,6 +103,18 @@ def pytest_configure() -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
     os.environ["SSL_CERT_FILE"] = os.devnull
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--shard", help="run a share of the files, such as 2/10")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    shard = config.getoption("--shard")
+    is_test_file = collection_path.match("test_*.py")
+    if shard and is_test_file and not Shard.parse(shard).has_file(collection_path.name):
+        return True
+    return None  # False would override `--ignore`.
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -12,6 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from tests.harness.foreground import run_to_completion
+
 ROOT: Final = Path(__file__).parent.parent
 VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14", "3.15")
 TESTS: Final = (
@@ -22,7 +24,6 @@ TESTS: Final = (
 TOOLS: Final = ("hypothesis", "pytest", "pytest-timeout", "pytest-xdist")
 COMPILED: Final = "aiohttp,cryptography,grpcio,protobuf,psutil"
 """Dependencies that would take an hour to build if there is no wheel."""
-LINES_SHOWN: Final = 20
 
 
 class NotThere(Exception):
@@ -31,7 +32,7 @@ class NotThere(Exception):
 
 def main(versions: Sequence[str]) -> int:
     if shutil.which("micromamba") is None:
-        print("skipped: micromamba is missing, which installs Python from conda-forge")
+        print("SKIPPED: micromamba is missing, which installs Python from conda-forge")
         return 0
     return max([_try(version) for version in versions or VERSIONS])
 
@@ -42,13 +43,13 @@ def _try(version: str) -> int:
         try:
             _install(version, programs)
         except NotThere as error:
-            print(f"{version}  not tried: {error}", flush=True)
+            print(f"SKIPPED: Python {version} cannot be installed: {error}", flush=True)
             return 0
         demo = _run(programs / "trimast", "demo")
         quick = ("-m", "not long and not containers")
         tests = _run(programs / "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", *quick, *TESTS)
     print(f"{version}  demo: {_verdict(demo)}  tests: {_verdict(tests)}", flush=True)
-    return int(bool(demo.returncode or tests.returncode))
+    return int(bool(demo or tests))
 
 
 def _install(version: str, programs: Path) -> None:
@@ -56,20 +57,19 @@ def _install(version: str, programs: Path) -> None:
     create = ("micromamba", "create", "-y", "-p", programs.parent, "-c", "conda-forge")
     pip = (programs / "python", "-m", "pip", "install", "-q", "--only-binary", COMPILED)
     for command in ((*create, f"python={version}", "pip"), (*pip, ROOT, *TOOLS)):
-        done = _run(*command)
+        done = subprocess.run(
+            command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+        )
         if done.returncode:
             raise NotThere(" ".join(done.stdout.split("\n")[-3:]).strip())
 
 
-def _run(*command: str | Path) -> "subprocess.CompletedProcess[str]":
-    return subprocess.run(
-        command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
-    )
+def _run(program: Path, *arguments: str) -> int:
+    return run_to_completion([str(program), *arguments], cwd=ROOT)
 
 
-def _verdict(done: "subprocess.CompletedProcess[str]") -> str:
-    lines = done.stdout.splitlines()
-    return "ok" if not done.returncode else "FAILED\n" + "\n".join(lines[-LINES_SHOWN:]) + "\n"
+def _verdict(exit_code: int) -> str:
+    return "FAILED" if exit_code else "ok"
 
 
 if __name__ == "__main__":

@@ -110,7 +110,7 @@ def run_pytest(directory: Path, arguments: list[str]) -> int:
         )
     except PermissionError:
         print(
-            f"No tests were run as an ordinary user, who cannot execute {python.resolve()}."
+            f"SKIPPED: the tests as an ordinary user, who cannot execute {python.resolve()}."
             " To run them, use `make clean test PYTHON=/usr/bin/python3`."
         )
         return 0

@@ -18,7 +18,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).parent.parent
 KERNEL: Final = Path(sys.prefix, "kernel")
-TESTS: Final = ("tests/agent/launcher", "-m", "not long and not containers")
+TESTS: Final = ("tests/agent/launcher", "-m", "not long and not containers and not cgroups_v1")
 MODULES: Final = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 QEMU: Final = "qemu-system-x86_64"
 _RESULT: Final = "exit code of the tests:"
@@ -45,7 +45,7 @@ exec switch_root /root /bin/sh -c {script}
 
 def main(arguments: Sequence[str]) -> int:
     if missing := [name for name in (QEMU, "busybox", "apt-get") if not shutil.which(name)]:
-        print(f"skipped: {', '.join(missing)} missing; see `make test-cgroups-v2`")
+        print(f"SKIPPED: {', '.join(missing)} missing; see `make test-cgroups-v2`")
         return 0
     if not KERNEL.exists():
         _download_kernel()

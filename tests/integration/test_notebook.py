@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterable
 from datetime import datetime
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,7 +18,7 @@ import pytest
 
 from trimast.local.lifecycle import bring_down
 
-pytest.importorskip("nbclient", reason="needs the extra `notebook`")
+pytestmark = pytest.mark.skipif(not find_spec("nbclient"), reason="needs make test-notebook")
 
 PYTHON: Final = os.environ.get("NOTEBOOK_PYTHON", sys.executable)
 CELLS: Final = {

@@ -1,16 +1,21 @@
 """Splits the seeds of a test: `make test` runs the first ones, `make test-long` the others."""
 
+import os
 from collections.abc import Iterable
 from typing import Any
 
 import pytest
 
+_OFFSET = int(os.environ.get("SEED_OFFSET", "0"))
+"""Added to every seed, so that `make soak` does not repeat the runs of the other suites."""
+
 
 def with_long(seeds: Iterable[int], short: int, *, step: int = 1) -> list[Any]:
     """Return the seeds as parameters. Of those below `short`, one in `step` is not marked long."""
+    shifted_seeds = [seed + _OFFSET for seed in seeds]
     return [
         seed
         if seed < short and (seed + 1) % step == 0
         else pytest.param(seed, marks=pytest.mark.long)
-        for seed in seeds
+        for seed in shifted_seeds
     ]

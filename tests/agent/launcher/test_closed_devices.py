@@ -41,6 +41,7 @@ def test_each_task_of_a_batch_opens_only_its_own(device_rig: Rig) -> None:
     assert seen_by(device_rig, *wanted) == ["full", "zero full", "zero", "", "zero full"]
 
 
+@pytest.mark.cgroups_v1
 @pytest.mark.skipif(not os.access(DEVICES, os.W_OK), reason="needs root and cgroups v1")
 @pytest.mark.parametrize("is_list", [False, True], ids=["one denied", "some allowed"])
 def test_tasks_keep_the_rules_for_devices_under_which_the_agent_was_started(

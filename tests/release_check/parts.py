@@ -1,0 +1,77 @@
+"""The parts of the release check. Each is one call of `make`."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from tests.pythons import VERSIONS
+from tests.soak import WORKLOADS
+
+LAST_RELEASE: Final = "7fa43fb6"
+SOAK_MINUTES: Final = 60
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    name: str
+    target: str
+    variables: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def command(self) -> list[str]:
+        return ["make", self.target, *(f"{name}={text}" for name, text in self.variables.items())]
+
+    def has_name(self, name: str) -> bool:
+        """Return whether this is the name of the part or of a group, as `long` is for `long-3`."""
+        return self.name == name or self.name.startswith(f"{name}-")
+
+
+def split(suite: Part, *, keywords: Sequence[str], shards: int) -> list[Part]:
+    """Return parts that run each test of the suite exactly once.
+
+    Each keyword gets the tests that match it and no earlier keyword, as in `pytest -k`. All other
+    tests are divided into shards.
+    """
+    selections: dict[str, dict[str, str]] = {}
+    exclusions: list[str] = []
+    for keyword in keywords:
+        selections[keyword] = {"ONLY": " and ".join([keyword, *exclusions])}
+        exclusions.append(f"not {keyword}")
+    for number in range(1, shards + 1):
+        selections[str(number)] = {"ONLY": " and ".join(exclusions), "SHARD": f"{number}/{shards}"}
+    return [
+        Part(f"{suite.name}-{suffix}", suite.target, {**suite.variables, **selection})
+        for suffix, selection in selections.items()
+    ]
+
+
+def list_parts() -> list[Part]:
+    soak_minutes = f"{SOAK_MINUTES / len(WORKLOADS):g}"
+    return [
+        Part("test", "test"),
+        Part("docs", "docs"),
+        Part("upgrade", "test-upgrade", {"FROM": LAST_RELEASE}),
+        Part("fuzz-api", "fuzz-api"),
+        Part("mesos", "test-mesos"),
+        Part("containers", "test-containers"),
+        Part("cgroups-v2", "test-cgroups-v2"),
+        *split(Part("long", "test-long"), keywords=["incident"], shards=10),
+        *_list_machine_parts(),
+        *split(Part("kubernetes", "test-kubernetes"), keywords=["upgrade"], shards=1),
+        *(Part(f"pythons-{version}", "test-pythons", {"ONLY": version}) for version in VERSIONS),
+        *(
+            Part(f"soak-{workload}", "soak", {"ONLY": workload, "MINUTES": soak_minutes})
+            for workload in WORKLOADS
+        ),
+        Part("notebook", "test-notebook"),
+        Part("torch", "test-torch"),
+    ]
+
+
+def _list_machine_parts() -> list[Part]:
+    suite = Part("machines", "test-machines", {"EXACT": "1"})
+    random_faults, *parts = split(suite, keywords=["random", "upgrade"], shards=2)
+    # The 200 faults of `make test-machines` take an hour. Each of these runs draws another seed.
+    variables = {**random_faults.variables, "FAULTS": "50"}
+    parts += [Part(f"{random_faults.name}-{run}", suite.target, variables) for run in (1, 2, 3, 4)]
+    return parts
