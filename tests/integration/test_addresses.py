@@ -7,15 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 
 pytestmark = pytest.mark.long
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.48")
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
     cluster = JoinedCluster(tmp_path)
     try:
         yield cluster
@@ -43,10 +41,10 @@ def test_a_second_init_corrects_the_address(cluster: JoinedCluster, is_running: 
     [machine] = cluster.machines
     if not is_running:
         cluster.kill(machine)
-    init = ("init", "--dir", str(machine), "--address", "127.77.48.99")
+    init = ("init", "--dir", str(machine), "--address", f"{cluster.network}.99")
     assert "has a master already" in cluster.run(*init, "--cluster", "other", code=2)
     _, for_agents = TOKEN.findall(cluster.run(*init))
-    assert for_agents.endswith("@127.77.48.99:5050")
+    assert for_agents.endswith(f"@{cluster.network}.99:5050")
     cluster.set_up("join", for_agents)
     cluster.run("job", "wait", "kept")
     assert "has a master already" in cluster.run(*init, code=2)
@@ -64,9 +62,9 @@ def test_an_agent_is_not_mistaken_for_a_master_that_needs_a_login(cluster: Joine
 def test_a_single_master_moves(cluster: JoinedCluster) -> None:
     for_masters, _ = TOKEN.findall(cluster.set_up("init"))
     cluster.kill(machine := cluster.machines[0])
-    cluster.run("join", for_masters, "--dir", str(machine), "--address", "127.77.48.99")
+    cluster.run("join", for_masters, "--dir", str(machine), "--address", f"{cluster.network}.99")
     assert [row["grpc"] for row in json.loads(cluster.run("masters", "--json"))] == [
-        "127.77.48.99:5052"
+        f"{cluster.network}.99:5052"
     ]
 
 
@@ -77,9 +75,9 @@ def test_a_master_that_the_quorum_needs_returns_at_another_address(cluster: Join
     _, lost, moved = cluster.machines
     cluster.kill(lost)
     cluster.kill(moved)
-    cluster.run("join", for_masters, "--dir", str(moved), "--address", "127.77.48.99")
+    cluster.run("join", for_masters, "--dir", str(moved), "--address", f"{cluster.network}.99")
     rows = json.loads(cluster.run("master", "list", "--json"))
-    assert {row["id"]: row["raft"] for row in rows}["m3"] == "127.77.48.99:5053"
+    assert {row["id"]: row["raft"] for row in rows}["m3"] == f"{cluster.network}.99:5053"
 
 
 def test_clients_outlive_all_masters_that_they_knew(cluster: JoinedCluster) -> None:
@@ -95,5 +93,5 @@ def test_clients_outlive_all_masters_that_they_knew(cluster: JoinedCluster) -> N
     cluster.restart(agent, "agent")
     first = f"{cluster.address(originals[0])}:5052"
     assert cluster.run("run", "--master", first, "--", "echo", "hi", user="ann") == "hi\n"
-    where = ("--dir", str(cluster.directory / "new"), "--address", "127.77.48.99")
+    where = ("--dir", str(cluster.directory / "new"), "--address", f"{cluster.network}.99")
     assert "retired" in cluster.run("join", cluster.token("master"), "--id", "m1", *where, code=1)

@@ -10,7 +10,6 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.firewall import behind_firewall
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
@@ -27,8 +26,7 @@ PROGRAM = "import trimast.jobs; print(trimast.jobs.map(abs, [-1, -2], cpus=0.1))
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.164")
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
     with closing(JoinedCluster(tmp_path)) as cluster:
         for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
         for token in (for_masters, for_masters, for_agents):

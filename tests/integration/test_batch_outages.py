@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_tasks_under
@@ -28,11 +27,8 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoreServer]:
 
 
 @pytest.fixture
-def cluster(
-    tmp_path: Path, store: StoreServer, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[JoinedCluster]:
+def cluster(tmp_path: Path, store: StoreServer) -> Iterator[JoinedCluster]:
     """Three masters, and two agents with 3 CPUs. Bob uses one on each, and wants more."""
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.94")
     with closing(JoinedCluster(tmp_path)) as cluster:
         cluster.variables.update(store.environment)
         cluster.agent_settings["resources"] = "cpus:3;mem:4096;disk:1000"

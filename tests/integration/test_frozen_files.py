@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
@@ -35,9 +34,8 @@ def disk(tmp_path: Path) -> Iterator[LoopDisk]:
 
 
 @pytest.fixture
-def cluster(disk: LoopDisk, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
+def cluster(disk: LoopDisk) -> Iterator[JoinedCluster]:
     """Three masters and an agent. The data, identity and log of m1 are on the disk."""
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.73")
     cluster = JoinedCluster(disk.path.parent)
     try:
         cluster.set_up("init", "--cluster", "prod")

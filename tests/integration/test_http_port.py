@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.firewall import behind_firewall
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, response_to
 from trimast.net.http_peer import HttpPeer
@@ -21,8 +20,7 @@ pytestmark = [
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.81")
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
     cluster = JoinedCluster(tmp_path)
     cluster.variables["BROWSER"] = "true"
     try:

@@ -22,7 +22,6 @@ import psutil
 import pytest
 from playwright.sync_api import sync_playwright
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from tests.harness.programs.browser import CHROMIUM, needs_browser, open_view
@@ -61,8 +60,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]
     first = directory / "machine-1" / "master"
     first.mkdir(parents=True)
     (first / "settings.toml").write_text(f'credentials = "{directory}/credentials"\n')
-    with pytest.MonkeyPatch.context() as patch, closing(JoinedCluster(directory)) as joined:
-        patch.setattr(joined_cluster, "NETWORK", "127.77.61")
+    with closing(JoinedCluster(directory)) as joined:
         for_masters, for_agents = TOKEN.findall(joined.set_up("init", "--cluster", "prod"))
         for token in (for_masters, for_masters):
             joined.set_up("join", token)
@@ -299,7 +297,6 @@ def test_a_rotation_closes_the_connections_of_the_old_authority(cluster: JoinedC
 def test_root_starts_recovers_and_restores_a_master_as_its_account(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.62")
     account = pwd.getpwnam("daemon")
     with TemporaryDirectory() as name, closing(JoinedCluster(Path(name))) as owned:
         owned.directory.chmod(0o755)

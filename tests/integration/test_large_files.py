@@ -20,7 +20,6 @@ MIB = 1024 * 1024
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
     """Three masters, and no agent yet."""
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.113")
     monkeypatch.setattr(joined_cluster, "WAIT_MAX_S", 240)
     cluster = JoinedCluster(tmp_path)
     cluster.variables["XDG_CACHE_HOME"] = str(tmp_path / "cache")

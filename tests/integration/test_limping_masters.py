@@ -15,7 +15,6 @@ import pytest
 from tests.bench.limping.faults import FAULTS
 from tests.bench.limping.quorums import Masters, Member
 from tests.bench.replication import processes
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
@@ -106,9 +105,8 @@ def disks(tmp_path: Path) -> Iterator[list[LoopDisk]]:
 
 
 @pytest.fixture
-def cluster(disks: list[LoopDisk], monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
+def cluster(disks: list[LoopDisk]) -> Iterator[JoinedCluster]:
     """Three masters with certificates. m1 leads, and all files of m1 and m2 are on the disks."""
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.71")
     cluster = JoinedCluster(disks[0].path.parent)
     try:
         cluster.set_up("init", "--cluster", "prod")

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_tasks_under
@@ -18,9 +17,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
     """Three masters, and two users who each have a role."""
-    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.93")
     cluster = JoinedCluster(tmp_path)
     cluster.master_settings["preempt"] = True
     try:

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.remote_cluster import (
     COMMAND_TIMEOUT_S,
     RemoteCluster,
@@ -154,23 +153,21 @@ rule prefix:
 
 @pytest.fixture(scope="module")
 def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RemoteCluster]:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(joined_cluster, "NETWORK", "127.77.168")
-        with start_remote_cluster() as started:
-            laptop = started.laptop
-            wheel = build_wheel(tmp_path_factory)
-            shutil.copy(wheel, laptop.home)
-            texts = (f"Machine {n} has run {n % 17} jobs today." for n in range(TEXTS))
-            laptop.write("data/texts.txt", "\n".join(texts))
-            laptop.write("pyproject.toml", PYPROJECT.format(python=OWN_PYTHON, wheel=wheel.name))
-            laptop.write("src/embedder/__init__.py", PACKAGE)
-            laptop.write("main.py", MAIN.format(variables=network_variables()))
-            laptop.write(".env", "TOKEN=marker")
-            laptop.write("submit.py", SUBMIT)
-            laptop.write("sweep.py", SWEEP)
-            laptop.write("Snakefile", SNAKEFILE)
-            laptop.run("uv sync --quiet --extra workflows")
-            yield started
+    with start_remote_cluster() as started:
+        laptop = started.laptop
+        wheel = build_wheel(tmp_path_factory)
+        shutil.copy(wheel, laptop.home)
+        texts = (f"Machine {n} has run {n % 17} jobs today." for n in range(TEXTS))
+        laptop.write("data/texts.txt", "\n".join(texts))
+        laptop.write("pyproject.toml", PYPROJECT.format(python=OWN_PYTHON, wheel=wheel.name))
+        laptop.write("src/embedder/__init__.py", PACKAGE)
+        laptop.write("main.py", MAIN.format(variables=network_variables()))
+        laptop.write(".env", "TOKEN=marker")
+        laptop.write("submit.py", SUBMIT)
+        laptop.write("sweep.py", SWEEP)
+        laptop.write("Snakefile", SNAKEFILE)
+        laptop.run("uv sync --quiet --extra workflows")
+        yield started
 
 
 @pytest.fixture(scope="module")

@@ -5,21 +5,18 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.joined_cluster import JoinedCluster
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(joined_cluster, "NETWORK", "127.77.44")
-        cluster = JoinedCluster(tmp_path_factory.mktemp("renewal"))
-        try:
-            cluster.set_up("init", "--cluster", "prod")
-            cluster.log_in("ann", "developer")
-            yield cluster
-        finally:
-            cluster.close()
+    cluster = JoinedCluster(tmp_path_factory.mktemp("renewal"))
+    try:
+        cluster.set_up("init", "--cluster", "prod")
+        cluster.log_in("ann", "developer")
+        yield cluster
+    finally:
+        cluster.close()
 
 
 @pytest.mark.long

@@ -19,6 +19,7 @@ from pathlib import Path
 import psutil
 
 from tests.harness.clients.url_opener import opener_for
+from tests.harness.cluster.task_ports import claim_network
 from tests.harness.conditions import eventually
 from trimast.auth.authority import Authority, Seal, read_authority
 from trimast.auth.identity_directory import CERTIFICATE_FILE
@@ -32,7 +33,6 @@ from trimast.model.identity import IdentityKind
 from trimast.model.join_token import parse_token
 from trimast.net.http_peer import HttpPeer
 
-NETWORK = "127.77.0"
 TOKEN = re.compile(r"trimast1-\S+")
 RECOVERY_KEY = re.compile(KEY_PATTERN)
 WAIT_MAX_S = 60.0
@@ -58,10 +58,11 @@ class JoinedCluster:
         if not separates_users:
             self.agent_settings["task_users"] = ["*"]
         self.directory = directory
+        self.network = claim_network()
         self.machines: list[Path] = []
 
     def address(self, machine: Path) -> str:
-        return f"{NETWORK}.{self.machines.index(machine) + 1}"
+        return f"{self.network}.{self.machines.index(machine) + 1}"
 
     @contextmanager
     def proxy(self) -> Iterator[str]:
