@@ -29,6 +29,7 @@ from hypothesis import HealthCheck, settings
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
+from tests.harness.orphans import reap_orphans
 from tests.harness.shards import Shard
 from tests.harness.wheel import install_wheel
 from trimast.auth.principal import ANYBODY, set_current_principal
@@ -72,6 +73,12 @@ class _ByFile(LoadScopeScheduling):  # type: ignore[misc]
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> LoadScopeScheduling:
     return _ByFile(config, log)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_setupnodes() -> None:
+    """This runs only in the parent of the workers, which needs no exit codes."""
+    reap_orphans()
 
 
 @pytest.fixture(scope="session")
