@@ -1,7 +1,8 @@
 """Run the tests that depend on privileges as an ordinary user: `make test-unprivileged`.
 
-A test file is selected if it checks the uid (other than to skip a test) or uses cgroups. Of the
-files that start clusters, only the test functions that do so are selected.
+A test file is selected if it checks the uid (other than to skip a test) or the isolation. Of the
+files that start processes for each test, only the test functions that do so are selected, be it
+through a fixture or another function of their file.
 
 The user may be unable to read the checkout, so the tests run in a temporary copy of the checkout
 and of the installed packages. Arguments are passed to pytest.
@@ -9,7 +10,6 @@ and of the installed packages. Arguments are passed to pytest.
 
 import ast
 import contextlib
-import ctypes
 import os
 import re
 import shutil
@@ -25,33 +25,44 @@ from typing import Final
 
 import psutil
 
+from tests.harness.orphans import adopt_orphans
 from trimast.process.uv import find_uv
 
 ROOT: Final = Path(__file__).parents[1]
 NOBODY: Final = 65_534
 _DEPENDS_ON_PRIVILEGES: Final = re.compile(
-    r"^(?!.*skipif).*\b(gete?uid|cgroup_root|has_cgroups|kind_of|own_name)\b", re.MULTILINE
+    r"^(?!.*skipif).*"
+    r"\b(gete?uid|IS_ROOT|V1Groups|find_groups|has_cgroups(?!=)|isolation_of|own_name)\b",
+    re.MULTILINE,
 )
-_STARTS_CLUSTERS: Final = ("conformance", "integration")
-_PR_SET_CHILD_SUBREAPER: Final = 36
+_STARTS_PROCESSES: Final = re.compile(
+    r"tests/(conformance|integration|agent/launcher(?!/cgroups)|agent/runtime/podman)/"
+)
 
 
 def select_tests(root: Path) -> Iterator[str]:
     """Yield the pytest ids of the selected files and functions, relative to `root`."""
     for path in sorted(root.glob("tests/**/test_*.py")):
-        name, source = path.relative_to(root), path.read_text(encoding="utf-8")
+        name = str(path.relative_to(root))
+        source = path.read_text(encoding="utf-8")
         if not _DEPENDS_ON_PRIVILEGES.search(source):
             continue
-        if name.parts[1] not in _STARTS_CLUSTERS:
-            yield str(name)
-            continue
-        for node in ast.parse(source).body:
-            if (
-                isinstance(node, ast.FunctionDef)
-                and node.name.startswith("test_")
-                and _DEPENDS_ON_PRIVILEGES.search(ast.unparse(node))
-            ):
-                yield f"{name}::{node.name}"
+        if _STARTS_PROCESSES.match(name):
+            yield from (f"{name}::{test}" for test in _select_functions(source))
+        else:
+            yield name
+
+
+def _select_functions(source: str) -> Iterator[str]:
+    nodes = ast.parse(source).body
+    functions = {
+        node.name: ast.unparse(node) for node in nodes if isinstance(node, ast.FunctionDef)
+    }
+    dependent = {name for name, code in functions.items() if _DEPENDS_ON_PRIVILEGES.search(code)}
+    for name, code in functions.items():
+        # The code of a function includes its own name.
+        if name.startswith("test_") and dependent.intersection(re.findall(r"\w+", code)):
+            yield name
 
 
 def copy_project(directory: Path) -> None:
@@ -128,7 +139,7 @@ def kill_descendants() -> None:
 def main(arguments: list[str]) -> int:
     if os.geteuid() != 0:
         return 0  # The main run is already unprivileged.
-    ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    adopt_orphans()
     # Not in $TMPDIR, which may be private to root.
     with tempfile.TemporaryDirectory(prefix="trimast-", dir="/tmp") as name:
         try:

@@ -13,7 +13,7 @@ import pytest
 from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.exec_commands import begin, output, start
 from tests.harness.launcher.kept_rig import KeptRig, kept_rig
-from tests.harness.launcher.rig import Plain, Rig, await_that, is_alive
+from tests.harness.launcher.rig import Plain, Rig, await_that, is_alive, isolation_of
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.exec import context_of
 
@@ -22,7 +22,7 @@ NOBODY = [65534, 65534, []]
 
 
 def test_a_command_has_the_tasks_cgroup_and_environment(held: Rig) -> None:
-    kind = held.connect()["isolation"]
+    kind = isolation_of(held)
     start(held, environment={"PATH": os.environ["PATH"], "WORD": "hi"})
     lines = output(held, "pwd; echo $WORD; cat /proc/self/cgroup")
     assert lines.startswith(f"{held.boxes}\nhi\n")

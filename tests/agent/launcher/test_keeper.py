@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.kept_rig import KeptRig, kept_rig
-from tests.harness.launcher.rig import await_that, is_alive, kind_of, launch_id
+from tests.harness.launcher.rig import await_that, is_alive, isolation_of, launch_id
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.journal import starting_record
 from trimast.agent.launcher.journal_format import frame, read_frames
@@ -78,7 +78,7 @@ def forget_last_record(kept: KeptRig) -> None:
 
 def test_a_task_whose_pid_was_not_recorded_is_found_by_its_cgroup(held_and_kept: KeptRig) -> None:
     kept = held_and_kept
-    if kind_of(kept) == PROCESS:
+    if isolation_of(kept) == PROCESS:
         return  # With changes to its process, a task is recorded before its program runs.
     kept.start("t", UNTIL_GO + "exit 7")
     running = kept.next()
@@ -96,7 +96,7 @@ def test_a_task_is_found_by_the_name_of_its_cgroup_after_that_was_removed(
 ) -> None:
     """Otherwise it would seem never to have run, and would run twice."""
     kept = held_and_kept
-    if kind_of(kept) == PROCESS:
+    if isolation_of(kept) == PROCESS:
         return  # With changes to its process, a task is recorded before its program runs.
     kept.start("t", UNTIL_GO + "exit 7")
     pid = kept.next()["pid"]
@@ -117,7 +117,7 @@ def test_a_task_that_exited_before_its_pid_was_recorded_has_an_exit_status(
     held_and_kept: KeptRig,
 ) -> None:
     kept = held_and_kept
-    if kind_of(kept) == PROCESS:
+    if isolation_of(kept) == PROCESS:
         return  # With changes to its process, a task is recorded before its program runs.
     kept.start("t", UNTIL_GO + "exit 7")
     pid = kept.next()["pid"]
@@ -135,7 +135,7 @@ def test_a_task_that_exited_before_its_pid_was_recorded_has_an_exit_status(
 def test_a_task_that_was_not_started_yet_is_unknown_and_can_start(held_and_kept: KeptRig) -> None:
     """The agent may then start it after all."""
     kept = held_and_kept
-    if kind_of(kept) == PROCESS:
+    if isolation_of(kept) == PROCESS:
         return  # With changes to its process, a task is recorded before its program runs.
     kept.start("t", UNTIL_GO)
     kept.next()

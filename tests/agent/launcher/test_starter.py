@@ -19,7 +19,7 @@ from tests.harness.launcher.rig import (
     await_that,
     groups_of,
     is_alive,
-    kind_of,
+    isolation_of,
     launch_id,
 )
 from trimast.agent.launcher.cgroups.interface import CGROUP_1
@@ -79,7 +79,7 @@ def test_the_next_task_has_all_limits(line: Rig) -> None:
     prefetch(line, "true", "exec sleep 60", bounds=BOUNDS | {"cpu_quota_us": 50_000})
     go(line, until="b", phase="running")
     expected = {"cpu.shares": "102", "cpu.cfs_quota_us": "50000"}
-    if kind_of(line) != CGROUP_1:
+    if isolation_of(line) != CGROUP_1:
         expected = {"cpu.weight": "4", "cpu.max": "50000 100000"}
     for name, value in (expected | {"pids.max": "100"}).items():
         [file] = find_cgroup_files(f"{line.root}/g-a/{name}")
@@ -206,7 +206,7 @@ def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line:
     prefetch(line, "true", "exec sleep 60", bounds=bounds)
     go(line, until="b", phase="running")
     name, unlimited = (
-        ("cpu.cfs_quota_us", "-1") if kind_of(line) == CGROUP_1 else ("cpu.max", "max")
+        ("cpu.cfs_quota_us", "-1") if isolation_of(line) == CGROUP_1 else ("cpu.max", "max")
     )
     [file] = find_cgroup_files(f"{line.root}/g-a/{name}")
     line.kill()

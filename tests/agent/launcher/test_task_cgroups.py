@@ -12,7 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.launcher.rig import BOUNDS, Plain, Rig, await_that, groups_of, is_alive, kind_of
+from tests.harness.launcher.rig import (
+    BOUNDS,
+    Plain,
+    Rig,
+    await_that,
+    groups_of,
+    is_alive,
+    isolation_of,
+)
 from trimast.agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, PROCESS
 
 
@@ -35,7 +43,7 @@ DAEMONS = "for i in 1 2 3; do setsid sh -c 'echo $$ >> pids; trap \"\" TERM; sle
 
 
 def test_a_task_is_in_its_cgroup_before_it_runs(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", "cat /proc/self/cgroup")
     assert next_exit(held)["exit_code"] == 0
     is_in = f"/{held.root}/g-t" in (held.boxes / "t.stdout").read_text()
@@ -44,7 +52,7 @@ def test_a_task_is_in_its_cgroup_before_it_runs(held: Rig) -> None:
 
 
 def test_daemons_terminate_with_the_task_that_left_them(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", DAEMONS + "until test $(wc -l < pids) = 3; do sleep 0.01; done; exit 4")
     assert next_exit(held)["exit_code"] == 4
     left = [pid for pid in pids_in(held, "pids", 3) if is_alive(pid)]
@@ -54,7 +62,7 @@ def test_daemons_terminate_with_the_task_that_left_them(held: Rig) -> None:
 
 
 def test_daemons_terminate_when_their_task_is_killed(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", DAEMONS + "wait")
     pids = pids_in(held, "pids", 3)
     held.say(type="SignalTask", launch="t", number=9, mark="by_order")
@@ -67,7 +75,7 @@ def test_daemons_terminate_when_their_task_is_killed(held: Rig) -> None:
 
 
 def test_a_fork_bomb_is_limited_and_can_be_killed(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     if kind == PROCESS:
         return  # Without cgroups, the fork bomb would have no limit.
     bomb = "import os\nwhile True:\n try: os.fork()\n except OSError: pass\n"
@@ -86,7 +94,7 @@ def test_a_fork_bomb_is_limited_and_can_be_killed(held: Rig) -> None:
 
 
 def test_a_task_that_exceeds_its_memory_is_killed_and_its_usage_reported(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     hog = "x = bytearray(100 << 20)"
     held.start("t", "", program=sys.executable, arguments=["python", "-c", hog])
     news = next_exit(held)
@@ -104,7 +112,7 @@ def test_a_task_that_exceeds_its_memory_is_killed_and_its_usage_reported(held: R
 
 
 def test_a_child_that_exceeds_the_memory_limit_is_reported(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", f"{sys.executable} -c 'x = bytearray(100 << 20)'; exit $?")
     news = next_exit(held)
     # With v2, the kernel also kills the shell.
@@ -126,7 +134,7 @@ def test_a_task_can_be_killed_before_it_is_in_its_cgroup(held: Rig) -> None:
 
 
 def test_a_stopped_task_can_be_killed(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", "sleep 60 & echo $! >> pids; kill -STOP $! $$")
     [child] = pids_in(held, "pids", 1)
     held.say(type="SignalTask", launch="t", number=9, mark="by_order")
@@ -187,7 +195,7 @@ def test_the_next_launcher_knows_that_a_task_is_paused(held: Rig) -> None:
 
 
 def test_the_next_launcher_kills_all_processes_of_a_task(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", DAEMONS + "wait")
     running = held.next()
     pids = pids_in(held, "pids", 3)
@@ -212,7 +220,7 @@ def test_an_unknown_cgroup_is_emptied_and_removed(held: Rig) -> None:
     held.kill()
     (held.directory / "journal").unlink()
     held.run()
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.say(type="ListTasks")
     assert held.next() == {"type": "TaskList", "live": [], "done": []}
     if kind == PROCESS:
@@ -244,7 +252,7 @@ def test_a_task_that_only_the_agent_has_recorded_is_found_with_its_cgroup(held: 
 
 
 def test_the_end_order_leaves_nothing_behind(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", DAEMONS + "wait")
     held.start("u", COUNTING)
     pids = pids_in(held, "pids", 4)
@@ -259,7 +267,7 @@ def test_the_end_order_leaves_nothing_behind(held: Rig) -> None:
 
 
 def test_invalid_limits_fail_only_their_own_task(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     if kind == PROCESS:
         held.start("t", "true", cgroup="g-t", bounds=BOUNDS)
         assert "cgroup" in next_exit(held)["reason"]
@@ -276,7 +284,7 @@ def test_invalid_limits_fail_only_their_own_task(held: Rig) -> None:
 
 
 def test_usage_is_reported(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", "echo $$ >> pids; exec sleep 60")
     held.next()
     pids_in(held, "pids", 1)
@@ -292,13 +300,13 @@ def test_usage_is_reported(held: Rig) -> None:
 
 
 def test_the_launcher_is_in_its_own_cgroup(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     places = Path(f"/proc/{held.process.pid}/cgroup").read_text()
     assert (f"/{held.root}/launcher" in places) == (kind != PROCESS)
 
 
 def test_limits_can_change_while_a_task_runs(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", "sleep 60")
     assert held.next()["phase"] == "running"
     held.say(type="ResizeTask", launch="t", bounds={**BOUNDS, "mem_bytes": 64 << 20})

@@ -19,7 +19,7 @@ from tests.harness.launcher.rig import (
     Rig,
     groups_of,
     is_alive,
-    kind_of,
+    isolation_of,
     launch_id,
     order_frame,
 )
@@ -126,7 +126,7 @@ def test_the_program_is_searched_in_the_tasks_path(held: Rig) -> None:
 
 
 def test_the_launcher_leaves_the_cgroups_of_tasks(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     for name in ("t", "u"):
         held.start(name, "exec sleep 60")
         assert held.next()["phase"] == "running"
@@ -137,7 +137,7 @@ def test_the_launcher_leaves_the_cgroups_of_tasks(held: Rig) -> None:
 
 
 def test_each_task_has_its_own_limits_and_the_launcher_none(held: Rig) -> None:
-    kind = kind_of(held)
+    kind = isolation_of(held)
     orders = [
         held.order(f"t{shares}", "exec sleep 60", bounds={**BOUNDS, "cpu_shares": shares})
         for shares in (64, 128, 256)
@@ -158,7 +158,7 @@ def test_each_task_has_its_own_limits_and_the_launcher_none(held: Rig) -> None:
 
 def test_a_task_whose_launcher_died_while_starting_it_is_killed(held: Rig) -> None:
     """Without a keeper it is unknown whether the task has run."""
-    kind = kind_of(held)
+    kind = isolation_of(held)
     held.start("t", "exec sleep 60")
     pid = held.next()["pid"]
     held.kill()

@@ -206,7 +206,7 @@ def await_that(is_true: Callable[[], bool]) -> None:
         time.sleep(0.002)
 
 
-def kind_of(rig: Rig) -> str:
+def isolation_of(rig: Rig) -> str:
     return str(rig.connect()["isolation"])
 
 
