@@ -1,4 +1,4 @@
-"""Runs the `trimast` command as a process. Returns output and exit code."""
+"""Runs the `trimast` command as a process or in a thread, and returns output and exit code."""
 
 import asyncio
 import json
@@ -7,7 +7,11 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
+from click.testing import CliRunner
+
+from trimast.cli.__main__ import main
 from trimast.process.modules import child_environment
 
 ROOT = Path(__file__).parents[3]
@@ -49,3 +53,31 @@ async def trimast(*arguments: str, **variables: str) -> CommandResult:
             await process.communicate()
     assert process.returncode is not None
     return CommandResult(process.returncode, out.decode(), err.decode())
+
+
+async def invoke(*arguments: str, **variables: str) -> CommandResult:
+    """Like `trimast`, but in a thread, which saves the start of a process.
+
+    Only one command can run at a time, and it can neither handle signals nor replace its process.
+    """
+    return await asyncio.to_thread(_call_main, arguments, variables)
+
+
+def _call_main(arguments: tuple[str, ...], variables: dict[str, str]) -> CommandResult:
+    settings = {name for name in os.environ if name.startswith("TRIMAST_")} - {"TRIMAST_CLUSTERS"}
+    code = 0
+    with (
+        patch.object(sys, "argv", ["trimast", *arguments]),
+        # `main` sets GRPC_VERBOSITY, and the runner restores only the variables that it is given.
+        CliRunner(env=dict.fromkeys([*settings, "GRPC_VERBOSITY"])).isolation(
+            env=variables
+        ) as streams,
+    ):
+        try:
+            main()
+        except SystemExit as error:
+            code = int(error.code or 0)
+        sys.stdout.flush()
+        sys.stderr.flush()
+        out, err, _ = streams
+        return CommandResult(code, out.getvalue().decode(), err.getvalue().decode())

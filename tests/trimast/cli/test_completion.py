@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from tests.harness.clients.command import trimast
+from tests.harness.clients.command import invoke
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_there_is_a_script_for_each_shell(shell: str) -> None:
-    done = asyncio.run(trimast("completion", shell))
+    done = asyncio.run(invoke("completion", shell))
     assert done.code == 0
     assert f"_TRIMAST_COMPLETE={shell}_complete" in done.out
 
@@ -21,7 +21,7 @@ def completed(words: str) -> list[str]:
         "COMP_CWORD": str(words.count(" ")),
         "TRIMAST_MASTERS": "127.0.0.1:1",
     }
-    done = asyncio.run(trimast(**variables))
+    done = asyncio.run(invoke(**variables))
     assert done.err == ""
     return [line.partition(",")[2] for line in done.out.splitlines() if line]
 

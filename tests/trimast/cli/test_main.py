@@ -1,5 +1,6 @@
 """General behaviour of the command: help, wrong usage, exit codes."""
 
+import asyncio
 import json
 import subprocess
 import sys
@@ -9,20 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.clients.command import ROOT, CommandResult, trimast
+from tests.harness.clients.command import ROOT, CommandResult, invoke, trimast
 from tests.harness.clients.fake_jobs import a_job, an_instance, details
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.local.cluster_file import plan_cluster, save
 
 
 def run_command(*arguments: str, **variables: str) -> CommandResult:
-    results: list[CommandResult] = []
-
-    async def story() -> None:
-        results.append(await trimast(*arguments, **variables))
-
-    run(story())
-    return results[0]
+    return asyncio.run(invoke(*arguments, **variables))
 
 
 def test_help_needs_neither_grpc_nor_rich() -> None:
@@ -97,7 +92,7 @@ def test_short_commands_import_little(command: str, tmp_path: Path) -> None:
     with ThreadingHTTPServer(("127.0.0.1", 0), _Master) as server:
         cluster = plan_cluster(tmp_path, [server.server_port, 1, 2, 3], 1, 1, "")
         save(cluster)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         name, _, more = command.partition(" -- ")
         done = subprocess.run(
             [
@@ -181,7 +176,7 @@ def test_without_a_leader_the_exit_code_is_3(command: list[str]) -> None:
 def test_masters_can_be_set_in_the_environment() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            result = await trimast("agents", "--json", TRIMAST_MASTERS=master.address)
+            result = await invoke("agents", "--json", TRIMAST_MASTERS=master.address)
         assert (result.code, result.document) == (0, [])
 
     run(story())
@@ -189,7 +184,7 @@ def test_masters_can_be_set_in_the_environment() -> None:
 
 @pytest.mark.parametrize("process", ["master", "agent"])
 def test_flags_of_masters_and_agents_are_checked_by_them(process: str) -> None:
-    result = run_command(process, "run", "--help")
+    result = asyncio.run(trimast(process, "run", "--help"))
     assert result.code == 0
     assert "--ready-file" in result.out
 

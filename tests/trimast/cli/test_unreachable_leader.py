@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.harness.clients.command import trimast
+from tests.harness.clients.command import invoke, trimast
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import NO_EFFECT
@@ -24,7 +24,7 @@ def test_a_follower_serves_listings_from_its_replica() -> None:
         async with FakeMaster("m2", leads=False) as two:
             two.peers = [out_of_reach()]
             two.api.responses["GET /v1/frameworks"] = []
-            result = await trimast("frameworks", "--master", two.address, "--json")
+            result = await invoke("frameworks", "--master", two.address, "--json")
         assert (result.code, result.document) == (0, [])
         assert result.err == (
             f"trimast: the leader at {NOWHERE} cannot be reached from here, although m2 follows "

@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from tests.harness.clients.command import trimast
+from tests.harness.clients.command import invoke
 
 
 def test_provision_validates_its_arguments_and_overwrites_nothing(tmp_path: Path) -> None:
@@ -18,7 +18,7 @@ def test_provision_validates_its_arguments_and_overwrites_nothing(tmp_path: Path
         ("m1=one.example, m2=10.0.0.2", 0, ""),
         ("m3=three", 2, "is not empty"),
     ):
-        ended = asyncio.run(trimast(*provision, "--masters", masters))
+        ended = asyncio.run(invoke(*provision, "--masters", masters))
         assert (ended.code, ended.err.count("\n")) == (code, 1 if code else 0)
         assert words in ended.err
         assert (tmp_path / "out").exists() == (words in ("", "is not empty"))

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from google.protobuf.json_format import MessageToDict
 
-from tests.harness.clients.command import trimast
+from tests.harness.clients.command import invoke
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.protos.trimast.v1 import cluster_pb2
 
@@ -43,7 +43,7 @@ def test_the_file_has_the_data_that_the_leader_sent(tmp_path: Path) -> None:
         async with FakeMaster() as master:
             serve(master, replies(DATA))
             out = tmp_path / "b"
-            done = await trimast("backup", "--out", str(out), "--master", master.http)
+            done = await invoke("backup", "--out", str(out), "--master", master.http)
         assert done.code == 0, done.err
         assert "prod after entry 9 (current), by m1: 2 agents, 1 frameworks, 3 tasks" in done.err
         assert out.read_bytes() == b"somemore"
@@ -57,7 +57,7 @@ def test_a_leader_of_release_1_0_sends_its_backup_over_grpc(tmp_path: Path) -> N
     async def story() -> None:
         async with FakeMaster() as master:
             master.cluster.backup = replies(DATA)
-            done = await trimast("backup", "--out", str(tmp_path / "b"), "--master", master.http)
+            done = await invoke("backup", "--out", str(tmp_path / "b"), "--master", master.http)
         assert done.code == 0, done.err
 
     run(story())
@@ -75,7 +75,7 @@ def test_a_damaged_or_incomplete_backup_is_deleted(tmp_path: Path) -> None:
                 ([cluster_pb2.BackupReply()], "newer than this client"),
             ):
                 serve(master, wrong)
-                done = await trimast("backup", "--out", str(out), "--master", master.http)
+                done = await invoke("backup", "--out", str(out), "--master", master.http)
                 assert done.code == 1
                 assert why in done.err
                 assert names_in(tmp_path) == []
@@ -88,7 +88,7 @@ def test_a_write_error_names_the_file_that_the_user_gave(tmp_path: Path) -> None
         out = tmp_path / "missing" / "b"
         async with FakeMaster() as master:
             serve(master, replies(DATA))
-            done = await trimast("backup", "--out", str(out), "--master", master.http)
+            done = await invoke("backup", "--out", str(out), "--master", master.http)
         assert done.code == 1
         assert f"{out}: No such file or directory" in done.err
 
@@ -101,10 +101,10 @@ def test_a_file_is_replaced_only_with_force(tmp_path: Path) -> None:
         out.write_text("precious")
         async with FakeMaster() as master:
             serve(master, replies(DATA))
-            refused = await trimast("backup", "--out", str(out), "--master", master.http)
+            refused = await invoke("backup", "--out", str(out), "--master", master.http)
             assert (refused.code, out.read_text()) == (2, "precious")
             flags = ("--force", "--any", "--master", master.http)
-            assert (await trimast("backup", "--out", str(out), *flags)).code == 0
+            assert (await invoke("backup", "--out", str(out), *flags)).code == 0
         assert out.read_bytes() == b"somemore"
 
     run(story())
@@ -112,12 +112,12 @@ def test_a_file_is_replaced_only_with_force(tmp_path: Path) -> None:
 
 def test_wrong_usage_and_missing_masters_have_their_own_exit_codes(tmp_path: Path) -> None:
     async def story() -> None:
-        assert (await trimast("backup")).code == 2
+        assert (await invoke("backup")).code == 2
         nowhere = ("--master", "127.0.0.1:1", "--timeout", "0.2")
         out = ("--out", str(tmp_path / "b"))
-        assert (await trimast("backup", *out, *nowhere)).code == 3
-        assert (await trimast("backup", *out, "--any", *nowhere)).code == 3
-        both = await trimast("backup", *out, "--check", str(tmp_path))
+        assert (await invoke("backup", *out, *nowhere)).code == 3
+        assert (await invoke("backup", *out, "--any", *nowhere)).code == 3
+        both = await invoke("backup", *out, "--check", str(tmp_path))
         assert both.code == 2
 
     run(story())
@@ -127,12 +127,12 @@ def test_wrong_usage_and_missing_masters_have_their_own_exit_codes(tmp_path: Pat
 def test_commands_for_data_directories_are_passed_on(tmp_path: Path) -> None:
     async def story() -> None:
         for command in ("inspect", "restore", "recover"):
-            assert (await trimast(command, "--help")).out.startswith(f"Usage: trimast {command}")
-        missing = await trimast("backup", "--check", str(tmp_path / "none"))
+            assert (await invoke(command, "--help")).out.startswith(f"Usage: trimast {command}")
+        missing = await invoke("backup", "--check", str(tmp_path / "none"))
         assert missing.code == 1
         assert "No such file" in missing.err
         absent = str(tmp_path / "none")
-        offline = await trimast("backup", "--data-dir", absent, "--out", absent)
+        offline = await invoke("backup", "--data-dir", absent, "--out", absent)
         assert offline.code == 1
         assert "does not exist" in offline.err
 

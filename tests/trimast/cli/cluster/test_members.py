@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from tests.harness.clients.command import trimast
+from tests.harness.clients.command import invoke
 from tests.harness.clients.fake_api import Received
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.cli.cluster import member_changes
@@ -70,7 +70,7 @@ def test_a_new_master_is_added_and_awaited() -> None:
     async def story() -> None:
         async with FakeMaster() as master, new_master() as new:
             members = Members(master)
-            result = await trimast("master", "add", f"m4={new}", "--master", master.address)
+            result = await invoke("master", "add", f"m4={new}", "--master", master.address)
             assert members.addresses["m4"] == new
         assert result.code == 0
         assert result.out == "the masters are m1, m2, m4 (configuration 2)\n"
@@ -82,7 +82,7 @@ def test_a_removed_master_can_be_switched_off_afterwards() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             Members(master)
-            result = await trimast("master", "remove", "m2", "--master", master.address)
+            result = await invoke("master", "remove", "m2", "--master", master.address)
         assert (result.code, result.err) == (0, "m2 can be shut down\n")
 
     run(story())
@@ -92,7 +92,7 @@ def test_a_master_can_be_replaced_in_one_step() -> None:
     async def story() -> None:
         async with FakeMaster() as master, new_master() as new:
             Members(master)
-            result = await trimast(
+            result = await invoke(
                 "master", "replace", "m2", f"m3={new}", "--json", "--master", master.address
             )
         assert json.loads(result.out) == {"configuration": 2, "members": ["m1", "m3"]}
@@ -105,7 +105,7 @@ def test_a_change_is_repeated_after_a_failover() -> None:
         async with FakeMaster() as master:
             members = Members(master)
             members.changes_to_lose = 1
-            result = await trimast("master", "remove", "m2", "--master", master.address)
+            result = await invoke("master", "remove", "m2", "--master", master.address)
             assert "m2" not in members.addresses
         assert result.code == 0
 
@@ -117,7 +117,7 @@ def test_a_change_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
         async with FakeMaster() as master:
             members = Members(master)
             members.changes_to_lose = 2
-            result = await trimast("master", "remove", "m2", "--master", master.address)
+            result = await invoke("master", "remove", "m2", "--master", master.address)
             assert "m2" in members.addresses
         assert result.code == 1
         assert "m1 failed during this request" in result.err
@@ -129,7 +129,7 @@ def test_a_refusal_says_why() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             Members(master)
-            result = await trimast("master", "remove", "m9", "--master", master.address)
+            result = await invoke("master", "remove", "m9", "--master", master.address)
         assert result.code == 1
         assert "m9 is no member" in result.err
 
@@ -139,7 +139,7 @@ def test_a_refusal_says_why() -> None:
 @pytest.mark.parametrize("text", ["m4", "m4=a:1", "=a:1/b:2/c:3"])
 def test_an_invalid_address_is_refused_before_any_call(text: str) -> None:
     async def story() -> None:
-        result = await trimast("master", "add", text, "--master", "127.0.0.1:1")
+        result = await invoke("master", "add", text, "--master", "127.0.0.1:1")
         assert result.code == 2
         assert "should be ID=RAFT/GRPC/HTTP" in result.err
 
@@ -151,7 +151,7 @@ def test_the_list_shows_voting_and_catching_up_masters(lag: int, shown: int | No
     async def story() -> None:
         async with FakeMaster() as master:
             Members(master).lags["m2"] = lag
-            result = await trimast("master", "list", "--json", "--master", master.address)
+            result = await invoke("master", "list", "--json", "--master", master.address)
         rows = json.loads(result.out)
         assert [(r["id"], r["state"], r["votes"], r["lacks"]) for r in rows] == [
             ("m1", "leading", True, None),

@@ -1,6 +1,6 @@
 """`trimast role ...` shows and changes the share of roles."""
 
-from tests.harness.clients.command import trimast
+from tests.harness.clients.command import invoke
 from tests.harness.clients.fake_master import FakeMaster, a_row, run
 from trimast.master.api.role_routes import Role
 
@@ -12,8 +12,8 @@ def test_roles_are_listed_as_a_tree() -> None:
             a_row(Role, name=name, weight=2, limit="cpus:3") for name in ("eng", "eng/ml")
         ]
         async with master:
-            table = await trimast("role", "list", "--master", master.address)
-            listed = await trimast("role", "list", "--master", master.address, "--json")
+            table = await invoke("role", "list", "--master", master.address)
+            listed = await invoke("role", "list", "--master", master.address, "--json")
         assert [line[:14] for line in table.out.splitlines()[1:]] == [
             "eng       2   ",
             "  eng/ml  2   ",
@@ -32,8 +32,8 @@ def test_only_named_settings_are_changed() -> None:
         master.api.responses |= {"PUT /v1/roles/eng": {}, "DELETE /v1/roles/eng": {}}
         async with master:
             where = ("--master", master.address)
-            assert (await trimast("role", "set", "eng", "--limit", "cpus:3", *where)).code == 0
-            assert (await trimast("role", "remove", "eng", *where)).code == 0
+            assert (await invoke("role", "set", "eng", "--limit", "cpus:3", *where)).code == 0
+            assert (await invoke("role", "remove", "eng", *where)).code == 0
         assert [each.body for each in master.api.received] == [
             {"limit": "cpus:3", "force": False},
             None,
@@ -48,8 +48,8 @@ def test_use_is_listed() -> None:
             numbers = {"cpu_hours": 48.0, "mem_gib_hours": 0.0, "gpu_hours": 0.0}
             master.api.responses["GET /v1/usage"] = [{"name": "user", **numbers}]
             address = ("--master", master.address)
-            result = await trimast("usage", "--since", "2d", "--by", "user", *address, "--json")
-            wrong = await trimast("usage", "--since", "week", *address)
+            result = await invoke("usage", "--since", "2d", "--by", "user", *address, "--json")
+            wrong = await invoke("usage", "--since", "week", *address)
         assert master.api.received[0].query.items() >= {("period_ms", "172800000"), ("by", "user")}
         assert result.document == [{"name": "user", **numbers}]
         assert wrong.code == 2

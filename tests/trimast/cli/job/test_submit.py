@@ -8,7 +8,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from tests.harness.clients.command import trimast
+from tests.harness.clients.command import invoke, trimast
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.cli.__main__ import cli
 from trimast.cli.job.submit import _from_file, _read_lines, add_job_options, build_job_fields
@@ -148,7 +148,7 @@ def test_a_job_that_can_never_start_is_submitted_with_a_warning() -> None:
         master.api.responses["POST /v1/jobs"] = submitted
         async with master:
             to = ("--master", master.address)
-            result = await trimast("submit", "--name", "big", *to, "--", "true")
+            result = await invoke("submit", "--name", "big", *to, "--", "true")
         assert (result.code, result.out) == (0, "big\n")
         assert result.err == (
             "trimast: big: no agent can ever run it\n  1 agent is too small: a1\n"

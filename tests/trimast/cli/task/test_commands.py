@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from tests.harness.clients.command import trimast
+from tests.harness.clients.command import invoke
 from tests.harness.clients.fake_master import FakeMaster, a_row, run
 from trimast.master.views.rows import AgentRow, TaskRow
 
@@ -17,7 +17,7 @@ def test_a_task_is_killed_by_its_id() -> None:
         async with FakeMaster() as master:
             master.tasks += [a_task("f1", "finished"), a_task("f2", "running", 2)]
             master.api.responses["POST /v1/tasks/f2/t1/kill"] = {}
-            result = await trimast("task", "kill", "t1", "--master", master.address)
+            result = await invoke("task", "kill", "t1", "--master", master.address)
         assert (result.code, result.err) == (0, "asked t1 to stop\n")
         assert master.api.received[-1].body == {"grace_ms": None}
 
@@ -30,8 +30,8 @@ def test_a_task_is_paused_and_resumed_by_its_id() -> None:
             master.tasks += [a_task("f1", "finished"), a_task("f2", "running", 2)]
             routes = ["POST /v1/tasks/f2/t1/pause", "POST /v1/tasks/f2/t1/resume"]
             master.api.responses |= {route: {} for route in routes}
-            paused = await trimast("task", "pause", "t1", "--master", master.address)
-            resumed = await trimast("task", "resume", "t1", "--master", master.address)
+            paused = await invoke("task", "pause", "t1", "--master", master.address)
+            resumed = await invoke("task", "resume", "t1", "--master", master.address)
         assert (paused.code, paused.err) == (0, "asked t1 to pause\n")
         assert (resumed.code, resumed.err) == (0, "asked t1 to resume\n")
         assert [each.route for each in master.api.received if each.route in routes] == routes
@@ -44,12 +44,12 @@ def test_an_ambiguous_task_id_is_refused() -> None:
         async with FakeMaster() as master:
             to = ("--master", master.address)
             master.api.responses["POST /v1/tasks/f1/t1/kill"] = {}
-            unknown = await trimast("task", "kill", "t1", *to)
+            unknown = await invoke("task", "kill", "t1", *to)
             master.tasks += [a_task("f1", "running", 1), a_task("f2", "running", 2)]
-            unclear = await trimast("task", "kill", "t1", *to)
-            clear = await trimast("task", "kill", "t1", "--framework", "f1", *to)
+            unclear = await invoke("task", "kill", "t1", *to)
+            clear = await invoke("task", "kill", "t1", "--framework", "f1", *to)
             master.tasks[:] = [a_task("f1", "finished")]
-            late = await trimast("task", "kill", "t1", *to)
+            late = await invoke("task", "kill", "t1", *to)
         assert (unknown.code, unclear.code, clear.code, late.code) == (1, 2, 0, 1)
         assert "no task 't1' is known" in unknown.err
         assert "--framework f2, f1" in unclear.err
@@ -63,10 +63,10 @@ def test_logs_of_a_task_without_a_connected_agent_fail_with_the_reason() -> None
         async with FakeMaster() as master:
             master.tasks.append(a_task("f1", "finished"))
             master.tasks[0]["agent_id"] = "a1"
-            gone = await trimast("task", "logs", "t1", "--master", master.address)
+            gone = await invoke("task", "logs", "t1", "--master", master.address)
             row = a_row(AgentRow, id="a1", state="unreachable", http="127.0.0.1:1")
             master.agents.append(row)
-            away = await trimast("task", "logs", "t1", "--master", master.address)
+            away = await invoke("task", "logs", "t1", "--master", master.address)
         assert (gone.code, away.code) == (1, 1)
         assert "'a1', is no longer registered" in gone.err
         assert "the agent at 127.0.0.1:1 cannot be reached" in away.err
@@ -79,8 +79,8 @@ def test_a_framework_is_torn_down_by_its_id() -> None:
         async with FakeMaster() as master:
             to = ("--master", master.address)
             master.api.responses["DELETE /v1/frameworks/f1"] = {}
-            done = await trimast("framework", "teardown", "f1", *to)
-            unknown = await trimast("framework", "teardown", "unknown", *to)
+            done = await invoke("framework", "teardown", "f1", *to)
+            unknown = await invoke("framework", "teardown", "unknown", *to)
         assert (done.code, unknown.code) == (0, 1)
         assert "there is no such thing" in unknown.err
 
@@ -92,8 +92,8 @@ def test_paused_tasks_are_marked_in_the_listing_and_in_json() -> None:
         async with FakeMaster() as master:
             master.tasks.append(a_task("f1", "running"))
             master.tasks[0]["paused"] = True
-            table = await trimast("tasks", "--master", master.address)
-            as_json = await trimast("tasks", "--json", "--master", master.address)
+            table = await invoke("tasks", "--master", master.address)
+            as_json = await invoke("tasks", "--json", "--master", master.address)
         assert "running (paused)" in table.out
         [row] = json.loads(as_json.out)
         assert (row["state"], row["paused"]) == ("running", True)
@@ -105,7 +105,7 @@ def test_the_offers_of_a_framework_are_explained() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             master.api.responses["GET /v1/frameworks/f1/explanation"] = {"lines": ["f1 is well"]}
-            result = await trimast("explain", "framework", "f1", "--master", master.address)
+            result = await invoke("explain", "framework", "f1", "--master", master.address)
         assert (result.code, result.out) == (0, "f1 is well\n")
 
     run(story())
@@ -119,8 +119,8 @@ def test_a_kill_and_a_teardown_whose_responses_are_lost_are_not_repeated() -> No
             master.api.responses["POST /v1/tasks/f1/t1/kill"] = lambda _: master.tasks.clear()
             master.api.responses["DELETE /v1/frameworks/f1"] = {}
             master.tasks += [a_task("f1", "running")]
-            killed = await trimast("task", "kill", "t1", *to)
-            torn_down = await trimast("framework", "teardown", "f1", *to)
+            killed = await invoke("task", "kill", "t1", *to)
+            torn_down = await invoke("framework", "teardown", "f1", *to)
         assert (killed.code, torn_down.code) == (0, 0), killed.err + torn_down.err
         writes = [each.route for each in master.api.received if not each.route.startswith("GET")]
         assert writes == ["POST /v1/tasks/f1/t1/kill", "DELETE /v1/frameworks/f1"]
