@@ -1,5 +1,6 @@
 """Journals after a crash or with a damaged disk."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -45,7 +46,8 @@ def written() -> list[tuple[Record, ...]]:
     return [effect.records for effect in effects if isinstance(effect, WriteRecords)]
 
 
-FRAMES = [frame(records_to_bytes(records)) for records in written()]
+WRITTEN = written()
+FRAMES = [frame(records_to_bytes(records)) for records in WRITTEN]
 DATA = b"".join(FRAMES)
 
 
@@ -65,14 +67,17 @@ def check(records: list[Record]) -> None:
     assert state.epoch_written == state.epoch_seen
 
 
-def test_a_cut_at_any_byte_loses_no_promise(tmp_path: Path) -> None:
+def test_a_cut_at_any_byte_loses_no_promise(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "fsync", lambda _: None)  # Two for each byte would take seconds.
     path = tmp_path / "journal"
     ends = [sum(map(len, FRAMES[:count])) for count in range(len(FRAMES) + 1)]
     for length in range(len(DATA) + 1):
         path.write_bytes(DATA[:length])
         records = read_journal(path)
         whole = sum(end <= length for end in ends) - 1
-        assert records == [record for frame_ in written()[:whole] for record in frame_]
+        assert records == [record for frame_ in WRITTEN[:whole] for record in frame_]
         check(records)
         assert path.stat().st_size == ends[whole]
 

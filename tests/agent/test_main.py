@@ -31,20 +31,6 @@ def pid_in(path: Path) -> int | None:
     return int(path.read_text()) if path.exists() and path.read_text().endswith("\n") else None
 
 
-def test_an_agent_is_ready_without_a_master(tmp_path: Path) -> None:
-    async def main() -> None:
-        agent = AgentProcess(tmp_path, "127.0.0.1:1")
-        try:
-            ready = await agent.until_ready()
-            assert (ready["id"], ready["pid"]) == (None, agent.process.pid)
-            agent.process.terminate()
-            assert await agent.exit_code() == 0
-        finally:
-            agent.end()
-
-    asyncio.run(main())
-
-
 def test_after_a_crash_the_agent_manages_its_tasks_again(tmp_path: Path) -> None:
     child = tmp_path / "child"
 
@@ -250,12 +236,16 @@ def test_the_reason_of_a_failed_start_is_logged(
     asyncio.run(main())
 
 
-def test_a_port_or_directory_in_use_is_reported(tmp_path: Path) -> None:
+def test_an_agent_is_ready_without_a_master_and_holds_its_port_and_directory(
+    tmp_path: Path,
+) -> None:
     async def main() -> None:
         first = AgentProcess(tmp_path, "127.0.0.1:1")
         others: list[AgentProcess] = []
         try:
-            port = (await first.until_ready())["http"].rpartition(":")[2]
+            ready = await first.until_ready()
+            assert (ready["id"], ready["pid"]) == (None, first.process.pid)
+            port = ready["http"].rpartition(":")[2]
             others = [AgentProcess(tmp_path, "127.0.0.1:1")]
             assert await others[0].exit_code() == 1
             assert "is in use by another agent" in others[0].log.read_text()
@@ -263,6 +253,8 @@ def test_a_port_or_directory_in_use_is_reported(tmp_path: Path) -> None:
             others.append(AgentProcess(tmp_path / "other", "127.0.0.1:1", "--http-port", port))
             assert await others[1].exit_code() == 1
             assert "for HTTP: address already in use" in others[1].log.read_text()
+            first.process.terminate()
+            assert await first.exit_code() == 0
         finally:
             for agent in (first, *others):
                 agent.end()

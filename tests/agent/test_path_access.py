@@ -66,11 +66,11 @@ def find_calls(node: ast.AST, function: str = "") -> Iterator[str]:
     """Yield the enclosing function of each call that resolves a path."""
     if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
         function = node.name
-    if isinstance(node, ast.Call):
-        called = ast.unparse(node.func)
-        starts_component = called.startswith("self.") and ast.unparse(node).endswith(".open()")
-        opens_null = ast.unparse(node).startswith("os.open(os.devnull,")
-        if called.rpartition(".")[2] in _FUNCTIONS and not (starts_component or opens_null):
+    if isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2] in _FUNCTIONS:
+        call = ast.unparse(node)
+        starts_component = call.startswith("self.") and call.endswith(".open()")
+        opens_null = call.startswith("os.open(os.devnull,")
+        if not (starts_component or opens_null):
             yield function
     for child in ast.iter_child_nodes(node):
         yield from find_calls(child, function)

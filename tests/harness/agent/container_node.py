@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import py_compile
 import shutil
 import subprocess
 import sys
@@ -140,7 +141,9 @@ def fake_rules(directory: Path, monkeypatch: Any) -> PodmanRules:
     directory.mkdir(exist_ok=True)
     (directory / "podman").mkdir(exist_ok=True)
     program = directory / "fake"
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -I -S {fake_podman.__file__} "$@"\n')
+    # Tests call it hundreds of times, and Python would compile a script each time.
+    compiled = py_compile.compile(fake_podman.__file__, doraise=True, cfile=f"{program}.pyc")
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} -I -S {compiled} "$@"\n')
     program.chmod(0o755)
     monkeypatch.setenv("HOME", str(directory))
     return PodmanRules(str(program))

@@ -7,13 +7,11 @@ Its state is in $HOME/podman, a directory for each, and in $HOME/runtime, a file
 
 import json
 import os
-import shutil
 import signal
 import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import NoReturn
 
 HOME = Path(os.environ["HOME"]) / "podman"
 RUNTIME = HOME.with_name("runtime")
@@ -182,7 +180,7 @@ def pair_of(line: str) -> tuple[str, str]:
     return name, value
 
 
-def monitor(name: str, pid_file: Path, command: list[str]) -> NoReturn:
+def monitor(name: str, pid_file: Path, command: list[str]) -> None:
     place = HOME / name
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     pid = os.fork()
@@ -204,11 +202,10 @@ def monitor(name: str, pid_file: Path, command: list[str]) -> NoReturn:
 def remove(name: str) -> None:
     if (HOME / name / "started").exists():  # Like podman, it relies on its own record.
         delete(name)
-    # Repeated, because its monitor may still write to the directory.
+    # It is only moved away, because its monitor may still write to the directory.
     gone = HOME.parent / f"gone-{name}-{os.getpid()}"
     with suppress(FileNotFoundError):
         (HOME / name).rename(gone)
-        shutil.rmtree(gone, ignore_errors=True)
 
 
 def delete(name: str) -> None:

@@ -65,13 +65,14 @@ def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story
     asyncio.run(main())
 
 
+_LONG_VARIANTS = [pytest.param(name, marks=pytest.mark.long) for name in ("fake-cgroup", "podman")]
+always_with_real_podman = pytest.mark.parametrize(
+    "tell", ["fake", *_LONG_VARIANTS, "podman-cgroup"], indirect=True
+)
+
+
 @pytest.fixture(
-    params=[
-        "fake",
-        pytest.param("fake-cgroup", marks=pytest.mark.long),
-        pytest.param("podman", marks=pytest.mark.long),
-        "podman-cgroup",
-    ]
+    params=["fake", *_LONG_VARIANTS, pytest.param("podman-cgroup", marks=pytest.mark.long)]
 )
 def tell(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Tell:
     is_real = request.param.startswith("podman")
@@ -89,6 +90,7 @@ def tell_fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Tell:
     return lambda story: play(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE, story)
 
 
+@always_with_real_podman
 def test_a_container_is_removed_before_the_exit_of_its_task_is_reported(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start("echo out; echo err >&2; exit 3")
@@ -100,6 +102,7 @@ def test_a_container_is_removed_before_the_exit_of_its_task_is_reported(tell: Te
     tell(story)
 
 
+@always_with_real_podman
 def test_a_container_can_have_a_terminal(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start("read line; tty -s && echo got $line", terminal=(24, 80))
@@ -182,6 +185,7 @@ def test_sigterm_reaches_the_container(tell: Tell) -> None:
     tell(story)
 
 
+@always_with_real_podman
 def test_a_killed_container_is_removed(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start(STUBBORN)
@@ -205,6 +209,7 @@ def test_nothing_remains_of_a_container_that_is_killed_as_it_starts(tell: Tell) 
     tell(story)
 
 
+@always_with_real_podman
 def test_a_container_outlives_its_agent_and_is_found_by_the_next(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start(STUBBORN)
