@@ -5,11 +5,9 @@ import errno
 import os
 import stat
 import threading
-from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
-from trimast.agent.sandbox.checksums import DAMAGED
+from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
 from trimast.agent.sandbox.files import FileInfo, PathLookup, SandboxPath, list_directory, open_file
 from trimast.mesos.calls import Refusal
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -28,16 +26,15 @@ class FileCalls:
 
     Args:
         rotation: The lock that is held while a log file is rotated.
-        is_intact: See `FilesApi`.
     """
 
     def __init__(
         self,
         paths: PathLookup,
         rotation: threading.Lock,
-        is_intact: Callable[[Path], bool] = lambda _sandbox: True,
+        verify: Verify = assume_intact,
     ) -> None:
-        self._is_intact = is_intact
+        self._verify = verify
         self._paths = paths
         self._rotation = rotation
 
@@ -59,7 +56,7 @@ class FileCalls:
     ) -> None:
         """Handle READ_FILE. Raises Refusal."""
         resolved = self._resolve(call.path)
-        if not await asyncio.to_thread(self._is_intact, resolved.sandbox):
+        if not await asyncio.to_thread(can_serve, resolved.sandbox, self._verify):
             raise Refusal(410, DAMAGED)
         length = READ_BYTES_MAX
         if call.HasField("length"):

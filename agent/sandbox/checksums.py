@@ -8,7 +8,7 @@ mismatch. See docs/decisions/0089-checksums-of-results.md. All functions block.
 
 import os
 import threading
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import closing, suppress
 from enum import Enum, auto
 from pathlib import Path
@@ -20,6 +20,7 @@ from msgspec import DecodeError, json
 from trimast.agent.sandbox.compat.crash_marker import is_unsynced, mark_unsynced
 from trimast.agent.sandbox.contents import TMP, Note, sync_results
 from trimast.agent.sandbox.output_files import read_results
+from trimast.agent.sandbox.sandboxes import is_of_job
 from trimast.model.value import Value
 from trimast.output.protocol import STREAMS
 from trimast.process.durable_files import replace_file
@@ -39,6 +40,28 @@ class Integrity(Enum):
     DAMAGED = auto()
     UNRECORDED = auto()
     """The task was still running when the machine stopped, or had only just exited."""
+
+
+Verify = Callable[[Path], Integrity]
+"""Compares the sandbox of a job with its checksum, as `Checksums.verify` does."""
+
+
+def assume_intact(_sandbox: Path) -> Integrity:
+    return Integrity.INTACT
+
+
+def can_serve(sandbox: Path, verify: Verify, *, may_be_partial: bool = False) -> bool:
+    """Return whether a route may send the contents of a sandbox. Otherwise it reports `DAMAGED`.
+
+    Args:
+        may_be_partial: The reader accepts what is left of a task that a crash has interrupted.
+    """
+    if not is_of_job(sandbox):
+        return True  # The tasks of frameworks have no checksums.
+    integrity = verify(sandbox)
+    if integrity is Integrity.UNRECORDED:
+        return may_be_partial
+    return integrity is Integrity.INTACT
 
 
 class _Bounds(Value):

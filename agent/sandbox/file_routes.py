@@ -9,13 +9,12 @@ import errno
 import os
 import threading
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
 from aiohttp import web
 
-from trimast.agent.sandbox.checksums import DAMAGED
+from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
 from trimast.agent.sandbox.files import (
     ENTRIES_MAX,
     PathLookup,
@@ -57,16 +56,15 @@ class FilesApi:
 
     Args:
         rotation: The lock of the log rotation, which changes offsets in files.
-        is_intact: Returns whether a sandbox has survived all restarts of the machine. It blocks.
     """
 
     def __init__(
         self,
         paths: PathLookup,
         rotation: threading.Lock,
-        is_intact: Callable[[Path], bool] = lambda _sandbox: True,
+        verify: Verify = assume_intact,
     ) -> None:
-        self._is_intact = is_intact
+        self._verify = verify
         self._paths = paths
         self._rotation = rotation
 
@@ -95,7 +93,8 @@ class FilesApi:
                     return json_error(404, "no task of this agent has a sandbox with this path")
                 # A listing promises no contents, and leads to what is left of an interrupted task.
                 has_contents = handler != self._browse
-                if has_contents and not await asyncio.to_thread(self._is_intact, resolved.sandbox):
+                sandbox = resolved.sandbox
+                if has_contents and not await asyncio.to_thread(can_serve, sandbox, self._verify):
                     return json_error(410, DAMAGED)
                 return await handler(request, resolved)
             except BadQuery as error:

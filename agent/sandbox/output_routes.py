@@ -11,7 +11,7 @@ from typing import Final
 
 from aiohttp import typedefs, web
 
-from trimast.agent.sandbox.checksums import DAMAGED, Integrity
+from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
 from trimast.agent.sandbox.contents import validate_not_deleted
 from trimast.agent.sandbox.file_routes import OFFSET_MAX, STATUS_OF_ERRNO, BadQuery, parse_number
 from trimast.agent.sandbox.files import SandboxPath, open_file
@@ -61,7 +61,6 @@ class OutputRoutes:
         rotation: The lock of the log rotation, which changes offsets in files.
         hold: Postpones the rotation of a sandbox.
         explain_deletion: Returns why sandboxes of the job with a log index were deleted, or "".
-        verify: Compares the sandbox of a job with its checksum. It blocks.
     """
 
     def __init__(
@@ -71,7 +70,7 @@ class OutputRoutes:
         *,
         hold: Callable[[Path], None] = lambda _sandbox: None,
         explain_deletion: Callable[[JobName, int], str] = lambda _job, _since: "",
-        verify: Callable[[Path], Integrity] = lambda _sandbox: Integrity.INTACT,
+        verify: Verify = assume_intact,
     ) -> None:
         self._sandboxes = sandboxes
         self._rotation = rotation
@@ -200,13 +199,10 @@ class OutputRoutes:
 
     def _find_damaged(self, found: _Found, query: FileQuery) -> set[int]:
         """Return the runs that must not be served. This blocks."""
-        acceptable = {Integrity.INTACT}
-        if query.may_be_partial:
-            acceptable.add(Integrity.UNRECORDED)
         return {
             number
             for number, run in found.items()
-            if run.key.framework_id == JOBS and self._verify(run.sandbox) not in acceptable
+            if not can_serve(run.sandbox, self._verify, may_be_partial=query.may_be_partial)
         }
 
     def _encode(

@@ -162,10 +162,6 @@ class Sandboxes:
         """Return the user of a launch that is about to get a sandbox, or "" if unknown."""
         return self._owner_of(key, fence)
 
-    def is_of_job(self, sandbox: Path) -> bool:
-        record = self._records.get(sandbox)
-        return record is not None and record.key.framework_id == JOBS
-
     def owner_at(self, sandbox: Path) -> str:
         """Return the user of a sandbox without reading the disk, or "" if unknown."""
         record = self._records.get(sandbox)
@@ -381,6 +377,12 @@ def _runs_in(runs: Path) -> Iterator["os.DirEntry[str]"]:
 # the agent's Unix user.
 
 _OWNER_BYTES_MAX: Final = 4096
+
+
+def is_of_job(sandbox: Path) -> bool:
+    """Return whether a sandbox belongs to a job, even if the collector has just forgotten it."""
+    framework_id, _executors, _task_id, _runs, _fence = sandbox.parts[-5:]
+    return framework_id == JOBS
 
 
 def owner_of(sandbox: Path) -> str:

@@ -27,7 +27,7 @@ from trimast.agent.mesos.nested_containers import NestedContainers, Parents
 from trimast.agent.mesos.operator_api import OperatorApi
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
 from trimast.agent.runtime.task_ports import TaskPorts
-from trimast.agent.sandbox.checksums import Integrity
+from trimast.agent.sandbox.checksums import Verify
 from trimast.agent.sandbox.file_routes import FilesApi
 from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.log_rotation import LogRotation
@@ -69,7 +69,7 @@ def add_routes(
     containerizer: LauncherContainerizer,
     sandboxes: Sandboxes,
     logs: LogRotation,
-    verify: Callable[[Path], Integrity],
+    verify: Verify,
     explain_deletion: Callable[[JobName, int], str],
     metrics: AgentMetrics,
     registry: CollectorRegistry,
@@ -101,16 +101,12 @@ def add_routes(
     outputs.mount(app)
     if access.identifier is not None:
         PeerRoute(access.identifier, authorize_input, outputs).mount(app)
-
-    def is_intact(sandbox: Path) -> bool:
-        return not sandboxes.is_of_job(sandbox) or verify(sandbox) is Integrity.INTACT
-
-    add_legacy_output_route(app, sandboxes, logs.lock, logs.hold, is_intact)
+    add_legacy_output_route(app, sandboxes, logs.lock, logs.hold, verify)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage)
     add_isolation_route(app, containerizer.isolation)
-    FilesApi(paths, logs.lock, is_intact).mount(app)
+    FilesApi(paths, logs.lock, verify).mount(app)
     flags = flags_of(config, SECRET_SETTINGS)
     flags |= {"work_dir": str(work_dir), "port": str(config.http_port)}
     snapshot = MetricsSnapshot(
@@ -138,7 +134,7 @@ def add_routes(
         metrics=snapshot.take,
         renderer=renderer,
         usage=containerizer.usage,
-        files=FileCalls(paths, logs.lock, is_intact),
+        files=FileCalls(paths, logs.lock, verify),
         nested=nested,
         nested_calls=NestedCalls(
             nested,

@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from trimast.agent.sandbox.checksums import DAMAGED
+from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
 from trimast.agent.sandbox.file_routes import BadQuery
 from trimast.agent.sandbox.log_rotation import dropped_bytes
 from trimast.agent.sandbox.output_routes import NO_SANDBOX, find_launch, query_number
@@ -30,9 +30,9 @@ def add_legacy_output_route(
     sandboxes: Sandboxes,
     rotation: threading.Lock,
     hold: Callable[[Path], None] = lambda _sandbox: None,
-    is_intact: Callable[[Path], bool] = lambda _sandbox: True,
+    verify: Verify = assume_intact,
 ) -> None:
-    """Add `GET /sandbox/<framework>/<task>/<file>`. See `OutputRoutes` and `FileRoutes`."""
+    """Add `GET /sandbox/<framework>/<task>/<file>`. See `OutputRoutes` and `FilesApi`."""
 
     async def output(request: web.Request) -> web.Response:
         try:
@@ -43,7 +43,7 @@ def add_legacy_output_route(
             return json_error(400, str(error))
         if run is None:
             return json_error(404, NO_SANDBOX)
-        if not await asyncio.to_thread(is_intact, run.sandbox):
+        if not await asyncio.to_thread(can_serve, run.sandbox, verify):
             return json_error(410, DAMAGED)
         if length is None:
             length = OUTPUT_BYTES_MAX

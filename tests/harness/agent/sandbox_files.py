@@ -3,13 +3,12 @@
 import asyncio
 import os
 import threading
-from collections.abc import Callable
 from pathlib import Path
 
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from trimast.agent.sandbox.checksums import Integrity
+from trimast.agent.sandbox.checksums import Verify, assume_intact
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 
@@ -27,7 +26,7 @@ def make_deep(root: Path, depth: int) -> None:
 def get_file(
     boxes: Sandboxes,
     path: str,
-    verify: Callable[[Path], Integrity] = lambda _sandbox: Integrity.INTACT,
+    verify: Verify = assume_intact,
 ) -> tuple[int, bytes]:
     async def ask() -> tuple[int, bytes]:
         app = web.Application()
