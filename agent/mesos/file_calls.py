@@ -1,13 +1,13 @@
 """Serves LIST_FILES and READ_FILE of the operator API."""
 
 import asyncio
-import errno
 import os
 import stat
 import threading
 from typing import Final
 
 from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
+from trimast.agent.sandbox.file_routes import STATUS_OF_ERRNO
 from trimast.agent.sandbox.files import FileInfo, PathLookup, SandboxPath, list_directory, open_file
 from trimast.mesos.calls import Refusal
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -15,9 +15,6 @@ from trimast.protos.mesos.v1.agent import agent_pb2
 
 READ_BYTES_MAX: Final = 1024 * 1024
 _OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX
-_NOT_FOUND: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG}
-_FORBIDDEN: Final = {errno.EACCES, errno.EPERM, errno.ELOOP, errno.EXDEV}
-_BAD_REQUEST: Final = {errno.EISDIR, errno.EINVAL, errno.ENXIO}
 _MODES: Final = {"d": stat.S_IFDIR, "l": stat.S_IFLNK, "-": stat.S_IFREG, "p": stat.S_IFIFO}
 
 
@@ -105,10 +102,4 @@ def _mode(text: str) -> int:
 
 def _refusal(error: OSError) -> Refusal:
     reason = (error.strerror or "").lower()
-    if error.errno in _NOT_FOUND:
-        return Refusal(404, reason)
-    if error.errno in _FORBIDDEN:
-        return Refusal(403, reason)
-    if error.errno in _BAD_REQUEST:
-        return Refusal(400, reason)
-    return Refusal(500, reason)
+    return Refusal(STATUS_OF_ERRNO.get(error.errno or 0, 500), reason)
