@@ -35,7 +35,6 @@ class AgentMetrics:
         def counter(name: str, description: str, labels: Iterable[str] = ()) -> Counter:
             return Counter(f"trimast_agent_{name}", description, labels, registry=registry)
 
-        self._registry = registry
         self.launches = counter("launches_total", "Tasks launched.")
         self.found = counter("tasks_found_total", "Tasks still running after an agent restart.")
         self.ends = counter("task_ends_total", "Terminated tasks, by final state.", ["state"])

@@ -1,7 +1,7 @@
 """Views of jobs: the rows of listings, and details."""
 
 import dataclasses
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from trimast.master.leader.jobs.samples import samples_of
@@ -155,13 +155,6 @@ class InstanceRow:
     version: int | None = None
     failures: int = 0
     agent_key: str | None = None
-
-
-def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
-    jobs = registry.jobs
-    for name, job in list(jobs.records.items()):
-        if completed or name not in jobs.finished:
-            yield job_row(registry, job)
 
 
 def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None = None) -> JobRow:

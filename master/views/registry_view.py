@@ -84,9 +84,6 @@ class RegistryView:
     def state_of(self, task: TaskRecord) -> TaskState:
         return visible_state(task.state, self.agents.get(task.agent_id))
 
-    def framework_of(self, framework_id: FrameworkId) -> FrameworkRecord | None:
-        return self.frameworks.get(framework_id) or self.completed_frameworks.get(framework_id)
-
 
 def take_view(leader: LeaderState) -> RegistryView:
     registry = leader.registry

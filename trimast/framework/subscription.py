@@ -67,7 +67,6 @@ class Subscription:
         self.number = number
         self.end: StreamEnd | None = None
         self._settings = settings
-        self._now_s = asyncio.get_running_loop().time
         self._has_confirmed = False
         self.heartbeats = Heartbeats(settings.first_event_timeout_ms / 1000)
         self._stream = scheduler_link_pb2_grpc.SchedulerLinkStub(channel).SubscribeBatched()

@@ -51,6 +51,7 @@ log = structlog.get_logger()
 
 RECORDS: Final = "containers"
 START_POLL_S: Final = 0.05
+BACKOFF_FIRST_S: Final = 0.25
 BACKOFF_MAX_S: Final = 30.0
 TRIES_MAX: Final = 6
 """The number of attempts to remove a container whose processes were killed with their cgroup."""
@@ -96,7 +97,6 @@ class Containers:
         *,
         end_launch: Callable[[LaunchId], None],
         start_timeout_s: float = 60.0,
-        retry_first_s: float = 0.25,
     ) -> None:
         self._podman = podman
         self._gateways = Gateways()
@@ -106,7 +106,6 @@ class Containers:
         self._on_event = on_event
         self._end_launch = end_launch
         self._start_timeout_s = start_timeout_s
-        self._retry_first_s = retry_first_s
         self._containers: dict[LaunchId, _Container] = {}
         self._pulls: dict[LaunchId, asyncio.Task[ProvidedImage]] = {}
         self._background_tasks: set[asyncio.Task[None]] = set()
@@ -412,7 +411,7 @@ class Containers:
             was_killed: `podman run` did not exit by itself, or that is unknown.
         """
         tries = 0
-        wait_s = self._retry_first_s
+        wait_s = BACKOFF_FIRST_S
         while True:
             tries += 1
             try:

@@ -1,7 +1,7 @@
 """A fake master on a real port, which sends only what a test tells it to."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Coroutine
 from typing import Any, Self
 
 import grpc.aio
@@ -207,9 +207,6 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         self._streams.put_nowait(stream)
         async for events in stream.serve(request_iterator):
             yield events
-
-
-Unary = Callable[[Any, Any], Awaitable[Any]]
 
 
 def a_row(kind: type, **fields: Any) -> dict[str, Any]:

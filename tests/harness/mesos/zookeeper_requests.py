@@ -3,8 +3,6 @@
 from trimast.mesos.zookeeper import wire
 from trimast.mesos.zookeeper.server import Request
 
-PING_XID = -2
-
 
 def connect(
     *, seen_epoch: int = 0, timeout_ms: int = 10_000, session_id: int = 0, is_new: bool = True

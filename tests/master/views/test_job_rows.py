@@ -13,7 +13,7 @@ from tests.harness.leader.service_addresses import WEB, a_service, addresses, re
 from trimast.master.registry.jobs.records import CronState, Instance, Outgoing, StopReason
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.views.job_explanations import explanation, warnings_about
-from trimast.master.views.job_rows import Calls, instance_row, job_details, job_row, job_rows
+from trimast.master.views.job_rows import Calls, instance_row, job_details, job_row
 from trimast.master.views.resource_holders import holder_of
 from trimast.model.agent_link import Pong, TaskSample
 from trimast.model.ids import JobName, TaskId
@@ -44,7 +44,7 @@ def test_a_job_is_held_until_it_is_released_or_cancelled() -> None:
     cluster.submit()
     for action in (JobAction.HOLD, JobAction.RELEASE, JobAction.HOLD, JobAction.CANCEL):
         cluster.order(cluster.job().info.name, action)
-        [row] = job_rows(cluster.registry, completed=True)
+        row = job_row(cluster.registry, cluster.job())
         assert row.is_held == (action is JobAction.HOLD)
 
 
@@ -64,7 +64,7 @@ def test_instances_on_unreachable_agents_do_not_count_as_running() -> None:
     cluster.disconnect(a1)
 
     def shown() -> tuple[int, int, int]:
-        [row] = job_rows(cluster.registry, completed=False)
+        row = job_row(cluster.registry, cluster.job())
         return row.running, row.unreachable, row.waiting
 
     assert shown() == (5, 0, 0)
@@ -83,7 +83,7 @@ def test_an_instance_that_cannot_be_stopped_is_unreachable() -> None:
     cluster.disconnect(a1)
     cluster.wait(40_000)
     cluster.order(cluster.job().info.name, JobAction.CANCEL)
-    [row] = job_rows(cluster.registry, completed=False)
+    row = job_row(cluster.registry, cluster.job())
     assert (row.running, row.unreachable) == (0, 1)
 
 

@@ -51,7 +51,8 @@ def test_later_changes_do_not_affect_a_view() -> None:
     later = take_view(cluster.leader.state)
     assert later.known_agents == []
     assert [later.state_of(task) for task in later.tasks] == [TaskState.UNREACHABLE]
-    assert later.framework_of(FRAMEWORK) is later.completed_frameworks[FRAMEWORK]
+    assert FRAMEWORK not in later.frameworks
+    assert FRAMEWORK in later.completed_frameworks
 
 
 def grouped(view: RegistryView) -> tuple[Groups, int]:
