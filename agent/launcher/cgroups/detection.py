@@ -253,7 +253,7 @@ class NoGroups:
         return False
 
     def memory(self, name: str) -> Memory:
-        return Memory(None, 0, 0, 0)
+        return Memory(None, 0, 0)
 
     def usage(self, name: str) -> Usage:
         self._refuse()

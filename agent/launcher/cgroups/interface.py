@@ -52,13 +52,11 @@ class Memory:
 
     Attributes:
         limit: None if unlimited.
-        oom_kills: The number of processes that the kernel killed for exceeding the limit.
     """
 
     limit: int | None
     usage: int
     peak: int
-    oom_kills: int
 
 
 @dataclass(frozen=True, slots=True)

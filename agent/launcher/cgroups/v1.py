@@ -282,7 +282,6 @@ class V1Groups:
             limit=limit if limit < UNLIMITED_BYTES else None,
             usage=int(read(directory, f"{cgroup}.usage_in_bytes")),
             peak=int(read(directory, f"{cgroup}.max_usage_in_bytes")),
-            oom_kills=self.count_oom_kills(name, with_children=False),
         )
 
     def count_oom_kills(self, name: str, *, with_children: bool) -> int:

@@ -199,7 +199,7 @@ class V2Groups:
 
     def memory(self, name: str) -> Memory:
         if "memory" not in self._controllers:
-            return Memory(None, 0, 0, 0)
+            return Memory(None, 0, 0)
         limit = read(self._root, f"{name}/memory.max").strip()
         usage = int(read(self._root, f"{name}/memory.current"))
         events = read_counters(self._root, f"{name}/memory.events")
@@ -210,9 +210,8 @@ class V2Groups:
                 peak = int(limit)
             else:
                 peak = usage
-        kills = events.get("oom_kill", 0)
         limit_bytes = None if limit == b"max" else int(limit)
-        return Memory(limit_bytes, usage, peak, kills)
+        return Memory(limit_bytes, usage, peak)
 
     def count_oom_kills(self, name: str, *, with_children: bool) -> int:
         return read_counters(self._root, f"{name}/memory.events").get("oom_kill", 0)

@@ -156,7 +156,7 @@ def test_the_usage_can_be_read(groups: Groups, sleeper: Process) -> None:
     assert usage.cpu_user_s >= 0
     assert usage.mem_limit_bytes in {64 << 20, None}
     assert usage.mem_peak_bytes >= usage.mem_bytes
-    assert groups.memory("g").oom_kills == 0
+    assert groups.count_oom_kills("g", with_children=False) == 0
 
 
 def test_limits_can_change_while_processes_run(groups: Groups, sleeper: Process) -> None:

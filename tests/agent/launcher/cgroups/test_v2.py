@@ -55,7 +55,8 @@ def test_oom_kills_are_counted(mount: Path) -> None:
     groups.make("g", Bounds(2, mem_bytes=4096))
     (mount / "trimast/a/g/memory.events").write_text("oom 2\noom_kill 1\n")
     memory = groups.memory("g")
-    assert (memory.limit, memory.usage, memory.peak, memory.oom_kills) == (4096, 4096, 8192, 1)
+    assert (memory.limit, memory.usage, memory.peak) == (4096, 4096, 8192)
+    assert groups.count_oom_kills("g", with_children=False) == 1
 
 
 def test_removed_limits_are_written_as_max(mount: Path) -> None:
