@@ -18,6 +18,7 @@ from trimast.model.jobs.results import normalize_store
 from trimast.model.listen_policy import check_may_listen
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.specs import field_errors
+from trimast.model.units import MIB
 from trimast.process.settings import AtLeast, Between, OneOf, check_bounds
 
 RECONNECT = "reconnect"
@@ -30,7 +31,6 @@ ONLY_ON_LOOPBACK = "loopback"
 CLUSTER = "cluster"
 USUAL = "usual"
 ALL = "all"
-MIB = 1024 * 1024
 BRIDGE_SUBNET = "172.27.64.0/20"
 BRIDGE_PREFIX_MAX = 29
 LOG_LEVELS = ("debug", "info", "warning", "error")

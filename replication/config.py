@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
-MIB: Final = 1024 * 1024
+from trimast.model.units import MIB
+
 STATE_FORMAT_CHARS_MAX: Final = 64
 ID_PATTERN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 

@@ -9,13 +9,13 @@ from typing import Final
 from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.model.resources import Resources
 from trimast.model.task import Limits
+from trimast.model.units import MIB
 
 SHARES_PER_CORE: Final = 1024
 SHARES_MIN: Final = 2
 QUOTA_US_MIN: Final = 1_000
 MEM_BYTES_MIN: Final = 32 * 1024 * 1024
 """With less memory, most programs fail before they can report the reason."""
-_MIB: Final = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ def _hard_bytes(requested_bytes: int, named: Mapping[str, int | None]) -> int | 
 
 
 def _mib_milli_to_bytes(milli: int) -> int:
-    return milli * _MIB // 1000
+    return milli * MIB // 1000
 
 
 class Isolation(StrEnum):

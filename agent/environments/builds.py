@@ -21,7 +21,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.agent.config import MIB, AgentConfig
+from trimast.agent.config import AgentConfig
 from trimast.agent.environments.caches import (
     CACHE_VARIABLE,
     UV_CACHE,
@@ -44,6 +44,7 @@ from trimast.agent.sandbox.sandboxes import PRIVATE
 from trimast.model.command import Uri
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.process_options import Environment
+from trimast.model.units import MIB
 from trimast.process.uv import find_uv
 
 LOG_BYTES_MAX: Final = 64 * 1024

@@ -43,6 +43,7 @@ from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, Task
 from trimast.model.status_update import RESERVED_LABELS, UUID_BYTES
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import NS_PER_MS
 from trimast.net.messages import BadMessage, check_resource_count, missing_fields
 from trimast.process.clock import wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -211,7 +212,6 @@ MESSAGE_BYTES_MAX: Final = 1024 * 1024
 _Event = executor_pb2.Event
 _ADDRESS_CHARS_MAX: Final = 64
 """The length limit of an address, since an IPv6 address may end with an arbitrary string."""
-_MS_IN_NS: Final = 1_000_000
 _BODIES: Final = {_Call.SUBSCRIBE: "subscribe", _Call.UPDATE: "update", _Call.MESSAGE: "message"}
 _MASTER_ONLY_STATES: Final = {TaskState.UNREACHABLE, TaskState.UNKNOWN}
 
@@ -291,7 +291,7 @@ def message_to_proto(
             event.type = _Event.KILL
             event.kill.task_id.value = message.task_id
             if message.grace_ms is not None:
-                event.kill.kill_policy.grace_period.nanoseconds = message.grace_ms * _MS_IN_NS
+                event.kill.kill_policy.grace_period.nanoseconds = message.grace_ms * NS_PER_MS
         case Acknowledged():
             event.type = _Event.ACKNOWLEDGED
             event.acknowledged.task_id.value = message.task_id

@@ -9,8 +9,8 @@ from trimast.agent.core.limits import BoundsRules, bounds_of
 from trimast.model.jobs.threads import OPENMP_OVERRIDES, OPENMP_VARIABLE, THREAD_VARIABLES
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo
+from trimast.model.units import MIB
 
-_MIB: Final = 1024 * 1024
 OOM_SCORE_WITHOUT_REQUEST: Final = 1_000
 OOM_SCORE_ABOVE_REQUEST: Final = 500
 _UNBUFFERED: Final = ("PYTHONUNBUFFERED", "1")
@@ -64,6 +64,6 @@ def size_of(resources: Resources, limits: Limits, default_limit_mib: int) -> Job
     cpus = str(max(1, resources.amounts.scalar_milli("cpus") // 1000))
     variables = [("TRIMAST_CPUS", cpus), ("TRIMAST_MEMORY_MIB", str(request_milli // 1000))]
     if limit_bytes:
-        variables.append(("TRIMAST_MEMORY_LIMIT_MIB", str(limit_bytes // _MIB)))
+        variables.append(("TRIMAST_MEMORY_LIMIT_MIB", str(limit_bytes // MIB)))
     variables += [(name, cpus) for name in THREAD_VARIABLES]
     return JobSize(limits, tuple(variables), limit_bytes, score)

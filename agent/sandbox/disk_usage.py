@@ -19,13 +19,12 @@ from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.auth.principal import current_user, working_for
 from trimast.model.ids import LaunchId
 from trimast.model.resource_syntax import resources_from_text
+from trimast.model.units import MIB
 from trimast.process.clock import monotonic_ms
 from trimast.process.fair_threads import FairThreads
 from trimast.process.user_paths import open_beneath, open_directory
 
 log = structlog.get_logger()
-
-_MIB: Final = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +50,7 @@ class DiskLimits:
         if not (self.has_quota or self.usual_bytes):
             return None
         milli_mib = resources_from_text(task.metadata.resources).scalar_milli("disk")
-        requested_bytes = milli_mib * _MIB // 1000
+        requested_bytes = milli_mib * MIB // 1000
         if requested_bytes and self.has_quota:
             return requested_bytes
         if not self.usual_bytes:

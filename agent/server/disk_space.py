@@ -10,13 +10,13 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.agent.core.events import DiskSpaceChanged
+from trimast.model.units import format_mib
 
 log = structlog.get_logger()
 
 CHECK_INTERVAL_S: Final = 1.0
 FREE_INODES_MIN: Final = 1_000
 """Free inodes: a disk can run out of them while it still has free bytes."""
-MIB: Final = 1024 * 1024
 
 
 class DiskSpaceMonitor:
@@ -86,10 +86,9 @@ class DiskSpaceMonitor:
                 f" {FREE_INODES_MIN} are reserved"
             )
         else:
-            reserve_mib = self._reserve_bytes / MIB
             shortage = (
-                f"its disk is nearly full ({free_bytes / MIB:.1f} MiB are free,"
-                f" {reserve_mib:.1f} MiB are reserved)"
+                f"its disk is nearly full ({format_mib(free_bytes)} are free,"
+                f" {format_mib(self._reserve_bytes)} are reserved)"
             )
         log.error(
             "disk_space_low",

@@ -7,8 +7,8 @@ import socket
 from pathlib import Path
 
 from trimast.model.resources import Resources
+from trimast.model.units import MIB
 
-_MIB = 1024 * 1024
 _RESERVED_MEM_MIB = 1024
 _RESERVED_DISK_MIB = 5 * 1024
 
@@ -45,8 +45,8 @@ def detect_resources(work_dir: Path, agents: int = 1) -> Resources:
         agents: The number of agents on this machine. Each gets an equal share, but at least one
             core: tasks can share cores, and most request a whole one.
     """
-    mem_mib = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") // _MIB
-    disk_mib = shutil.disk_usage(work_dir).total // _MIB
+    mem_mib = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") // MIB
+    disk_mib = shutil.disk_usage(work_dir).total // MIB
     return Resources.of(
         {
             "cpus": max(len(os.sched_getaffinity(0)) * 1000 // agents, 1000),

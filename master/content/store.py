@@ -34,6 +34,7 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
+from trimast.model.units import MIB, format_mib
 from trimast.net.content import PIECE_BYTES
 from trimast.process.durable_files import sync_directory, write_all
 from trimast.process.fair_slots import FairSlots
@@ -42,13 +43,12 @@ from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
 
-_MIB: Final = 1024 * 1024
 USER_SHARES: Final = 4
 """One user, and so one job, may fill one of this many parts of the store."""
-EVICTED_AHEAD_BYTES: Final = 64 * _MIB
-HEADROOM_BYTES_MAX: Final = 1024 * _MIB
+EVICTED_AHEAD_BYTES: Final = 64 * MIB
+HEADROOM_BYTES_MAX: Final = 1024 * MIB
 """The store leaves as much of the disk free as it uses, up to this, so that the log can grow."""
-UNSYNCED_BYTES_MAX: Final = 16 * _MIB
+UNSYNCED_BYTES_MAX: Final = 16 * MIB
 """Flushing a large file at once would stall the log, which shares the disk."""
 FILE_BYTES_MIN: Final = 16 * 1024
 """What a smaller file counts as, so that the limits also bound the number of files."""
@@ -234,7 +234,7 @@ class ContentStore:
         """Raise NoSpace if the files of one job may not have this size."""
         if size_bytes > self._share_bytes:
             raise NoSpace(
-                f"the files of a job may have {self._share_bytes // _MIB} MiB in all, a quarter of"
+                f"the files of a job may have {self._share_bytes // MIB} MiB in all, a quarter of"
                 " the masters' content_bytes_max; put larger ones into a directory that the agents"
                 " share, or name them with `uris`"
             )
@@ -311,7 +311,8 @@ class ContentStore:
                 self._uploads.update(earlier)
                 raise NoSpace(
                     f"the files for this job and the open jobs of {user} take"
-                    f" {_mib(self._charged[user])}, and {_mib(budget.user_bytes)} are allowed"
+                    f" {format_mib(self._charged[user])},"
+                    f" and {format_mib(budget.user_bytes)} are allowed"
                 )
         # The upload that has created a file may not have made its name durable yet.
         await self._writers.run(sync_directory, self._directory)
@@ -419,14 +420,15 @@ class ContentStore:
                     await self._evict_unused(more, budget)
         if self._charged[user] + more > budget.user_bytes:
             raise NoSpace(
-                f"the files for open jobs of {user} take {_mib(self._charged[user] - size)},"
-                f" this one at least {_mib(size + more)}, and {_mib(budget.user_bytes)} are"
-                f" allowed (a file counts as at least {FILE_BYTES_MIN // 1024} KiB)"
+                f"the files for open jobs of {user} take {format_mib(self._charged[user] - size)},"
+                f" this one at least {format_mib(size + more)},"
+                f" and {format_mib(budget.user_bytes)} are allowed"
+                f" (a file counts as at least {FILE_BYTES_MIN // 1024} KiB)"
             )
         if self.held_bytes + more > budget.bytes:
             raise NoSpace(
                 "the masters have no space for more files: those for open jobs of all users take"
-                f" {_mib(self.held_bytes - size)}, and {_mib(budget.bytes)} are allowed"
+                f" {format_mib(self.held_bytes - size)}, and {format_mib(budget.bytes)} are allowed"
             )
         if self._excess(more, budget) > 0:
             raise NoSpace("the masters have no space for more files: the log needs the disk")
@@ -497,7 +499,3 @@ class ContentStore:
 
 def _size_of(file_stat: os.stat_result) -> int:
     return max(file_stat.st_size, FILE_BYTES_MIN)
-
-
-def _mib(size: int) -> str:
-    return f"{size / _MIB:.1f} MiB"

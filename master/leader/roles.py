@@ -13,9 +13,9 @@ from trimast.master.leader.jobs.ready_agents import update_usage_outside
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.roles import SetRoles
-from trimast.master.registry.usage import DAY_MS
 from trimast.model.framework import Offer, is_within_role
 from trimast.model.resources import Resources, milli_text
+from trimast.model.units import DAY_MS
 
 
 def validate_role_limits(state: LeaderState, command: SetRoles) -> str | None:

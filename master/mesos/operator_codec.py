@@ -31,13 +31,13 @@ from trimast.mesos.resource_formats import fit_resources
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId
 from trimast.model.resources import Resources
+from trimast.model.units import NS_PER_MS
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.master import master_pb2
 
 _Agent = master_pb2.Response.GetAgents.Agent
 _Framework = master_pb2.Response.GetFrameworks.Framework
 _Executor = master_pb2.Response.GetExecutors.Executor
-_NS_IN_MS = 1_000_000
 
 
 def agent_to_proto(
@@ -175,4 +175,4 @@ def framework_info_of(framework: FrameworkRecord) -> mesos_pb2.FrameworkInfo:
 
 
 def _time(at_ms: int) -> mesos_pb2.TimeInfo:
-    return mesos_pb2.TimeInfo(nanoseconds=at_ms * _NS_IN_MS)
+    return mesos_pb2.TimeInfo(nanoseconds=at_ms * NS_PER_MS)

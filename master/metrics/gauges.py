@@ -26,14 +26,14 @@ from trimast.model.resources import NOTHING
 from trimast.model.status import MemberHealth, failure_tolerance
 from trimast.model.strings import is_countable_lag
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import MIB
 from trimast.process.clock import wall_ms
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
-_MIB: Final = 1024 * 1024
 _RESOURCES: Final = (
     ("cpus", "trimast_master_cpus", "CPU cores of reachable agents", 1),
-    ("mem", "trimast_master_memory_bytes", "Memory of reachable agents", _MIB),
-    ("disk", "trimast_master_disk_bytes", "Disk space of reachable agents", _MIB),
+    ("mem", "trimast_master_memory_bytes", "Memory of reachable agents", MIB),
+    ("disk", "trimast_master_disk_bytes", "Disk space of reachable agents", MIB),
     ("gpus", "trimast_master_gpus", "GPUs of reachable agents", 1),
 )
 """The resource name, metric name, description and unit of each resource."""

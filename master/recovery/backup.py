@@ -41,6 +41,7 @@ from trimast.master.server.registry_codec import SnapshotDecoder
 from trimast.model.access import AuthorityRecord
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import is_in_store
+from trimast.model.units import format_mib
 from trimast.net.messages import BadMessage
 from trimast.process.clock import wall_ms
 from trimast.replication.recovery.backup_file import (
@@ -52,7 +53,6 @@ from trimast.replication.recovery.backup_file import (
 )
 from trimast.replication.recovery.inspection import READ_ERRORS, Findings
 
-_MIB: Final = 1024 * 1024
 _TEMPORARY_ON_DISK: Final = "/var/tmp"
 """/tmp is often in memory, which may be too small for a backup."""
 
@@ -271,4 +271,4 @@ def _header_and_state(findings: Findings, path: Path) -> tuple[BackupHeader, Reg
 
 def _show_progress(size_bytes: int) -> None:
     if sys.stderr.isatty():
-        click.echo(f"\r{size_bytes / _MIB:.1f} MiB", err=True, nl=False)
+        click.echo(f"\r{format_mib(size_bytes)}", err=True, nl=False)

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from trimast.model.resources import NOTHING, Resources
+from trimast.model.units import DAY_MS
 
-DAY_MS: Final = 86_400_000
 RETENTION_DAYS: Final = 92
 USED_MAX: Final = 2**63 - 1
 """Sums saturate here, because snapshots cannot store larger integers."""

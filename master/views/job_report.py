@@ -23,6 +23,7 @@ from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status_update import CallCounts
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import MIB
 
 SAMPLES_MAX: Final = 10_000
 CELLS_MAX: Final = 2_500
@@ -34,7 +35,6 @@ SLOT_MODEL_MS: Final = 1_000
 
 For shorter attempts, the time between them matters, so the estimate follows from the rate.
 """
-_MIB: Final = 2**20
 
 
 @dataclass(frozen=True, slots=True)
@@ -420,11 +420,11 @@ def _describe_sizing(
     used: float | None = None
     if totals.measured_ms:
         used = round(totals.cpu_ms / totals.measured_ms, 2)
-    peak_mib = totals.peak_bytes / _MIB
+    peak_mib = totals.peak_bytes / MIB
     hints = list[str]()
     enough = _round_up_mib(1.25 * peak_mib)
     compared = (
-        f"requested {_format_mib(memory_mib)} of memory, used at most {_format_mib(peak_mib)}"
+        f"requested {_format_memory(memory_mib)} of memory, used at most {_format_memory(peak_mib)}"
     )
     if any(group.reason is EndReason.OUT_OF_MEMORY for group in groups):
         more = _round_up_mib(2 * max(peak_mib, memory_mib))
@@ -445,7 +445,7 @@ def _describe_sizing(
             hints.append(f"{compared}; --cpus {fitting:g} would be enough")
         elif used > max(1.5 * cpus, cpus + 0.3):
             hints.append(f"{compared}; reserve that with --cpus {fitting:g}")
-    return Sizing(cpus, used, round(memory_mib * _MIB), round(totals.peak_bytes) or None, hints)
+    return Sizing(cpus, used, round(memory_mib * MIB), round(totals.peak_bytes) or None, hints)
 
 
 def _round_up_cpus(used: float) -> float:
@@ -455,7 +455,7 @@ def _round_up_cpus(used: float) -> float:
     return max(1, math.ceil(used * 12.5)) / 10
 
 
-def _format_mib(mib: float) -> str:
+def _format_memory(mib: float) -> str:
     if mib >= 1024:
         return f"{mib / 1024:.1f} GiB".replace(".0", "")
     return f"{max(1, round(mib))} MiB"

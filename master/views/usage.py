@@ -6,8 +6,9 @@ from enum import StrEnum
 from typing import Final
 
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.usage import DAY_MS, UsageKey
+from trimast.master.registry.usage import UsageKey
 from trimast.model.resources import NOTHING, Resources
+from trimast.model.units import DAY_MS
 
 HOUR_S: Final = 3600
 

@@ -7,7 +7,8 @@ from typing import Final
 
 import structlog
 
-from trimast.replication.config import MIB, ReplicationConfig
+from trimast.model.units import MIB
+from trimast.replication.config import ReplicationConfig
 from trimast.replication.membership import is_majority
 from trimast.replication.observer import LogObserver
 from trimast.replication.raft.core import RaftCore

@@ -12,7 +12,8 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from trimast.replication.config import MIB, ReplicationConfig
+from trimast.model.units import MIB
+from trimast.replication.config import ReplicationConfig
 from trimast.replication.membership import is_majority, majority_of
 from trimast.replication.raft.core import LogEntry, RaftCore
 from trimast.replication.raft.snapshot_sender import SnapshotSender

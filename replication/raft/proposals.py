@@ -5,7 +5,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from trimast.replication.config import MIB, ReplicationConfig
+from trimast.model.units import MIB
+from trimast.replication.config import ReplicationConfig
 from trimast.replication.observer import LogObserver
 from trimast.replication.replicated_log import (
     Committed,

@@ -11,7 +11,7 @@ from typing import Final
 
 import structlog
 
-from trimast.replication.config import MIB
+from trimast.model.units import MIB
 from trimast.replication.observer import LogObserver
 from trimast.replication.raft.core import RaftCore
 from trimast.replication.raft.follower import Follower

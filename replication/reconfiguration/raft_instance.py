@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, assert_never
 
-from trimast.replication.config import MIB, ReplicationConfig
+from trimast.model.units import MIB
+from trimast.replication.config import ReplicationConfig
 from trimast.replication.membership import Configuration, is_majority
 from trimast.replication.observer import LogObserver
 from trimast.replication.raft.core import RaftCore

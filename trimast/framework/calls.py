@@ -13,14 +13,13 @@ from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, Operati
 from trimast.model.operation import OperationUpdate
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import NS_PER_MS
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.protos.trimast.v1.scheduler_link_pb2 import StateCheck
 
 RECONCILE_TASKS_MAX: Final = 1_000
 """The maximum number of tasks per call, which keeps it far below the message size limit."""
-
-_MS_IN_NS: Final = 1_000_000
 
 
 def subscribe(framework_id: FrameworkId, info: FrameworkInfo, *, suppressed: bool) -> Call:
@@ -72,7 +71,7 @@ def kill(framework_id: FrameworkId, task_id: TaskId, grace_ms: int | None) -> Ca
     call = _call(framework_id, Call.KILL)
     call.kill.task_id.value = task_id
     if grace_ms is not None:
-        call.kill.kill_policy.grace_period.nanoseconds = grace_ms * _MS_IN_NS
+        call.kill.kill_policy.grace_period.nanoseconds = grace_ms * NS_PER_MS
     return call
 
 

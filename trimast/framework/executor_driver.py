@@ -20,6 +20,7 @@ from trimast.mesos.recordio import RecordReader
 from trimast.model.ids import ExecutorId, FrameworkId, TaskId
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import NS_PER_MS
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.executor.executor_pb2 import Call, Event
@@ -33,8 +34,6 @@ LAST_STATUSES_MS: Final = 5_000
 
 AGENT_CRASHES_MAX: Final = 2
 """Agent crashes after which a request is no longer retried, since it may be their cause."""
-
-_MS_IN_NS: Final = 1_000_000
 
 
 class NoAgent(Exception):
@@ -273,7 +272,7 @@ class ExecutorDriver:
         policy = kill.kill_policy
         grace_ms: int | None = None
         if policy.HasField("grace_period"):
-            grace_ms = policy.grace_period.nanoseconds // _MS_IN_NS
+            grace_ms = policy.grace_period.nanoseconds // NS_PER_MS
         await maybe_await(self._executor.kill(self, TaskId(kill.task_id.value), grace_ms))
 
     def _acknowledged(self, acknowledged: Event.Acknowledged) -> None:

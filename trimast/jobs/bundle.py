@@ -22,6 +22,7 @@ from trimast.jobs.project_files import (
     warn_once,
 )
 from trimast.model.command import Uri, is_link_inside, is_output_name, redact_uri
+from trimast.model.units import format_mib
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import InvalidRequest, NotFound
 from trimast.net.uploads import BYTES_MAX_IN_1_0, MISSING_PATH, NEEDS_UPGRADE, ContentChanged
@@ -101,7 +102,7 @@ def _check_size(api: ApiClient, entries: Sequence[Entry]) -> None:
     except (InvalidRequest, NotFound) as error:
         reason = NEEDS_UPGRADE if isinstance(error, NotFound) else error
         raise BadDescription(
-            f"files: the total size is {total_bytes / packs.MIB:.1f} MiB, and {reason}; the "
+            f"files: the total size is {format_mib(total_bytes)}, and {reason}; the "
             f"largest are {format_largest(entries)}; {_EXCLUDE}"
         ) from None
 

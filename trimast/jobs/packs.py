@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from trimast.jobs.client_cache import locate_cache_entry
+from trimast.model.units import MIB
 from trimast.net.uploads import CHUNK_BYTES, ContentChanged, Upload
 
-MIB: Final = 1024 * 1024
 PACK_BYTES: Final = 4 * MIB
 SINGLES_MAX: Final = 64
 """The number of large files that get a pack of their own."""

@@ -13,8 +13,9 @@ from typing import Final
 
 from trimast.jobs.description import BadDescription
 from trimast.jobs.gitignore import IgnoreRules, read_outer_rules
-from trimast.jobs.packs import MIB, Entry
+from trimast.jobs.packs import Entry
 from trimast.jobs.project import can_be_project
+from trimast.model.units import MIB, format_mib
 
 IMPLICIT_BYTES_MAX: Final = 256 * MIB
 IMPLICIT_ENTRIES_MAX: Final = 20_000
@@ -186,7 +187,7 @@ def format_largest(entries: Sequence[Entry]) -> str:
             groups["/".join(entry.name.split("/")[:depth])] += entry.size
         if len(groups) > 1:
             break
-    return ", ".join(f"{name} ({size / MIB:.1f} MiB)" for name, size in groups.most_common(3))
+    return ", ".join(f"{name} ({format_mib(size)})" for name, size in groups.most_common(3))
 
 
 @lru_cache(maxsize=1_000)

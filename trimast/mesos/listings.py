@@ -23,9 +23,9 @@ from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
 from trimast.model.ids import FrameworkId
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import ExecutorInfo, TaskInfo
+from trimast.model.units import NS_PER_MS
 from trimast.protos.mesos.v1 import mesos_pb2
 
-_NS_IN_MS: Final = 1_000_000
 _MAY_BE_EMPTY: Final = ("principal", "hostname", "webui_url", "labels")
 
 
@@ -66,7 +66,7 @@ def put_description(message: mesos_pb2.Task, info: TaskInfo) -> None:
     if info.health_check is not None:
         message.health_check.CopyFrom(listed_health_check(info.health_check))
     if info.kill_grace_ms is not None:
-        message.kill_policy.grace_period.nanoseconds = info.kill_grace_ms * _NS_IN_MS
+        message.kill_policy.grace_period.nanoseconds = info.kill_grace_ms * NS_PER_MS
     if info.discovery is not None:
         message.discovery.CopyFrom(discovery_to_proto(info.discovery))
     limits_to_proto(info.limits, message.limits)

@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.model.identity import IdentityKind
+from trimast.model.units import DAY_MS
 
 TOKEN_ID_CHARS: Final = 12
 """Listings identify a token by this many hexadecimal digits of its digest."""
-_DAY_MS: Final = 86_400_000
 _CLOCK_SKEW_MS: Final = 300_000
 """The client computes the expiry, and its clock may be ahead of the leader's."""
 
@@ -32,7 +32,7 @@ def validate_token_limits(kind: IdentityKind, *, uses: int, valid_ms: int) -> st
     limits = TOKEN_LIMITS[kind]
     if uses > limits.uses_max:
         return f"uses: {uses} exceeds the limit of {limits.uses_max} for a token for {kind}s"
-    if valid_ms > limits.days_max * _DAY_MS + _CLOCK_SKEW_MS:
+    if valid_ms > limits.days_max * DAY_MS + _CLOCK_SKEW_MS:
         return (
             f"expires_at_ms: a token for {kind}s may be valid for at most {limits.days_max} days;"
             " choose a shorter time with --for"

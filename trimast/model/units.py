@@ -4,7 +4,11 @@ import re
 from datetime import UTC, datetime
 from typing import Final
 
-_UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+MIB: Final = 1024 * 1024
+DAY_MS: Final = 86_400_000
+NS_PER_MS: Final = 1_000_000
+
+_UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": DAY_MS}
 _PART: Final = r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(ms|s|m|h|d)"
 _SIXTIETHS: Final = "(?::[0-5]?[0-9])"
 _CLOCK: Final = f"[0-9]{{1,9}}(?:{_SIXTIETHS}{{1,2}}|-[0-9]{{1,2}}{_SIXTIETHS}{{0,2}})"
@@ -43,7 +47,7 @@ def duration_text(milliseconds: int) -> str:
 def format_mesos_duration(milliseconds: int) -> str:
     """Format a duration as Mesos does: a whole number of the largest possible unit."""
     for unit_ms, unit in (
-        (86_400_000, "days"),
+        (DAY_MS, "days"),
         (3_600_000, "hrs"),
         (60_000, "mins"),
         (1000, "secs"),
@@ -107,6 +111,11 @@ def parse_size_mib(text: str) -> float:
     if not 1 <= size <= AMOUNT_MAX:
         raise ValueError(f"must be from 1 to {AMOUNT_MAX} MiB, not {text!r}")
     return size
+
+
+def format_mib(size_bytes: float) -> str:
+    """Format a size as `1.5 MiB`."""
+    return f"{size_bytes / MIB:.1f} MiB"
 
 
 def format_clock(wall_ms: int) -> str:

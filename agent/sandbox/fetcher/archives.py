@@ -17,9 +17,10 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
-from trimast.agent.sandbox.fetcher.settings import MIB, FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
 from trimast.agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag, Stopped
 from trimast.model.command import ArchiveKind
+from trimast.model.units import MIB
 from trimast.process.durable_files import write_all
 
 HEADER_BYTES_MAX: Final = 8 * MIB

@@ -2,11 +2,10 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Self
+from typing import Self
 
 from trimast.agent.config import AgentConfig
-
-MIB: Final = 1024 * 1024
+from trimast.model.units import MIB
 
 
 class FetchFailed(Exception):

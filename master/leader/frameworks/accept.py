@@ -29,6 +29,7 @@ from trimast.model.resource_kind import visible_to
 from trimast.model.resources import Resources, total_of
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import MIB
 
 
 def on_offers_accepted(
@@ -205,8 +206,6 @@ def _validate_offers(
 #
 # A task has up to 1 MiB of description, and stays until its terminal update is acknowledged.
 
-_MIB = 1024 * 1024
-
 
 def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | None:
     """Return an error if the user's tasks exceed their memory limit, or None."""
@@ -227,8 +226,8 @@ def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | N
     if taken <= limit:
         return None
     return (
-        f"tasks of {user} take {taken // _MIB} MiB on each master, and the limit is"
-        f" {limit // _MIB} MiB: kill some, or acknowledge their status updates"
+        f"tasks of {user} take {taken // MIB} MiB on each master, and the limit is"
+        f" {limit // MIB} MiB: kill some, or acknowledge their status updates"
     )
 
 

@@ -12,12 +12,12 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
+from trimast.model.units import format_mib
 from trimast.model.value import Value
 
 KEPT_JOBS_MAX: Final = 80_000
 """The bound on finished jobs, listed or past. Only needed jobs can bring their number near it."""
 PENDING_MANIFESTS_MAX: Final = 40_000
-_MIB: Final = 1024 * 1024
 
 
 class JobBudget(Value):
@@ -63,11 +63,13 @@ def validate_budget(
     taken -= sum(jobs.sizes[name] for name, owner in finished.items() if owner == user)
     all_taken -= sum(jobs.sizes[name] for name in finished)
     if taken + size > budget.user_bytes:
-        used = f"the {counted} of {user} take {_mib(taken)}"
-        return f"{used}, this one {_mib(size)}, and {_mib(budget.user_bytes)} are allowed"
+        used = f"the {counted} of {user} take {format_mib(taken)}"
+        return (
+            f"{used}, this one {format_mib(size)}, and {format_mib(budget.user_bytes)} are allowed"
+        )
     if all_taken + size > budget.bytes:
-        used = f"the {counted} of all users take {_mib(all_taken)}"
-        return f"{used}, this one {_mib(size)}, and {_mib(budget.bytes)} are allowed"
+        used = f"the {counted} of all users take {format_mib(all_taken)}"
+        return f"{used}, this one {format_mib(size)}, and {format_mib(budget.bytes)} are allowed"
     return None
 
 
@@ -131,7 +133,3 @@ def _retire(
         if name not in needed:
             excess -= jobs.sizes[name]
             jobs.retire(name)
-
-
-def _mib(size: int) -> str:
-    return f"{size / _MIB:.1f} MiB"

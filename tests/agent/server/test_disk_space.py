@@ -8,7 +8,8 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from trimast.agent.core.events import DiskSpaceChanged
-from trimast.agent.server.disk_space import MIB, DiskSpaceMonitor
+from trimast.agent.server.disk_space import DiskSpaceMonitor
+from trimast.model.units import MIB
 
 
 class Disk:

@@ -8,8 +8,9 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.roles import HALF_LIVES, RECOUNT_INTERVAL_MS
-from trimast.master.registry.usage import DAY_MS, UsageKey, record_usage
+from trimast.master.registry.usage import UsageKey, record_usage
 from trimast.model.resources import Resources
+from trimast.model.units import DAY_MS
 
 CORE = Resources.of({"cpus": 1_000, "mem": 1_000_000})
 WEEK_MS = 7 * DAY_MS

@@ -5,17 +5,11 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
 from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.registry.tasks import UpdateTaskStatus
-from trimast.master.registry.usage import (
-    DAY_MS,
-    RETENTION_DAYS,
-    USES_MAX,
-    Usage,
-    UsageKey,
-    record_usage,
-)
+from trimast.master.registry.usage import RETENTION_DAYS, USES_MAX, Usage, UsageKey, record_usage
 from trimast.model.ids import TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import DAY_MS
 
 CORE = Resources.of({"cpus": 1_000})
 ANN = UsageKey("eng", "ann", "web")

@@ -66,7 +66,7 @@ from trimast.master.registry.secrets import SetSecret
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask, RequestKill, UpdateTaskStatus
-from trimast.master.registry.usage import DAY_MS, UsageKey, record_usage
+from trimast.master.registry.usage import UsageKey, record_usage
 from trimast.master.server.agent_service import messages_from_orders
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
@@ -117,6 +117,7 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task import DiscoveryInfo, ExecutorInfo, ExecutorKind, NamedPort, Visibility
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import DAY_MS
 from trimast.model.value import Value
 
 RECORDED: Final = Path(__file__).parent / "recorded"

@@ -29,7 +29,7 @@ from trimast.master.registry.tasks import (
     RequestKill,
     UpdateTaskStatus,
 )
-from trimast.master.registry.usage import DAY_MS, USED_MAX, UsageKey, record_usage
+from trimast.master.registry.usage import USED_MAX, UsageKey, record_usage
 from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
@@ -43,6 +43,7 @@ from trimast.model.jobs.parser import job_from_fields
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import DAY_MS
 from trimast.net.messages import BadMessage
 from trimast.replication.state_machine import SnapshotUnreadable
 

@@ -5,10 +5,11 @@ from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import FRAMEWORK, TASK
 from tests.harness.registry.story import a_story_with_a_task
-from trimast.master.registry.usage import DAY_MS, UsageKey, record_usage
+from trimast.master.registry.usage import UsageKey, record_usage
 from trimast.master.views.usage import UsageBy, UsageRow, usage_rows
 from trimast.model.ids import TaskKey
 from trimast.model.resources import Resources
+from trimast.model.units import DAY_MS
 
 NOW_MS = 20 * DAY_MS
 HOUR_MS = 3_600_000

@@ -16,7 +16,7 @@ from tests.harness.replication.lone_replica import (
 from tests.harness.replication.real_cluster import Recorder, real_cluster, surely_commit
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
-from trimast.replication.config import MIB
+from trimast.model.units import MIB
 from trimast.replication.node.fail_stop import FatalCause
 from trimast.replication.raft import digests
 from trimast.replication.raft.digests import spacing_entries

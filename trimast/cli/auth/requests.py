@@ -16,10 +16,10 @@ from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
 from trimast.model.token_limits import TOKEN_LIMITS
+from trimast.model.units import DAY_MS
 from trimast.net.api_client import Document, quote_name
 from trimast.net.responses import Access
 
-DAY_MS = 24 * 60 * 60 * 1000
 FIRST_AGENTS = TOKEN_LIMITS[IdentityKind.AGENT].uses_default
 """How many agents can join with the token that `trimast init` prints."""
 

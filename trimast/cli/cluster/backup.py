@@ -19,12 +19,12 @@ from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors, run_async
 from trimast.cli.servers import exec_module
+from trimast.model.units import MIB, format_mib
 from trimast.net.errors import NoLeader, OutcomeUnknown, error_from_response
 from trimast.process.durable_files import sync_directory
 from trimast.protos.trimast.v1 import cluster_pb2
 
-_MIB: Final = 1024 * 1024
-LINE_BYTES_MAX: Final = _MIB
+LINE_BYTES_MAX: Final = MIB
 _INCOMPLETE: Final = "the master stopped before the backup was complete; try again"
 _CORRUPTED: Final = "the backup was corrupted in transit and has been deleted; try again"
 
@@ -282,7 +282,7 @@ async def _read_replies(
 
 def _show_progress(size_bytes: int) -> None:
     if sys.stderr.isatty():
-        click.echo(f"\r{size_bytes / _MIB:.1f} MiB", err=True, nl=False)
+        click.echo(f"\r{format_mib(size_bytes)}", err=True, nl=False)
 
 
 def _clear_progress() -> None:

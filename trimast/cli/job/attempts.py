@@ -9,7 +9,7 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import Row, json_option, print_rows
-from trimast.model.units import format_elapsed
+from trimast.model.units import format_elapsed, format_mib
 from trimast.net.responses import AttemptRow
 
 COLUMNS: Final = ("task", "decides", "reason", "exit", "agent", "took", "cpu", "memory", "error")
@@ -55,6 +55,6 @@ def _row(attempt: AttemptRow) -> Row:
         "agent": attempt["agent_id"],
         "took": format_elapsed(attempt["ended_at_ms"] - attempt["started_at_ms"]),
         "cpu": None if cpu_ms is None else format_elapsed(cpu_ms),
-        "memory": None if peak is None else f"{peak / 2**20:.1f} MiB",
+        "memory": None if peak is None else format_mib(peak),
         "error": error,
     }

@@ -24,6 +24,7 @@ from trimast.model.container import ContainerInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources, milli_text
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, Limits, TaskInfo
+from trimast.model.units import NS_PER_MS
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
@@ -31,7 +32,6 @@ COMMAND_OR_EXECUTOR = (
     "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present"
 )
 """The error of Mesos. Only the tasks of a group may have both a command and an executor."""
-_MS_IN_NS = 1_000_000
 _DEFAULT = mesos_pb2.ExecutorInfo.DEFAULT
 
 
@@ -103,9 +103,9 @@ def task_info_to_proto(task: TaskInfo) -> mesos_pb2.TaskInfo:
     if task.health_check is not None:
         message.health_check.CopyFrom(health_check_to_proto(task.health_check))
     if task.max_completion_ms is not None:
-        message.max_completion_time.nanoseconds = task.max_completion_ms * _MS_IN_NS
+        message.max_completion_time.nanoseconds = task.max_completion_ms * NS_PER_MS
     if task.kill_grace_ms is not None:
-        message.kill_policy.grace_period.nanoseconds = task.kill_grace_ms * _MS_IN_NS
+        message.kill_policy.grace_period.nanoseconds = task.kill_grace_ms * NS_PER_MS
     if task.labels:
         message.labels.CopyFrom(labels_to_proto(task.labels))
     if task.container is not None:
@@ -124,7 +124,7 @@ def kill_grace_ms_from_proto(policy: mesos_pb2.KillPolicy) -> int | None:
         return None
     if policy.grace_period.nanoseconds < 0:
         raise BadMessage("Task's 'kill_policy.grace_period' must be non-negative")
-    return policy.grace_period.nanoseconds // _MS_IN_NS
+    return policy.grace_period.nanoseconds // NS_PER_MS
 
 
 def _container_from_proto(message: mesos_pb2.TaskInfo) -> ContainerInfo | None:
@@ -144,7 +144,7 @@ def _max_completion_ms(message: mesos_pb2.TaskInfo) -> int | None:
         return None
     if message.max_completion_time.nanoseconds < 0:
         raise BadMessage("Task's 'max_completion_time' must be non-negative")
-    return message.max_completion_time.nanoseconds // _MS_IN_NS
+    return message.max_completion_time.nanoseconds // NS_PER_MS
 
 
 def _kill_grace_ms(message: mesos_pb2.TaskInfo) -> int | None:
@@ -203,7 +203,7 @@ def executor_info_to_proto(info: ExecutorInfo) -> mesos_pb2.ExecutorInfo:
     if info.name:
         message.name = info.name
     if info.shutdown_grace_ms is not None:
-        message.shutdown_grace_period.nanoseconds = info.shutdown_grace_ms * _MS_IN_NS
+        message.shutdown_grace_period.nanoseconds = info.shutdown_grace_ms * NS_PER_MS
     if info.labels:
         message.labels.CopyFrom(labels_to_proto(info.labels))
     if info.data:
@@ -228,7 +228,7 @@ def _shutdown_grace_ms(message: mesos_pb2.ExecutorInfo) -> int | None:
         return None
     if message.shutdown_grace_period.nanoseconds < 0:
         raise BadMessage("ExecutorInfo's 'shutdown_grace_period' must be non-negative")
-    return message.shutdown_grace_period.nanoseconds // _MS_IN_NS
+    return message.shutdown_grace_period.nanoseconds // NS_PER_MS
 
 
 LIMITED_RESOURCES: Final = ("cpus", "mem")
