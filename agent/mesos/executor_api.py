@@ -44,6 +44,7 @@ from trimast.model.status_update import RESERVED_LABELS, UUID_BYTES
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import NS_PER_MS
+from trimast.net.http_server import is_client_connected
 from trimast.net.messages import BadMessage, check_resource_count, missing_fields
 from trimast.process.clock import wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -170,7 +171,7 @@ class ExecutorApi:
         """Send events until the stream is closed or the executor disconnects."""
         loop = asyncio.get_running_loop()
         heartbeat_due = loop.time() + HEARTBEAT_S
-        while request.transport is not None and not request.transport.is_closing():
+        while is_client_connected(request):
             try:
                 message = await stream.take(CONNECTION_CHECK_S)
             except TimeoutError:

@@ -32,6 +32,7 @@ from trimast.mesos.codecs.commands import command_from_proto
 from trimast.mesos.operator_calls import name_of
 from trimast.model.access import Verb
 from trimast.model.ids import validate_id
+from trimast.net.http_server import is_client_connected
 from trimast.net.messages import BadMessage
 from trimast.process.fair_slots import NoFreeSlot
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -216,7 +217,7 @@ class NestedCalls:
         response_format = negotiate_format(request, is_stream=False)
         nested = self._find(_body_of(call).container_id)
         while not nested.ended.done():
-            if request.transport is None or request.transport.is_closing():
+            if not is_client_connected(request):
                 raise Refusal(500, "The client has disconnected")
             await asyncio.wait([nested.ended], timeout=CONNECTION_CHECK_S)
         message = agent_pb2.Response()

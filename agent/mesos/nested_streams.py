@@ -11,6 +11,7 @@ from trimast.agent.mesos.content_types import ResponseFormat, call_from_record
 from trimast.agent.mesos.nested_containers import OutputChunk
 from trimast.mesos.calls import Refusal, encoded
 from trimast.mesos.recordio import BadRecord, RecordReader, to_record
+from trimast.net.http_server import is_client_connected
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1.agent import agent_pb2
 
@@ -142,7 +143,7 @@ async def _send_heartbeats(
     heartbeat.control.heartbeat.interval.nanoseconds = round(HEARTBEAT_S * 1e9)
     loop = asyncio.get_running_loop()
     due_s = loop.time() + HEARTBEAT_S
-    while request.transport is not None and not request.transport.is_closing():
+    while is_client_connected(request):
         await asyncio.sleep(CONNECTION_CHECK_S)
         if loop.time() >= due_s:
             due_s += HEARTBEAT_S

@@ -24,7 +24,7 @@ from trimast.agent.sandbox.files import (
 )
 from trimast.mesos.facts import AGENT
 from trimast.mesos.legacy_routes import add_endpoint, json_response
-from trimast.net.http_server import json_error
+from trimast.net.http_server import abort_connection, json_error
 from trimast.output.protocol import OMITTED_HEADER
 
 READ_BYTES_MAX: Final = 16 * 4096
@@ -161,8 +161,7 @@ async def _send(request: web.Request, response: web.StreamResponse, file: int, s
         data = await asyncio.to_thread(os.pread, file, min(CHUNK_BYTES, size - offset), offset)
         if not data:
             # The file became shorter. Abort, so that the client notices that data is missing.
-            if request.transport is not None:
-                request.transport.abort()
+            abort_connection(request)
             return
         offset += len(data)
         async with asyncio.timeout(READER_TIMEOUT_S):

@@ -31,7 +31,7 @@ from trimast.auth.access_log import record_refused, record_run
 from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
-from trimast.net.http_server import json_error
+from trimast.net.http_server import is_client_connected, json_error
 from trimast.net.relay import run_until_first_done
 from trimast.process.fair_slots import NoFreeSlot
 
@@ -270,7 +270,7 @@ async def _feed(request: web.Request, target: asyncio.StreamWriter) -> None:
 
 
 async def _wait_for_disconnect(request: web.Request) -> None:
-    while request.transport is not None and not request.transport.is_closing():  # noqa: ASYNC110
+    while is_client_connected(request):  # noqa: ASYNC110
         await asyncio.sleep(DISCONNECT_POLL_S)
 
 

@@ -20,7 +20,7 @@ from trimast.agent.server.exec_routes import ExecChecks, ExecRefused
 from trimast.auth.access_log import record_refused, record_run
 from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
-from trimast.net.http_server import json_error
+from trimast.net.http_server import abort_connection, json_error
 from trimast.net.relay import run_until_first_done
 from trimast.net.tunnel import MESSAGE_BYTES_MAX, Streams, Tunnel
 from trimast.process.fair_slots import NoFreeSlot
@@ -83,8 +83,7 @@ class ForwardHandler:
             await client.send_json({})
             tunnel = Tunnel(client, (reader, writer))
             await run_until_first_done(tunnel.run(), _wait_until_abandoned(request, task))
-        if request.transport is not None:
-            request.transport.abort()  # Closing would wait for a client that does not read.
+        abort_connection(request)  # Closing would wait for a client that does not read.
 
     async def _connect(self, request: web.Request, task: Task, sandbox: Path) -> Streams:
         """Connect to the requested port as the task's Unix user. Raises ExecRefused."""

@@ -26,6 +26,7 @@ from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.master.views.restore_hold import HoldAction, HoldRow, hold_rows, validate_release
 from trimast.model.access import Verb
 from trimast.net.errors import ErrorCode
+from trimast.net.http_server import abort_connection
 from trimast.replication.recovery.backup_file import BackupRefused
 
 JOBS_PER_BATCH: Final = 200
@@ -81,8 +82,7 @@ class _JsonLines:
             self.disconnect()
 
     def disconnect(self) -> None:
-        if self._request.transport is not None:
-            self._request.transport.abort()
+        abort_connection(self._request)
 
     async def _write_line(self, document: dict[str, Any]) -> None:
         if not self.response.prepared:

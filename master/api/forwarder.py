@@ -16,7 +16,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.addresses import host_in, is_loopback
 from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER, ErrorCode
 from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import json_error
+from trimast.net.http_server import abort_connection, json_error
 from trimast.process.fair_slots import FairSlots
 
 CONNECT_TIMEOUT_S: Final = 2.0
@@ -96,8 +96,7 @@ class RequestForwarder:
         except (_ResponseLost, aiohttp.ClientError, TimeoutError):
             if not response.prepared:
                 return _report_lost_response(is_read=is_read)
-            if request.transport is not None:
-                request.transport.abort()  # A truncated stream must not look complete.
+            abort_connection(request)  # A truncated stream must not look complete.
         finally:
             self._slots.release(user)
         return response

@@ -27,6 +27,7 @@ from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.info import JOBS
+from trimast.net.http_server import abort_connection
 from trimast.output.errors import ReadError
 from trimast.output.protocol import Entry, FileRange, Launch, as_plain_file
 from trimast.output.reader import Reader
@@ -436,8 +437,7 @@ class SandboxRoutes:
                 data = await self._reads.run(reader, lambda: next(chunks, b""))
         except (ApiError, ConnectionError, TimeoutError):
             # The headers are already sent. Abort, so that the client notices the truncation.
-            if request.transport is not None:
-                request.transport.abort()
+            abort_connection(request)
         return response
 
     def _check_may_read(self, call: Call, framework_id: str, task_id: str) -> None:

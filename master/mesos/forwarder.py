@@ -24,6 +24,7 @@ from trimast.master.mesos.redirects import leader_address
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
+from trimast.net.http_server import abort_connection
 from trimast.net.relay import whole_chunks
 from trimast.process.event_loop import Throttle, rest
 from trimast.process.fair_slots import FairSlots
@@ -317,8 +318,7 @@ def hang_up(request: web.Request) -> web.Response:
 
     Clients must cope with that anyway. Some, such as pymesos, terminate after an error status.
     """
-    if request.transport is not None:
-        request.transport.abort()
+    abort_connection(request)
     return web.Response(status=503)
 
 

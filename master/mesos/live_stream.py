@@ -9,6 +9,7 @@ from google.protobuf.message import Message
 
 from trimast.master.server.streams import SlowReader
 from trimast.mesos.record_stream import NotRead, RecordStream
+from trimast.net.http_server import abort_connection, is_client_connected
 from trimast.process.event_loop import Throttle
 
 CONNECTION_CHECK_S: Final = 1.0
@@ -63,8 +64,7 @@ class LiveStream:
 
     def break_off(self) -> None:
         """Reset the connection, so that the client notices lost records."""
-        if self._request.transport is not None:
-            self._request.transport.abort()
+        abort_connection(self._request)
 
     def end_early(self) -> None:
         """Close the connection without completing the response.
@@ -79,8 +79,6 @@ class LiveStream:
             self._watching.cancel()
 
     async def _look_after(self) -> None:
-        # aiohttp does not report closed connections to a handler that is waiting.
-        request = self._request
-        while request.transport is not None and not request.transport.is_closing():  # noqa: ASYNC110
+        while is_client_connected(self._request):  # noqa: ASYNC110
             await asyncio.sleep(CONNECTION_CHECK_S)
         self._on_gone()

@@ -17,6 +17,7 @@ from trimast.mesos.logging_level import toggle
 from trimast.mesos.metrics import system_stats
 from trimast.mesos.record_stream import WRITE_TIMEOUT_S
 from trimast.mesos.renderer import Renderer
+from trimast.net.http_server import abort_connection
 
 log = structlog.get_logger()
 
@@ -71,8 +72,7 @@ async def body_response(
             await response.write_eof()
     except TimeoutError:
         log.warning("slow_reader_disconnected", peer=request.remote)
-        if request.transport is not None:
-            request.transport.abort()
+        abort_connection(request)
     return response
 
 

@@ -153,6 +153,17 @@ def add_recent_log_route(app: web.Application) -> None:
     app.router.add_get(RECENT_LOG_PATH, recent_log)
 
 
+def is_client_connected(request: web.Request) -> bool:
+    """Return whether the connection is open. aiohttp does not tell a waiting handler of its end."""
+    return request.transport is not None and not request.transport.is_closing()
+
+
+def abort_connection(request: web.Request) -> None:
+    """Close the connection at once, so that a truncated response does not look complete."""
+    if request.transport is not None:
+        request.transport.abort()
+
+
 def json_error(status: int, message: str, code: ErrorCode | None = None) -> web.Response:
     document = {"error": message, "code": code or ErrorCode.for_status(status)}
     return web.json_response(document, status=status)
