@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.reports import status_of_executor, status_of_task
@@ -14,7 +15,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.mesos.facts import AGENT
 from trimast.mesos.json_pieces import json_pieces
 from trimast.mesos.legacy_json import container_status_document
-from trimast.mesos.legacy_routes import Handler, add_endpoint, listing_response
+from trimast.mesos.legacy_routes import add_endpoint, listing_response
 from trimast.mesos.renderer import Renderer
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.net.http_server import json_error

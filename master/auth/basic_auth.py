@@ -10,12 +10,13 @@ import re
 import secrets
 import stat
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final, Self
 
 import structlog
 from aiohttp import web
+from aiohttp.typedefs import Handler
 from prometheus_client import CollectorRegistry, Counter
 
 from trimast.auth.access_log import FailedAttempts
@@ -126,7 +127,6 @@ They serve probes and leader discovery, and reveal nothing else.
 """
 
 _OPERATOR: Final = Grant(Level.OPERATOR)
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def authenticate(
@@ -180,7 +180,7 @@ class Authentication:
             self._attempts.labels(result)
 
     @web.middleware
-    async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         path = _normalize_path(request.path)
         if path in OPEN_PATHS:
             return await handler(request)

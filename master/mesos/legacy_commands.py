@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 from google.protobuf.message import Message
 
 from trimast.master.mesos import operator_queries
@@ -18,7 +19,7 @@ from trimast.mesos.calls import Refusal, check_method, read_body
 from trimast.mesos.facts import MASTER
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import message_to_json
-from trimast.mesos.legacy_routes import Handler, add_endpoint, text_response
+from trimast.mesos.legacy_routes import add_endpoint, text_response
 from trimast.net.large_input import read_input
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1.master import master_pb2

@@ -7,6 +7,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.master.mesos.legacy_json import (
     LIMIT_DEFAULT,
@@ -45,7 +46,7 @@ from trimast.mesos.calls import Refusal
 from trimast.mesos.facts import MASTER, state_name
 from trimast.mesos.json_pieces import Pieces, json_pieces
 from trimast.mesos.legacy_json import flat_resources
-from trimast.mesos.legacy_routes import Handler, add_endpoint, listing_response
+from trimast.mesos.legacy_routes import add_endpoint, listing_response
 from trimast.mesos.renderer import Renderer
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, TaskId

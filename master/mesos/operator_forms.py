@@ -6,6 +6,7 @@ from typing import Final
 from urllib.parse import parse_qsl
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.master.mesos.operator_commands import OperatorCommands, log_command
 from trimast.master.mesos.redirects import leader_or_redirect
@@ -14,7 +15,7 @@ from trimast.master.server.leadership import ActiveLeader
 from trimast.mesos.calls import Refusal, check_method, read_body
 from trimast.mesos.facts import MASTER
 from trimast.mesos.json_parser import message_from_json
-from trimast.mesos.legacy_routes import Handler, add_endpoint
+from trimast.mesos.legacy_routes import add_endpoint
 from trimast.net.large_input import read_input
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1.master import master_pb2

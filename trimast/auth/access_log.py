@@ -6,7 +6,7 @@ clients are logged; anonymous ones could otherwise push out the entries of other
 
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from ipaddress import IPv6Address, ip_address
@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.auth.hash_chain import BYTES_MAX, ChainedFile
 from trimast.auth.principal import current_principal
@@ -25,8 +26,6 @@ TEXT_MAX: Final = 500
 REPEAT_INTERVAL_S: Final = 600.0
 """Repeated reads of the same output are logged once per interval, since `--follow` polls."""
 RECENT_MAX: Final = 10_000
-
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class AccessLog:
@@ -61,7 +60,7 @@ class AccessLog:
         """Log HTTP requests. Call this before adding the authentication middleware."""
 
         @web.middleware
-        async def middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
+        async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
             with self._with_peer(request.remote or ""):
                 return await handler(request)
 

@@ -1,17 +1,16 @@
 """Limits the open calls and streams per user, so that one cannot exhaust the shared limits."""
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.access import OPERATOR_RESERVE_DIVISOR
 from trimast.net.http_server import json_error
 from trimast.process.fair_slots import UNLIMITED, FairSlots, NoFreeSlot
-
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class ClientCalls:
@@ -35,7 +34,7 @@ class ClientCalls:
             yield
 
     @web.middleware
-    async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Enforce the limit. Install this after the authentication middleware."""
         try:
             with self.counting(current_principal()):
@@ -44,7 +43,7 @@ class ClientCalls:
             record_refused(f"{request.method} {request.path}", str(reason))
             return json_error(429, str(reason))
 
-    def limiting(self, handler: _Handler) -> _Handler:
+    def limiting(self, handler: Handler) -> Handler:
         """Wrap the handler of a single route with the per-user limit."""
 
         async def limited(request: web.Request) -> web.StreamResponse:

@@ -1,13 +1,14 @@
 """Authenticates HTTP clients and checks their permissions."""
 
 import re
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.auth.access_log import current_peer, record_read, record_refused, set_forwarded_peer
 from trimast.auth.local_users import LocalUsers
@@ -32,8 +33,6 @@ CLIENT_CERTIFICATE: Final = "Trimast-Client-Certificate"
 """The header with the certificate that the user has presented to that master, as DER in hex."""
 _CREDENTIAL_HEADERS: Final = ("Authorization", "Sec-WebSocket-Protocol")
 """The headers that may have a password or a session, in any kind of request."""
-
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 Credential = Callable[[], Principal]
@@ -113,7 +112,7 @@ class HttpAccess:
         )
 
     @web.middleware
-    async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
             verb = self._routes.permission_of(
                 request.match_info.route, request.method, request.path
@@ -277,7 +276,7 @@ def restrict_to_local_users(
     served: WeakKeyDictionary[web.RequestHandler, Principal] = WeakKeyDictionary()
 
     @web.middleware
-    async def middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         if request.path in public_paths or OPEN_PATHS.fullmatch(request.path):
             return await handler(request)
         principal = served.get(request.protocol)

@@ -3,12 +3,13 @@
 import asyncio
 import gzip
 import re
-from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import fields
 from typing import Any, Final
 
 import structlog
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.mesos.calls import JSON, Refusal
 from trimast.mesos.facts import version_document
@@ -88,9 +89,6 @@ async def _compressed(body: bytes) -> bytes:
     if len(body) < _IN_A_THREAD_FROM_BYTES:
         return gzip.compress(body, _FAST, mtime=0)
     return await asyncio.to_thread(gzip.compress, body, _FAST, mtime=0)
-
-
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def add_endpoint(app: web.Application, process: str, path: str, handler: Handler) -> None:

@@ -3,11 +3,12 @@
 import asyncio
 import socket
 import ssl
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, Final
 
 import structlog
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.model.addresses import join_host_port
 from trimast.model.listen_policy import REFUSED_BY_BROWSERS
@@ -24,8 +25,6 @@ FIRST_REQUEST_MAX_S: Final = 10.0
 """Timeout for the headers of the first request."""
 IDLE_MAX_S: Final = 75.0
 """Idle timeout between two requests."""
-
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class ConnectionGuard:
@@ -74,7 +73,7 @@ class ConnectionGuard:
         self._transports.pop(connection, None)
 
     @web.middleware
-    async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         self.mark_active(request.protocol)
         try:
             return await handler(request)
@@ -266,7 +265,7 @@ class HttpServer:
 
 
 @web.middleware
-async def _errors_as_json(request: web.Request, handler: _Handler) -> web.StreamResponse:
+async def _errors_as_json(request: web.Request, handler: Handler) -> web.StreamResponse:
     try:
         return await handler(request)
     except web.HTTPException as error:
@@ -288,7 +287,7 @@ async def _errors_as_json(request: web.Request, handler: _Handler) -> web.Stream
 
 
 @web.middleware
-async def _refuse_compressed(request: web.Request, handler: _Handler) -> web.StreamResponse:
+async def _refuse_compressed(request: web.Request, handler: Handler) -> web.StreamResponse:
     encoding = request.headers.get("Content-Encoding", "identity")
     if encoding.lower() != "identity":
         return json_error(415, "the body of a request must not be compressed")

@@ -1,13 +1,14 @@
 """`GET /metrics`: the metrics of a process in the text format of Prometheus."""
 
 import ssl
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from platform import python_version
 from time import perf_counter, time
 from typing import Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 from prometheus_client import (
     CollectorRegistry,
     Counter,
@@ -29,7 +30,6 @@ RESPONSE_BUCKETS_S: Final = (0.001, 0.005, 0.025, 0.1, 0.5, 2.5)
 """Histogram buckets for response times. There are few, since each adds a series per endpoint."""
 
 _began_s: ContextVar[float] = ContextVar("began_s")
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class _DroppedLinesCollector(Collector):
@@ -105,7 +105,7 @@ def _measure_responses(app: web.Application, registry: CollectorRegistry) -> Non
     )
 
     @web.middleware
-    async def record_start(request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def record_start(request: web.Request, handler: Handler) -> web.StreamResponse:
         _began_s.set(perf_counter())
         return await handler(request)
 

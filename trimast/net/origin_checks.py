@@ -6,11 +6,12 @@ reach masters and agents through the operators' browsers.
 
 import socket
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 from urllib.parse import urlsplit
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.model.addresses import address_in, is_loopback, origin_of
 from trimast.model.identity import MEMBER_HOST, IdentityKind, host_name_of
@@ -70,7 +71,6 @@ def _name_in(host: str) -> str | None:
         return None
 
 
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 _CERTIFIED_NAMES: Final = frozenset({MEMBER_HOST, *map(host_name_of, IdentityKind)})
 _ELSEWHERE: Final = frozenset({"cross-site", "same-site"})
 _PREFLIGHT_HEADERS: Final = {
@@ -109,7 +109,7 @@ class CrossSiteGuard:
         app.middlewares.append(self.middleware)
 
     @web.middleware
-    async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         error = self._validate(request)
         if error is not None:
             return json_error(403, error)
@@ -167,7 +167,7 @@ def allow_cross_origin(app: web.Application, is_trusted: Callable[[web.Request],
     """Let the pages of trusted origins read responses. Source: Fetch, "CORS protocol"."""
 
     @web.middleware
-    async def answer_preflight(request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def answer_preflight(request: web.Request, handler: Handler) -> web.StreamResponse:
         if request.method == "OPTIONS" and is_trusted(request):
             return web.Response(status=204, headers=_PREFLIGHT_HEADERS)
         return await handler(request)

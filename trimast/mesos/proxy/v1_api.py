@@ -8,6 +8,7 @@ from typing import Final
 import aiohttp
 import structlog
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.mesos.calls import Refusal, accepted_type, encoded, read_call
 from trimast.mesos.legacy_routes import with_refusal_responses
@@ -29,8 +30,6 @@ CONNECT_MAX_S: Final = 2.0
 RESPONSE_TIMEOUT_S: Final = 8.0
 """Clients time out after 10 s. A call that is pending by then is still sent to the next leader."""
 _CREDENTIALS: Final = "Authorization"
-
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class V1Api:
