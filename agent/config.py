@@ -19,7 +19,7 @@ from trimast.model.listen_policy import check_may_listen
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.specs import field_errors
 from trimast.model.units import MIB
-from trimast.process.settings import AtLeast, Between, OneOf, check_bounds
+from trimast.process.settings import LOG_LEVELS, AtLeast, Between, OneOf, check_bounds
 
 RECONNECT = "reconnect"
 KEEP_TASKS: Final = "keep"
@@ -33,7 +33,6 @@ USUAL = "usual"
 ALL = "all"
 BRIDGE_SUBNET = "172.27.64.0/20"
 BRIDGE_PREFIX_MAX = 29
-LOG_LEVELS = ("debug", "info", "warning", "error")
 _INDEX_SCHEMES: Final = ("https://", "http://", "file://")
 _DEFAULTS = AgentRules()
 

@@ -16,9 +16,15 @@ from trimast.model.addresses import (
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.listen_policy import check_may_listen
 from trimast.model.specs import field_errors
-from trimast.process.settings import AtLeast, Between, OneOf, check_bounds, derive_settings
+from trimast.process.settings import (
+    LOG_LEVELS,
+    AtLeast,
+    Between,
+    OneOf,
+    check_bounds,
+    derive_settings,
+)
 
-LOG_LEVELS = ("debug", "info", "warning", "error")
 SUPERVISORS = ("systemd", "external", "self")
 _PORT = Between(0, 65_535)
 CONTENT_BYTES_MAX: Final = 16 * 1024**3

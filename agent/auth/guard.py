@@ -26,7 +26,7 @@ from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskKey
 from trimast.model.status import RECENT_LOG_PATH
-from trimast.net.http_server import json_error
+from trimast.net.http_server import JSON_LINES, json_error
 from trimast.output.protocol import PEER_PREFIX
 
 if TYPE_CHECKING:  # Agents without a certificate save 4 MiB if they do not import `cryptography`.
@@ -157,7 +157,7 @@ def add_audit_routes(app: web.Application, file: ChainedFile) -> None:
             found = await asyncio.to_thread(lambda: list(file.lines(by, int(last))))
         except OSError as error:
             return json_error(500, f"the access log is unreadable: {error}")
-        response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
+        response = web.StreamResponse(headers={"Content-Type": JSON_LINES})
         await response.prepare(request)
         for start in range(0, len(found), LINES_PER_CHUNK):
             await response.write(b"".join(found[start : start + LINES_PER_CHUNK]))

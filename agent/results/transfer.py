@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from trimast.agent.results.access import check_listed, find_destination
 from trimast.agent.results.directory import Destination, DirectoryWriter
-from trimast.agent.sandbox.log_rotation import NAMES
 from trimast.agent.sandbox.output_files import find_empty_directories, read_results
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
+from trimast.output.protocol import STREAMS
 from trimast.stores.errors import StoreError
 from trimast.stores.result_store import (
     FILE_SCHEME,
@@ -160,7 +160,7 @@ class Transfer:
                 self._position += size + 1
                 continue
             digest = hashlib.sha256()
-            if "link" not in fields and (size or path not in NAMES):
+            if "link" not in fields and (size or path not in STREAMS):
                 try:
                     store.write(f"{prefix}/{path}", size, self._track(contents, digest))
                 except Exception as error:  # obstore wraps the exceptions of an iterator.

@@ -24,6 +24,7 @@ from prometheus_client import CollectorRegistry, Counter
 
 from trimast.auth.principal import current_user, working_for
 from trimast.model.jobs.choices import ROTATED
+from trimast.output.protocol import STREAMS
 from trimast.process.durable_files import write_all
 from trimast.process.fair_threads import FairThreads
 from trimast.process.user_paths import open_beneath, open_directory
@@ -36,7 +37,6 @@ HOLD_S: Final = 60.0
 """How long the rotation of a sandbox is postponed after the last request of its reader."""
 HELD_BYTES_FACTOR: Final = 100
 """How many times larger than usual a file may grow while its rotation is postponed."""
-NAMES: Final = ("stdout", "stderr")
 _DROPPED: Final = "user.trimast.dropped"
 _COLLAPSE_RANGE: Final = 0x08
 _COPY_BYTES: Final = 1024 * 1024
@@ -137,7 +137,7 @@ class LogRotation:
 
     def rotate_all(self, sandboxes: Iterable[Path]) -> None:
         for sandbox in sandboxes:
-            size = sum(self._rotate_if_large(sandbox, name) for name in NAMES)
+            size = sum(self._rotate_if_large(sandbox, name) for name in STREAMS)
             self._schedule.checked(sandbox, size)
 
     def _rotate_if_large(self, sandbox: Path, name: str) -> int:

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from trimast.agent.sandbox.contents import CACHE, TMP, Contents, FileKind, is_in_cache
-from trimast.agent.sandbox.log_rotation import NAMES, dropped_bytes
+from trimast.agent.sandbox.log_rotation import dropped_bytes
 from trimast.model.command import is_output_name
 from trimast.model.jobs.choices import ROTATED
 from trimast.model.jobs.patterns import unescape_pattern
-from trimast.output.protocol import WHOLE, FileRange
+from trimast.output.protocol import STREAMS, WHOLE, FileRange
 from trimast.process.user_paths import (
     are_hard_links_protected,
     check_hard_link,
@@ -80,13 +80,14 @@ def read_results(
                     continue
                 if owner_uid is not None:
                     check_hard_link(info, owner_uid)
-                if path in NAMES and (data := _read_short(root, path, file, rotation)) is not None:
+                is_stream = path in STREAMS
+                if is_stream and (data := _read_short(root, path, file, rotation)) is not None:
                     yield (
                         {"path": path, "size": len(data), "dropped": 0},
                         (data[slice(*part.clip(len(data)))],),
                     )
                     continue
-                if path in NAMES:
+                if is_stream:
                     yield _read_stream(root, path, rotation, part, owner_uid)
                     continue
                 fields = {"path": path, "size": info.st_size}
@@ -199,7 +200,7 @@ def _paths(
         directories[:] = sorted(set(directories) - set(links))
         for name in sorted(names + links):
             path = os.path.normpath(os.path.join(directory, name))
-            is_rotated = path not in NAMES and is_output_name(path)
+            is_rotated = path not in STREAMS and is_output_name(path)
             if is_rotated or not fnmatchcase(path, pattern):
                 continue
             info = _lstat(parent, name)

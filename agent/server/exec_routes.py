@@ -31,7 +31,7 @@ from trimast.auth.access_log import record_refused, record_run
 from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
-from trimast.net.http_server import is_client_connected, json_error
+from trimast.net.http_server import JSON_LINES, is_client_connected, json_error
 from trimast.net.relay import run_until_first_done
 from trimast.process.fair_slots import NoFreeSlot
 
@@ -212,7 +212,7 @@ def describe_command(task: Task, command: Sequence[str]) -> str:
 async def _stream_process(
     request: web.Request, process: ExecProcess, kill: Callable[[], None]
 ) -> web.StreamResponse:
-    response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
+    response = web.StreamResponse(headers={"Content-Type": JSON_LINES})
     tasks: list[asyncio.Task[Any]] = []
     pipes = process.pipes
     assert pipes is not None
@@ -245,7 +245,7 @@ async def _report_exec_failure(
     request: web.Request, program: str, failure: ExecFailed
 ) -> web.StreamResponse:
     """Report a command that could not be executed, as a shell does."""
-    response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
+    response = web.StreamResponse(headers={"Content-Type": JSON_LINES})
     await response.prepare(request)
     text = f"{program}: {os.strerror(failure.errno)}\n".encode("utf-8", "replace")
     await response.write(_json_line({"stderr": base64.b64encode(text).decode()}))

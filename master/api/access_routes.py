@@ -35,9 +35,9 @@ from trimast.model.attributes import attributes_from_text
 from trimast.model.identity import IdentityKind, is_name
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.token_limits import validate_token_limits
+from trimast.net.http_server import JSON_LINES
 from trimast.process.clock import wall_ms
 
-NDJSON: Final = "application/x-ndjson"
 LOGIN_MAX_MS: Final = 3_650 * 86_400_000
 
 
@@ -338,7 +338,7 @@ class AccessRoutes:
         """Stop trusting the old certificate authority, as the last step of a rotation."""
         await call.commit(FinishRotation())
 
-    @route("GET", "/v1/audit", Verb.OPERATE, content_type=NDJSON)
+    @route("GET", "/v1/audit", Verb.OPERATE, content_type=JSON_LINES)
     async def read_audit_log(
         self, _call: Call, *, by: str = "", last: Count = 0, launches: bool = False
     ) -> web.Response:
@@ -352,7 +352,7 @@ class AccessRoutes:
         log = self.access.launch_log if launches else self.access.audit_log
         return await self._read_lines(lambda: log.lines(by, last))
 
-    @route("GET", "/v1/audit/attempts", Verb.OPERATE, is_local=True, content_type=NDJSON)
+    @route("GET", "/v1/audit/attempts", Verb.OPERATE, is_local=True, content_type=JSON_LINES)
     async def read_access_log(self, _call: Call, *, by: str = "", last: Count = 0) -> web.Response:
         """Read the requests that this master has denied, and the reads that it has served.
 
@@ -388,7 +388,7 @@ class AccessRoutes:
             body = await self.access.log_readers.run(lambda: b"".join(lines()))
         except OSError as error:
             raise _unreadable(error) from None
-        return web.Response(body=body, content_type=NDJSON)
+        return web.Response(body=body, content_type=JSON_LINES)
 
 
 def _describe_identity(access: AccessState, identity: IdentityRecord) -> KnownName:

@@ -26,11 +26,10 @@ from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.master.views.restore_hold import HoldAction, HoldRow, hold_rows, validate_release
 from trimast.model.access import Verb
 from trimast.net.errors import ErrorCode
-from trimast.net.http_server import abort_connection
+from trimast.net.http_server import JSON_LINES, abort_connection
 from trimast.replication.recovery.backup_file import BackupRefused
 
 JOBS_PER_BATCH: Final = 200
-JSON_LINES: Final = "application/x-ndjson"
 ERROR_TIMEOUT_S: Final = 1.0
 
 

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 
 from aiohttp import web
 
-from trimast.master.api.router import ApiError, Call, route
+from trimast.master.api.router import WAIT_MAX_MS, ApiError, Call, route
 from trimast.master.api.status_routes import TargetGroup
 from trimast.master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
 from trimast.master.registry.jobs.records import JobRecord
@@ -23,7 +23,6 @@ from trimast.process.clock import monotonic_ms
 
 POLL_INTERVAL_S: Final = 0.05
 """How often a long-polling request checks for changes."""
-WAIT_MAX_MS: Final = 60_000
 
 _Handler = Callable[[web.Request], Awaitable[web.Response]]
 

@@ -24,6 +24,7 @@ from trimast.master.mesos.redirects import leader_address
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
+from trimast.mesos.facts import STALE_STREAM_ERRORS, STREAM_ID
 from trimast.net.http_server import abort_connection
 from trimast.net.relay import whole_chunks
 from trimast.process.event_loop import Throttle, rest
@@ -33,7 +34,6 @@ from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 log = structlog.get_logger()
 
-STREAM_ID: Final = "Mesos-Stream-Id"
 KNOWN_MAX: Final = 10_000
 CLOSE_BATCH_SIZE: Final = 50
 """The number of streams that are closed in one event loop iteration."""
@@ -117,8 +117,6 @@ ELECTION_MAX_S: Final = 5.0
 RETRY_INTERVAL_S: Final = 1.0
 HELD_BYTES_MAX: Final = 128 * 1024
 """The largest subscription that waits for a leader, which bounds the memory of waiting requests."""
-_STALE_STREAM_ERRORS: Final = ("Framework is not subscribed", "didn't match the stream ID")
-"""Parts of the responses to calls whose stream was closed with its leader."""
 _ROUTINE_CALLS: Final = (Call.ACKNOWLEDGE, Call.DECLINE, Call.REVIVE, Call.MESSAGE, Call.REQUEST)
 _REQUEST_HEADERS: Final = ("Accept", "Authorization", "Content-Type", STREAM_ID)
 _RESPONSE_HEADERS: Final = ("Allow", "Content-Type", "WWW-Authenticate")
@@ -205,7 +203,7 @@ class CallForwarder:
                 return hang_up(request)
             raise
         text = (isinstance(response, web.Response) and response.text) or ""
-        is_of_lost_stream = any(known in text for known in _STALE_STREAM_ERRORS)
+        is_of_lost_stream = any(known in text for known in STALE_STREAM_ERRORS)
         if is_of_lost_stream and self._is_routine(request, body):
             return hang_up(request)
         return response

@@ -7,7 +7,6 @@ import uuid
 from collections.abc import Callable
 from contextlib import aclosing
 from dataclasses import replace
-from typing import Final
 
 import structlog
 from aiohttp import web
@@ -27,7 +26,7 @@ from trimast.master.leader.events import (
 )
 from trimast.master.leader.presence import StreamId
 from trimast.master.mesos.call_permissions import check_framework, record_refused_call
-from trimast.master.mesos.forwarder import STREAM_ID, CallForwarder, hang_up, refuse_if_gone
+from trimast.master.mesos.forwarder import CallForwarder, hang_up, refuse_if_gone
 from trimast.master.mesos.live_stream import LiveStream
 from trimast.master.mesos.master_info import master_info
 from trimast.master.mesos.redirects import Redirect, leader_or_redirect
@@ -44,7 +43,7 @@ from trimast.master.server.operator_requests import LeadershipLost, OperatorRequ
 from trimast.master.server.streams import SlowReader, Streams
 from trimast.master.views.executors_of import executors_of
 from trimast.mesos.calls import Refusal, accepted_type, read_call
-from trimast.mesos.facts import MASTER
+from trimast.mesos.facts import MASTER, SCHEDULER_PATH, STREAM_ID
 from trimast.mesos.legacy_routes import add_endpoint
 from trimast.mesos.listings import fit_attributes
 from trimast.mesos.resource_formats import fit_resources
@@ -57,7 +56,6 @@ from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 log = structlog.get_logger()
 
-PATH: Final = "/api/v1/scheduler"
 
 _Call = scheduler_pb2.Call
 
@@ -83,7 +81,7 @@ class SchedulerApi:
         self._ids: dict[StreamId, str] = {}
 
     def mount(self, app: web.Application) -> None:
-        add_endpoint(app, MASTER, PATH, self._handle)
+        add_endpoint(app, MASTER, SCHEDULER_PATH, self._handle)
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         await self._throttle.acquire()

@@ -86,6 +86,7 @@ class ExecutorInfo(Value):
         return replace(self, **ignored) == replace(other, **ignored)
 
 
+LIMITED_RESOURCES: Final = ("cpus", "mem")
 Limits = tuple[tuple[str, int | None], ...]
 """Limits of cpus and mem, sorted by name: thousandths, or None for unlimited."""
 

@@ -125,6 +125,7 @@ def guarded_connections(
     return lambda: GuardedConnection(guard, server, idle_max_s)
 
 
+JSON_LINES: Final = "application/x-ndjson"
 BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 STOP_GRACE_S: Final = 1.0
 BACKLOG: Final = 512

@@ -17,8 +17,6 @@ from trimast.process.background_writer import BackgroundWriter
 from trimast.process.durable_files import write_all
 from trimast.process.modules import LOG_FILE_VARIABLE
 
-LEVELS: Final = ("debug", "info", "warning", "error")
-
 _QUIET_LIBRARIES: Final = ("asyncio", "aiohttp", "grpc", "pysyncobj")
 """Libraries whose messages below `warning` are dropped, except at level debug."""
 _SYSLOG_PRIORITIES: Final = {"critical": 2, "error": 3, "warning": 4, "info": 6, "debug": 7}
@@ -35,7 +33,7 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
     """Configure logging, also of libraries. Call it once, before the first message.
 
     Args:
-        level: One of LEVELS.
+        level: One of `settings.LOG_LEVELS`.
         to: The output stream; stderr by default. Logging never waits for the real stderr.
     """
     stream = to or sys.stderr

@@ -17,6 +17,7 @@ from trimast.model.strings import correct_typo
 from trimast.process.service_account import MASTER_ACCOUNT, is_controlled_by_master_account
 
 ENVIRONMENT_PREFIX: Final = "TRIMAST_"
+LOG_LEVELS: Final = ("debug", "info", "warning", "error")
 TABLES: Final = ("master", "agent")
 """Tables of the settings file. Each process reads its own, so that all can share one file."""
 

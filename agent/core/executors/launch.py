@@ -36,7 +36,7 @@ from trimast.model.resource_kind import only_volumes, volumes_in
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources, total_of
 from trimast.model.status_update import StatusReason
-from trimast.model.task import Limits, TaskInfo
+from trimast.model.task import LIMITED_RESOURCES, Limits, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -261,9 +261,6 @@ def on_volumes_linked(state: AgentState, event: VolumesLinked, stamps: Stamps) -
         reason=StatusReason.CONTAINER_LAUNCH_FAILED,
         message=event.error,
     )
-
-
-LIMITED_RESOURCES = ("cpus", "mem")
 
 
 def resize_executors(state: AgentState) -> list[AgentEffect]:

@@ -14,9 +14,10 @@ from trimast.auth.http_guard import ON_BEHALF_OF
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.master.auth.interceptor import CallLimits
 from trimast.master.mesos import forwarder as subject
-from trimast.master.mesos.forwarder import FORWARDED_BY, STREAM_ID, CallForwarder, ForwardedStreams
+from trimast.master.mesos.forwarder import FORWARDED_BY, CallForwarder, ForwardedStreams
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.peers import MasterAddress, PeerDirectory
+from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind

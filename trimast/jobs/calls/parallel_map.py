@@ -26,6 +26,7 @@ from trimast.model.jobs.choices import BUILD_FAILED, CALLERS_MAX
 from trimast.model.jobs.spec import JobSpec, parse_duration
 from trimast.model.specs import load_spec
 from trimast.net.errors import ClusterError
+from trimast.net.uploads import RENEW_AFTER_S
 
 RETURNS_EXCEPTIONS: Final = "trimast.return_exceptions"
 """The label from which `results` learns how `map` was called."""
@@ -35,8 +36,6 @@ WAVES: Final = 4
 """The number of ranges into which other maps divide their items. Earlier results depend on it."""
 FINISH_TIMEOUT_S: Final = 30.0
 EXIT_TIMEOUT_S: Final = 1.0
-RENEW_AFTER_S: Final = 20.0
-"""Masters keep an upload that no job uses for only a minute."""
 _RESERVED: Final = ("command", "count", "array", "calls", "service", "gang", "cron", "oom_policy")
 
 

@@ -3,7 +3,6 @@
 import math
 from collections.abc import Mapping, MutableMapping
 from sys import intern
-from typing import Final
 
 from trimast.mesos.codecs.checks import (
     check_from_proto,
@@ -23,7 +22,14 @@ from trimast.mesos.codecs.resources import resources_from_proto, resources_to_pr
 from trimast.model.container import ContainerInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources, milli_text
-from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, Limits, TaskInfo
+from trimast.model.task import (
+    LIMITED_RESOURCES,
+    NO_COMMAND,
+    ExecutorInfo,
+    ExecutorKind,
+    Limits,
+    TaskInfo,
+)
 from trimast.model.units import NS_PER_MS
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -229,9 +235,6 @@ def _shutdown_grace_ms(message: mesos_pb2.ExecutorInfo) -> int | None:
     if message.shutdown_grace_period.nanoseconds < 0:
         raise BadMessage("ExecutorInfo's 'shutdown_grace_period' must be non-negative")
     return message.shutdown_grace_period.nanoseconds // NS_PER_MS
-
-
-LIMITED_RESOURCES: Final = ("cpus", "mem")
 
 
 def limits_from_proto(limits: Mapping[str, mesos_pb2.Value.Scalar], resources: Resources) -> Limits:

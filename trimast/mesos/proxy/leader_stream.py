@@ -7,19 +7,16 @@ from typing import Final
 import aiohttp
 from google.protobuf.message import DecodeError
 
+from trimast.mesos.calls import PROTOBUF
+from trimast.mesos.facts import SCHEDULER_PATH, STALE_STREAM_ERRORS, STREAM_ID
 from trimast.mesos.proxy.liveness import await_while_responsive
 from trimast.mesos.recordio import BadRecord, RecordReader
 from trimast.net.http_peer import HttpPeer
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
-PATH: Final = "/api/v1/scheduler"
-STREAM_ID: Final = "Mesos-Stream-Id"
-PROTOBUF: Final = "application/x-protobuf"
 NO_HEADERS: Final[Mapping[str, str]] = {}
 RESPONSE_TIMEOUT_S: Final = 10.0
 HEARTBEATS_MISSED_MAX: Final = 5
-_STALE_STREAM_ERRORS: Final = ("Framework is not subscribed", "didn't match the stream ID")
-"""Responses to calls on a stream whose leader has been replaced."""
 
 
 class StreamLost(Exception):
@@ -121,7 +118,7 @@ async def _post(
     try:
         async with asyncio.timeout(RESPONSE_TIMEOUT_S):
             request = session.post(
-                master.url(PATH),
+                master.url(SCHEDULER_PATH),
                 data=call.SerializeToString(),
                 headers={"Content-Type": PROTOBUF, "Accept": PROTOBUF, **headers},
                 allow_redirects=False,
@@ -133,7 +130,7 @@ async def _post(
             text = await response.text()
     except (aiohttp.ClientError, TimeoutError) as error:
         raise StreamLost(str(error) or "no response") from error
-    if response.status == 503 or any(known in text for known in _STALE_STREAM_ERRORS):
+    if response.status == 503 or any(known in text for known in STALE_STREAM_ERRORS):
         raise StreamLost(text)
     if response.status >= 300:
         raise CallRefused(response.status, text)

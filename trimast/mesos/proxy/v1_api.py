@@ -11,15 +11,10 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from trimast.mesos.calls import Refusal, accepted_type, encoded, read_call
+from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.mesos.proxy.framework import ClientGone, Framework
-from trimast.mesos.proxy.leader_stream import (
-    STREAM_ID,
-    CallRefused,
-    LeaderStream,
-    StreamLost,
-    subscribe,
-)
+from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost, subscribe
 from trimast.mesos.recordio import to_record
 from trimast.net.http_peer import HttpPeer
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event

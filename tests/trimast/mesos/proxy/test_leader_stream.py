@@ -8,13 +8,8 @@ import pytest
 from aiohttp import web
 
 from tests.harness.mesos.proxy_messages import subscribed
-from trimast.mesos.proxy.leader_stream import (
-    STREAM_ID,
-    CallRefused,
-    LeaderStream,
-    StreamLost,
-    subscribe,
-)
+from trimast.mesos.facts import STREAM_ID
+from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost, subscribe
 from trimast.mesos.recordio import to_record
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, new_application

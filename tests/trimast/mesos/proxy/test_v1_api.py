@@ -10,8 +10,9 @@ from aiohttp import web
 
 from tests.harness.mesos.proxy_fakes import FakeStream
 from tests.harness.mesos.proxy_messages import subscribed
+from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.proxy import framework, v1_api
-from trimast.mesos.proxy.leader_stream import STREAM_ID, CallRefused, StreamLost
+from trimast.mesos.proxy.leader_stream import CallRefused, StreamLost
 from trimast.mesos.proxy.v1_api import V1Api
 from trimast.net.http_server import HttpServer, new_application
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
