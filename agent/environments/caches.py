@@ -27,12 +27,12 @@ from urllib.parse import quote
 from zlib import crc32
 
 from trimast.agent.environments.activation import read_activation
-from trimast.agent.results.syncfs import sync_whole
 from trimast.agent.sandbox.collector.trash import TRASH, empty_trash
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
 from trimast.model.ids import LaunchId
 from trimast.process.durable_files import sync_directory
+from trimast.process.system_calls import sync_whole
 from trimast.process.user_paths import access_as, open_directory
 
 CACHE_VARIABLE: Final = "XDG_CACHE_HOME"

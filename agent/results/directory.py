@@ -12,9 +12,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
-from trimast.agent.results.syncfs import can_sync_whole, sync_whole
+from trimast.agent.results.syncfs import can_sync_whole
 from trimast.model.accounts import is_login_account
 from trimast.process.durable_files import write_all
+from trimast.process.system_calls import sync_whole
 from trimast.process.user_paths import make_directory, open_below_root, open_beneath
 from trimast.stores.errors import PERMANENT_ERRNOS, StoreError
 

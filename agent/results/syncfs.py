@@ -1,10 +1,9 @@
-"""Syncs a whole local file system, which is cheaper than syncing five small files and directories.
+"""Decides when to sync a whole file system, which is cheaper than syncing five small files.
 
 That holds only while little else waits to be written. On NFS and FUSE, syncfs(2) is no substitute
 for fsync(2), and before Linux 5.8 it does not report errors.
 """
 
-import ctypes
 import os
 import re
 import time
@@ -16,19 +15,11 @@ from trimast.process.mounts import read_mounts
 
 _DIRTY_KIB_MAX: Final = 64 * 1024
 _LOCAL: Final = ("ext4", "xfs", "tmpfs")
-_libc: Final = ctypes.CDLL(None, use_errno=True)
 
 
 def can_sync_whole(device: int) -> bool:
     """Return whether `sync_whole` is safe and quick for the file system with this device number."""
     return device in _find_devices(int(time.monotonic()))
-
-
-def sync_whole(file: int) -> None:
-    """Sync the file system of a file. Raises OSError for any write error since that was opened."""
-    if _libc.syncfs(file) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
 
 
 @lru_cache(1)

@@ -6,6 +6,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
+from trimast.process.durable_files import sync_directory
+
 _ZEROS: Final = bytes(256 * 1024)
 _SMALL_BYTES: Final = 16 * 1024
 _NO_SPACE_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
@@ -210,8 +212,4 @@ class OsDirectory:
             self.sync()
 
     def sync(self) -> None:
-        descriptor = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_directory(self._path)
