@@ -1,4 +1,4 @@
-"""Prints listings as a table or as JSON."""
+"""Prints listings as a table or as JSON, and messages on stderr."""
 
 import json
 import os
@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from trimast.model.strings import printable
+from trimast.model.strings import printable, printable_lines
 
 Row = Mapping[str, Any]
 
@@ -39,6 +39,11 @@ _FORCE_COLOUR_VARIABLES: Final = frozenset({"FORCE_COLOR", "TTY_COMPATIBLE"})
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 completed_option = click.option("--completed", is_flag=True, help="Also list completed entries.")
+
+
+def print_message(text: str) -> None:
+    """Print a message on stderr, with all control characters except line breaks escaped."""
+    click.echo(f"trimast: {printable_lines(text)}", err=True)
 
 
 def print_rows(

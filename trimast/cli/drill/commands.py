@@ -20,7 +20,8 @@ from trimast.cli.connection import CommandT, Masters, Target, masters_options, r
 from trimast.cli.drill.canary import START_TIMEOUT_S, Canary, Damage
 from trimast.cli.drill.faults import AgentFault, Fault, LeaderFault, Recovery
 from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, run_async
-from trimast.cli.local.commands import json_option, kill_local_leader, local_cluster_errors
+from trimast.cli.local.commands import kill_local_leader, local_cluster_errors
+from trimast.cli.output import json_option
 from trimast.local.lifecycle import bring_down, bring_up
 from trimast.model.drill import DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
 

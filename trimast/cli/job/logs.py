@@ -13,12 +13,13 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors
 from trimast.cli.job.commands import parse_instance
+from trimast.cli.output import print_message
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.errors import ResultsMissing
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
-from trimast.model.strings import pluralize, printable_lines
+from trimast.model.strings import pluralize
 from trimast.net.api_client import ABSENT_AGENT_STATES
 from trimast.net.errors import NotFound
 from trimast.net.responses import AgentRow, JobDetails, JobRow
@@ -63,7 +64,7 @@ class _Source:
             from trimast.jobs.store_locations import locate_in_store
 
             found = locate_in_store(self.store, name, number)
-            _print_message(f"reading {found.job['results']}")
+            print_message(f"reading {found.job['results']}")
             return found
         try:
             return locate(self.client, name, number)
@@ -176,9 +177,9 @@ def _print_outputs(
     if found.in_states("cancelled").locations and not job["is_service"]:
         gaps.merge(undecided)
     elif not any(location.attempt is not None for location in found.locations):
-        _print_message(f"{job['name']} has not started yet; see: trimast explain {job['name']}")
+        print_message(f"{job['name']} has not started yet; see: trimast explain {job['name']}")
     elif undecided.truncated or (undecided and not job["is_service"]):
-        _print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
+        print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
     _report(found, gaps, is_partial=is_partial)
     if out is not None and found.is_whole:
         stale = [
@@ -197,7 +198,7 @@ def _note_failures(found: JobLocations) -> None:
     failed = [number for location in locations for number in location.numbers]
     if failed:
         name = found.job["name"]
-        _print_message(f"{format_instances(failed)} failed; see: trimast job attempts {name}")
+        print_message(f"{format_instances(failed)} failed; see: trimast job attempts {name}")
 
 
 def _report_stale(job: JobRow, stale: Sequence[Path], *, is_partial: bool) -> None:
@@ -205,7 +206,7 @@ def _report_stale(job: JobRow, stale: Sequence[Path], *, is_partial: bool) -> No
     if error := outputs.validate_not_stale(job, stale):
         if not (is_partial or job["is_service"]):
             raise Failed(error)
-        _print_message(error)
+        print_message(error)
 
 
 def _report(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
@@ -215,7 +216,7 @@ def _report(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
     except ResultsMissing as error:
         if not is_partial:
             raise
-        _print_message(str(error))
+        print_message(str(error))
 
 
 @dataclass(slots=True)
@@ -259,7 +260,7 @@ class _Follower:
             job = found.job
             self._is_single = self._number is not None or job["count"] == 1
             if is_first and all(location.attempt is None for location in found.locations):
-                _print_message(f"{job['name']} is waiting; see: trimast explain {job['name']}")
+                print_message(f"{job['name']} is waiting; see: trimast explain {job['name']}")
             is_first = False
             is_last = is_over(shown, self._number)
             # An unreachable agent would delay the output of the others.
@@ -304,9 +305,9 @@ class _Follower:
         for tail in self._tails.values():
             self._write(tail, b"", is_last=True)
         for row in shown["failures"][-3:]:
-            _print_message(f"{name}.{row['number']} failed: {row['message']}")
+            print_message(f"{name}.{row['number']} failed: {row['message']}")
         if shown["job"]["state"] == "cancelled":
-            _print_message(f"{name} was cancelled")
+            print_message(f"{name} was cancelled")
 
     def _update(self, job: JobRow, location: Location, file: Entry) -> _FollowedFile:
         """Print what is new in a file, after the rest of any attempt that it replaces."""
@@ -323,7 +324,7 @@ class _Follower:
                     self._copy(tail)
                 self._write(tail, b"", is_last=True)
                 if file.path == next(iter(self._targets)):
-                    _print_message(f"{name}.{file.number} was restarted")
+                    print_message(f"{name}.{file.number} was restarted")
             tail = _FollowedFile(file, location.agent_id, Tail(reader, file.path))
             self._tails[file.number, file.path] = tail
         tail.output.reader = reader  # The attempt may have been stored since the last update.
@@ -352,10 +353,6 @@ class _Follower:
         target = self._targets[tail.file.path]
         target.buffer.write(data)
         target.flush()
-
-
-def _print_message(text: str) -> None:
-    click.echo(f"trimast: {printable_lines(text)}", err=True)
 
 
 @click.command()

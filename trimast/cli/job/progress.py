@@ -12,11 +12,12 @@ from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
 from trimast.cli.job.task_input import TaskInput
 from trimast.cli.job.task_streams import InputFailed, TaskStreams
+from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import COMMAND_NOT_FOUND, JobFailed, ResultsMissing, find_remedy
 from trimast.jobs.report import describe_group, describe_time_left
 from trimast.model.jobs.choices import BUILD_FAILED
-from trimast.model.strings import printable, printable_lines
+from trimast.model.strings import printable
 from trimast.net.responses import Calls, JobDetails, JobRow
 
 EXPLAIN_AFTER_S: Final = 3.0
@@ -97,9 +98,9 @@ class JobWatch:
                     self._explain_rollout(shown)
                     explained_s = time.monotonic()
         except JobFailed as error:
-            _print_message(str(error))
+            print_message(str(error))
             for group in self._client.report(self._name)["failure_groups"][:FAILURES_SHOWN]:
-                _print_message(describe_group(self._name, group))
+                print_message(describe_group(self._name, group))
             self._print_build_log()
             return 1
         assert job is not None
@@ -159,7 +160,7 @@ class JobWatch:
         if self._streams is not None and self._streams.task_id != current:
             self._finish_attempt(is_last=has_ended and not is_placed)
             if not has_ended and row is not None and row["restart_reason"]:
-                _print_message(f"restarting {self._name}: {row['restart_reason']}")
+                print_message(f"restarting {self._name}: {row['restart_reason']}")
         if row is not None and is_placed and current not in self._followed:
             self._followed.add(current)
             agent = self._masters.agent_at(row["agent_http"], row.get("agent_key"))
@@ -181,7 +182,7 @@ class JobWatch:
         if self._streams.connection_error:
             self._print_once(f"input and output are delayed: {self._streams.connection_error}")
         if job["unreachable"] and not self._is_unreachable:
-            _print_message(f"the agent of {self._name} is unreachable; waiting for it to return")
+            print_message(f"the agent of {self._name} is unreachable; waiting for it to return")
         self._is_unreachable = bool(job["unreachable"])
 
     def _show_waits(self, shown: JobDetails) -> None:
@@ -194,7 +195,7 @@ class JobWatch:
     def _print_once(self, text: str) -> None:
         if text not in self._printed:
             self._printed.add(text)
-            _print_message(text)
+            print_message(text)
 
     def _finish_attempt(self, *, is_last: bool) -> None:
         """Print the rest of the output of the attempt that has terminated."""
@@ -210,7 +211,7 @@ class JobWatch:
         if streams.has_found_output:
             self._shown_tasks.add(streams.task_id)
         if error and (streams.has_found_output or not is_last):
-            _print_message(error)
+            print_message(error)
             self._is_incomplete = is_last
 
     def _print_rest(self, streams: TaskStreams, error: str) -> str | None:
@@ -237,7 +238,7 @@ class JobWatch:
             try:
                 gaps.report(found.job, is_partial=False, option="")
             except ResultsMissing as error:
-                _print_message(str(error))
+                print_message(str(error))
                 self._is_incomplete = True
                 return
 
@@ -251,13 +252,13 @@ class JobWatch:
             groups = self._client.report(self._name)["failure_groups"]
             for group in groups:
                 if group["count"]:
-                    _print_message(describe_group(self._name, group))
+                    print_message(describe_group(self._name, group))
         remedies: dict[str, None] = {}
         for failure in failures[:FAILURES_SHOWN]:
             message = failure["message"]
             exit_code = failure["exit_code"] or 0
             if job["count"] == 1 and message and not _OWN_EXIT.fullmatch(message):
-                _print_message(message)
+                print_message(message)
             is_missing = exit_code == COMMAND_NOT_FOUND or "No such file" in message
             remedy = find_remedy(message, exit_code)
             if remedy and not (is_missing and self._masters.is_local):
@@ -265,17 +266,17 @@ class JobWatch:
         if any(BUILD_FAILED in failure["message"] for failure in failures):
             self._print_build_log()
         for remedy in remedies:
-            _print_message(remedy)
+            print_message(remedy)
         if job["cancelled"] and not job["reason"]:
-            _print_message(f"{job['cancelled']} of {job['count']} instances were cancelled")
+            print_message(f"{job['cancelled']} of {job['count']} instances were cancelled")
         if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):
-            _print_message(f"{self._name} was cancelled: {job['reason']}")
+            print_message(f"{self._name} was cancelled: {job['reason']}")
 
     def _print_build_log(self) -> None:
         from trimast.jobs.environments.build_log import read_build_log
 
         if log := read_build_log(self._client, self._name):
-            _print_message(f"the output of the failed build:\n{log}")
+            print_message(f"the output of the failed build:\n{log}")
 
     def _show_counts(self, job: JobRow, calls: Calls | None) -> None:
         progress = calls or job
@@ -323,10 +324,6 @@ class JobWatch:
 def _without_ages(lines: list[str]) -> list[str]:
     """Return an explanation without the parts that change every second."""
     return [re.sub(r"\d+ s ago", "", line) for line in lines]
-
-
-def _print_message(text: str) -> None:
-    click.echo(f"trimast: {printable_lines(text)}", err=True)
 
 
 def _is_waiting(job: JobRow) -> bool:

@@ -9,6 +9,7 @@ import click
 
 from trimast.auth.known_clusters import known_clusters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
+from trimast.cli.output import json_option
 from trimast.jobs.masters import CLUSTER_VARIABLE, LOCAL
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, Master
 from trimast.local.differences import describe_differences
@@ -45,7 +46,6 @@ directory_option = click.option(
     default=default_directory,
     help=f"Directory for the cluster's data and logs.  [default: {default_directory()}]",
 )
-json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 timeout_option = click.option(
     "--timeout",
     "timeout_s",
