@@ -128,7 +128,7 @@ def _agent_token(authority_pem: bytes, masters: Iterable[str]) -> JoinToken:
 
 
 def authority_digest(authority_pem: bytes) -> bytes:
-    """Return the digest by which a join token names this authority."""
+    """Return the digest by which a join token names this authority, or the first of a bundle."""
     return _key_digest(authority_pem)[:DIGEST_BYTES]
 
 

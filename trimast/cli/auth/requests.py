@@ -6,15 +6,13 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from cryptography import x509
-
-from trimast.auth.certificates import key_digest
+from trimast.auth.bootstrap import authority_digest
 from trimast.auth.identity_directory import masters_in
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.identity import IdentityKind
-from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
+from trimast.model.join_token import SECRET_BYTES, JoinToken
 from trimast.model.token_limits import TOKEN_LIMITS
 from trimast.model.units import DAY_MS
 from trimast.net.api_client import Document, quote_name
@@ -73,7 +71,8 @@ def new_token(
     change_access(masters, "PUT", f"/v1/tokens/{token.digest.hex()}", body)
     # Only now, because the leader may have named other masters meanwhile.
     addresses = tuple(master["http"] for master in masters_in(identity.directory).values())
-    return replace(token, authority=digest_of_authority(identity), addresses=addresses)
+    authority = authority_digest(identity.authorities_pem)
+    return replace(token, authority=authority, addresses=addresses)
 
 
 def identity_of(masters: Masters) -> OwnIdentity:
@@ -104,9 +103,3 @@ def read_secret(path: Path) -> bytes:
     if len(secret) != SECRET_BYTES:
         raise InvalidUsage(f"{path} must have {2 * SECRET_BYTES} digits: openssl rand -hex 16")
     return secret
-
-
-def digest_of_authority(identity: OwnIdentity) -> bytes:
-    """Return the digest of the signing authority, which is the first in the bundle."""
-    authority = x509.load_pem_x509_certificate(identity.authorities_pem)
-    return key_digest(authority.public_key())[:DIGEST_BYTES]

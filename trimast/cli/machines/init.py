@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from trimast.auth.bootstrap import bootstrap_identities
+from trimast.auth.bootstrap import authority_digest, bootstrap_identities
 from trimast.auth.identity_directory import (
     CERTIFICATE_FILE,
     FOUNDING_FILE,
@@ -26,7 +26,7 @@ from trimast.auth.known_clusters import (
 )
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.auth.ca_options import ca_options, load_ca
-from trimast.cli.auth.requests import FIRST_AGENTS, digest_of_authority, new_token, show_access
+from trimast.cli.auth.requests import FIRST_AGENTS, new_token, show_access
 from trimast.cli.cluster.backup import replace_recovery_key
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
@@ -186,7 +186,7 @@ def _correct_address(
 ) -> None:
     """Move the only master of a cluster, and print tokens that have its new address."""
     # A master that moves proves who it is with its key, so the token needs no secret.
-    token = JoinToken(IdentityKind.MASTER, digest_of_authority(master), b"", ())
+    token = JoinToken(IdentityKind.MASTER, authority_digest(master.authorities_pem), b"", ())
     join_cluster(here, token, endpoint, chosen_id=chosen_id)
     name = master.identity.name
     administrator = _find_administrator(master)
