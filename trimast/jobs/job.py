@@ -410,8 +410,7 @@ class Instance:
 
 
 def _warn_about_failed(found: JobLocations, stacklevel: int) -> None:
-    locations = found.in_states("failed").locations
-    if failed := [number for location in locations for number in location.numbers]:
+    if failed := found.numbers_in("failed"):
         message = f"{format_instances(failed)} of {found.job['name']} failed; see its `attempts`"
         warnings.warn(message, FailedInstances, stacklevel=stacklevel)
 

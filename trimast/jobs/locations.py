@@ -66,6 +66,10 @@ class JobLocations:
             self, locations=[location for location in self.locations if location.state in states]
         )
 
+    def numbers_in(self, state: str) -> list[int]:
+        locations = self.in_states(state).locations
+        return [number for location in locations for number in location.numbers]
+
     def only(self, numbers: Collection[int]) -> "JobLocations":
         locations: list[Location] = []
         for location in self.locations:

@@ -117,7 +117,7 @@ def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
     gaps.add(links, f"{path} is a symbolic link; name the file that it points to")
     broken = gaps.by_number.keys() - gaps.truncated
     if path in ("stdout", "stderr"):  # Every process has these, unless it has deleted them.
-        done = (n for location in found.in_states("done").locations for n in location.numbers)
+        done = found.numbers_in("done")
         unstarted = (
             location for location in found.in_states("failed").locations if not location.has_output
         )

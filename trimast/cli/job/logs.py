@@ -194,8 +194,7 @@ def _print_outputs(
 
 def _note_failures(found: JobLocations) -> None:
     """Say which output is that of a failure, since it looks like any other."""
-    locations = found.in_states("failed").locations
-    failed = [number for location in locations for number in location.numbers]
+    failed = found.numbers_in("failed")
     if failed:
         name = found.job["name"]
         print_message(f"{format_instances(failed)} failed; see: trimast job attempts {name}")
