@@ -35,6 +35,7 @@ from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.resources import resources_from_proto
 from trimast.mesos.codecs.statuses import status_from_proto
 from trimast.mesos.codecs.tasks import executor_info_to_proto, task_info_to_proto
+from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.mesos.listings import fit_attributes, listed_framework
 from trimast.mesos.recordio import to_record
 from trimast.mesos.resource_formats import fit_resources
@@ -86,13 +87,7 @@ class ExecutorApi:
 
     def mount(self, app: web.Application) -> None:
         for path in PATHS:
-            app.router.add_route("*", path, self._handle)
-
-    async def _handle(self, request: web.Request) -> web.StreamResponse:
-        try:
-            return await self._handle_call(request)
-        except Refusal as refusal:
-            return refusal.as_response()
+            app.router.add_route("*", path, with_refusal_responses(self._handle_call))
 
     async def _handle_call(self, request: web.Request) -> web.StreamResponse:
         """Handle a call with the same checks and order as Mesos, because clients rely on them."""
