@@ -9,7 +9,7 @@
 * Processes do not load the machine's list of certificate authorities, which no test needs: that is
   a tenth of their start.
 * Tests neither see nor change the logins of the user who runs them.
-* The garbage collector cannot disturb the parsing of source code.
+* The garbage collector cannot disturb the parsing of source code, and skips the collected tests.
 * Ordinary users learn at the end which tests only root can run.
 """
 
@@ -21,11 +21,14 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from collections.abc import Generator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
+from structlog.dev import ConsoleRenderer, plain_traceback
+from xdist import is_xdist_worker
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
@@ -38,6 +41,9 @@ settings.register_profile(
     "trimast", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("trimast")
+
+# By default, rich draws each logged traceback with all its variables, which can take a second.
+ConsoleRenderer.get_active().exception_formatter = plain_traceback
 
 _OF_PROCESSES = ("tests/conformance/", "tests/incident/", "tests/integration/")
 """Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
@@ -148,6 +154,19 @@ def _isolation() -> str:
     )
     found = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
     return found.stdout.strip() or "unknown"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
+    """Modules and tests live until the end, so searching them for garbage only causes pauses."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        # Not in every run: `make mutants` looks for functions among the unfrozen objects.
+        if is_xdist_worker(session) or session.config.option.collectonly:
+            gc.freeze()
+        gc.enable()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
