@@ -26,6 +26,6 @@ def test_messages_in_the_troubleshooting_table_exist() -> None:
     unknown = [
         message
         for message in quoted
-        if not re.search(".*".join(map(re.escape, message.split("…"))), texts)
+        if not re.search(".*".join(map(re.escape, message.strip("…").split("…"))), texts)
     ]
     assert unknown == []

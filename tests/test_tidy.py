@@ -138,10 +138,29 @@ def module_of(path: Path) -> str:
     return f"trimast.{name}"
 
 
+def statements_in(node: ast.AST) -> Iterator[ast.AST]:
+    """Like `ast.walk`, but without expressions, which are most of a tree."""
+    for block in ("body", "orelse", "finalbody", "handlers", "cases"):
+        for statement in getattr(node, block, ()):
+            yield statement
+            yield from statements_in(statement)
+
+
 @cache
+def read_outline(path: Path) -> tuple[str, list[ast.Import | ast.ImportFrom]]:
+    """Return the docstring and all imports of a file."""
+    tree = ast.parse(path.read_text(encoding="utf-8"))
+    nodes = statements_in(tree)
+    imports = [node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)]
+    return ast.get_docstring(tree, clean=False) or "", imports
+
+
+def read_docstring(path: Path) -> str:
+    return read_outline(path)[0]
+
+
 def read_imports(path: Path) -> list[ast.Import | ast.ImportFrom]:
-    nodes = ast.walk(ast.parse(path.read_text(encoding="utf-8")))
-    return [node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)]
+    return read_outline(path)[1]
 
 
 def imported_modules(path: Path) -> Iterator[str]:
@@ -350,9 +369,7 @@ def test_paragraphs_of_a_docstring_are_separated() -> None:
     broken = [
         f"{name_of(path)}: a blank line is missing before {line!r}"
         for path in sources()
-        for line in (
-            ast.get_docstring(ast.parse(path.read_text(encoding="utf-8")), clean=False) or ""
-        ).splitlines()
+        for line in read_docstring(path).splitlines()
         if re.match(r" \S", line)
     ]
     assert broken == []
