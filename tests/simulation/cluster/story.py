@@ -314,9 +314,10 @@ class Story:
                     f"seed {self.seed}: {agent.name} is overfull (O2)"
                 )
         registry = self.masters.registry_log.state
-        for agent_id in registry.agents:
-            used, total = registry.used_on(agent_id), registry.total_on(agent_id)
-            if self._is_news(agent_id, used, total):
+        if self._is_news("log", len(self.masters.committed)):
+            for agent_id in registry.agents:
+                used = registry.used_on(agent_id)
+                total = registry.total_on(agent_id)
                 assert total.covers(used), f"seed {self.seed}: overcommitted (O1)"
         newest = self.masters.newest
         if newest is not None and not self.masters.electing:
