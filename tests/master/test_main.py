@@ -2,45 +2,58 @@
 
 import asyncio
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
+from click.testing import CliRunner
 
 from tests.harness.clients.command import CommandResult, trimast
 from trimast.auth.bootstrap import bootstrap_identities
+from trimast.master.__main__ import ABOUT, start
+from trimast.master.config import MasterConfig
 from trimast.model.access import Level
+from trimast.process.settings import settings_command
 from trimast.replication.storage.data_directory import DataDirectory
 
 NEAR = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050,m2=127.0.0.1:6053/h:1/h:2"
 FAR = "m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=10.0.0.2:5053/10.0.0.2:1/10.0.0.2:2"
 
 
+def basic_flags(directory: Path) -> list[str]:
+    return ["--id", "m1", "--cluster", "blue", "--data-dir", str(directory / "data")]
+
+
 def started(directory: Path, peers: str, *flags: str) -> CommandResult:
-    own = ("--id", "m1", "--cluster", "blue", "--data-dir", str(directory / "data"))
-    ended = asyncio.run(trimast("master", *own, "--peers", peers, *flags))
+    ended = asyncio.run(trimast("master", *basic_flags(directory), "--peers", peers, *flags))
     assert not (directory / "data").exists()
     return ended
 
 
+def usage_error(directory: Path, peers: str, *flags: str) -> str:
+    """Return the error for settings that are refused before anything starts, in this process."""
+    command = settings_command(MasterConfig, start, name="master", about=ABOUT)
+    with patch("trimast.master.__main__.set_up_logs"):
+        result = CliRunner().invoke(command, [*basic_flags(directory), "--peers", peers, *flags])
+    assert result.exit_code == 2
+    assert "Traceback" not in result.stderr
+    assert not (directory / "data").exists()
+    return result.stderr
+
+
 def test_plaintext_on_a_network_is_refused(tmp_path: Path) -> None:
-    ended = started(tmp_path, FAR)
-    assert ended.code == 2
+    error = usage_error(tmp_path, FAR)
     for words in ("plaintext on 10.0.0.2,", "trimast init", "--raft-insecure"):
-        assert words in ended.err
+        assert words in error
 
 
 def test_invalid_peers_are_named(tmp_path: Path) -> None:
-    ended = started(tmp_path, "m1=here")
-    assert (ended.code, "Traceback" in ended.err) == (2, False)
-    assert "'m1=here' should be" in ended.err
+    error = usage_error(tmp_path, "m1=here")
+    assert "'m1=here' should be" in error
 
 
 def test_invalid_origins_are_named(tmp_path: Path) -> None:
-    ended = started(tmp_path, NEAR, "--jsonp-origins", "m1:5050")
-    assert ended.code == 2
-    assert (
-        "jsonp_origins must contain origins such as http://10.0.0.1:5050, not 'm1:5050'"
-        in ended.err
-    )
+    error = usage_error(tmp_path, NEAR, "--jsonp-origins", "m1:5050")
+    assert "jsonp_origins must contain origins such as http://10.0.0.1:5050, not 'm1:5050'" in error
 
 
 @pytest.mark.parametrize(
@@ -51,9 +64,8 @@ def test_invalid_origins_are_named(tmp_path: Path) -> None:
     ],
 )
 def test_contradictory_settings_are_refused(tmp_path: Path, flag: str, words: str) -> None:
-    ended = started(tmp_path, FAR, flag, "--identity", "/nowhere")
-    assert ended.code == 2
-    assert words in ended.err
+    error = usage_error(tmp_path, FAR, flag, "--identity", "/nowhere")
+    assert words in error
 
 
 @pytest.mark.parametrize(
@@ -81,8 +93,7 @@ def test_a_damaged_configuration_is_refused(tmp_path: Path) -> None:
     held.open_identity("blue", "m1")
     held.release()
     (tmp_path / "data" / "configuration").write_text("half wr")
-    own = ("--id", "m1", "--cluster", "blue", "--data-dir", str(tmp_path / "data"))
-    ended = asyncio.run(trimast("master", *own))
+    ended = asyncio.run(trimast("master", *basic_flags(tmp_path)))
     assert (ended.code, ended.err.count("\n")) == (1, 1)
     assert f"{tmp_path / 'data'}: configuration is damaged" in ended.err
 

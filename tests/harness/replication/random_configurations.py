@@ -1,5 +1,7 @@
 """Draws configurations of a quorum at random."""
 
+from string import ascii_lowercase, digits
+
 from hypothesis import strategies as st
 
 from trimast.replication.config import PeerAddress
@@ -9,6 +11,6 @@ from trimast.replication.storage.configuration_codec import MEMBERS_MAX, NOTE_CH
 numbers = st.integers(0, 2**62 - 1)
 texts = st.text(max_size=NOTE_CHARACTERS_MAX)
 addresses = st.builds(PeerAddress, texts, st.integers(0, 65_535))
-names = st.from_regex(r"[a-z0-9]{1,8}", fullmatch=True)
+names = st.text(ascii_lowercase + digits, min_size=1, max_size=8)
 groups = st.dictionaries(names, st.builds(Member, texts, addresses, texts), max_size=MEMBERS_MAX)
 configurations = st.builds(Configuration, numbers, groups, groups, numbers, numbers)

@@ -185,16 +185,18 @@ def test_a_task_id_can_be_reused_after_the_final_status_is_acknowledged() -> Non
     assert isinstance(story.decide(LaunchTask(FRAMEWORK, a_task())), Applied)
 
 
-@pytest.mark.heavy
-def test_tombstones_are_limited_and_the_oldest_are_dropped() -> None:
+def test_tombstones_are_limited_and_the_oldest_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert COMPLETED_TASKS_MAX == 10_000, "masters of all releases must drop the same tasks"
+    limit = 20
+    monkeypatch.setattr("trimast.master.registry.state.COMPLETED_TASKS_MAX", limit)
     story = a_story_with_a_task()
-    for number in range(COMPLETED_TASKS_MAX + 5):
+    for number in range(limit + 5):
         task_id = TaskId(f"n{number}")
         story.decide(LaunchTask(FRAMEWORK, a_task(task_id)))
         ended = a_report(TaskState.FINISHED, 1, fence=story.index, task_id=task_id)
         story.decide(UpdateTaskStatus(ended))
         story.decide(AcknowledgeStatusUpdate(FRAMEWORK, task_id, ended.uuid))
-    assert len(story.state.completed_tasks) == COMPLETED_TASKS_MAX
+    assert len(story.state.completed_tasks) == limit
     oldest = next(iter(story.state.completed_tasks.values()))
     assert oldest.info.task_id == "n5"
 

@@ -1,5 +1,7 @@
 """Commands are encoded and decoded without loss, and invalid data is refused."""
 
+from random import Random
+
 import pytest
 from google.protobuf.message import DecodeError
 from hypothesis import given, settings
@@ -78,14 +80,19 @@ _RICH_TASK = replace(
 _LAUNCHED = task_info_to_proto(_RICH_TASK).SerializeToString()
 
 
-@settings(max_examples=2_000, deadline=None)
-@given(st.lists(st.tuples(st.integers(0, len(_LAUNCHED) - 1), st.integers(1, 255)), max_size=3))
-def test_logged_tasks_equal_those_of_the_framework(changes: list[tuple[int, int]]) -> None:
-    said = bytearray(_LAUNCHED)
-    for place, bits in changes:
-        said[place] ^= bits
+def test_logged_tasks_equal_those_of_the_framework() -> None:
+    check_logged_task(_LAUNCHED)
+    random = Random(0)
+    for _ in range(2_000):
+        changed = bytearray(_LAUNCHED)
+        for _ in range(random.randint(1, 3)):
+            changed[random.randrange(len(changed))] ^= random.randint(1, 255)
+        check_logged_task(bytes(changed))
+
+
+def check_logged_task(data: bytes) -> None:
     try:
-        message = mesos_pb2.TaskInfo.FromString(bytes(said))
+        message = mesos_pb2.TaskInfo.FromString(data)
         check_text(message)
         at_the_door = task_info_from_proto(message)
     except (DecodeError, ValueError, KeyError, OverflowError, TypeError):

@@ -27,22 +27,18 @@ A = Member("disk", PeerAddress("10.0.0.1", 5053), "note")
 
 
 @given(configurations)
-def test_a_configuration_survives_encoding_and_decoding(configuration: Configuration) -> None:
-    assert decode(encode(configuration)) == configuration
+def test_a_configuration_has_one_encoding_and_survives_storage(
+    configuration: Configuration,
+) -> None:
+    """These checks share a test because drawing a configuration costs more than all of them."""
+    encoded = encode(configuration)
+    assert decode(encoded) == configuration
 
-
-@given(configurations)
-def test_equal_configurations_are_equal_bytes(configuration: Configuration) -> None:
-    """Independent of the order of members."""
     members = dict(reversed(list(configuration.members.items())))
-    other = Configuration(configuration.number, members, configuration.departed)
-    assert encode(other) == encode(
-        Configuration(configuration.number, configuration.members, configuration.departed)
-    )
+    reordered = Configuration(configuration.number, members, configuration.departed)
+    original = Configuration(configuration.number, configuration.members, configuration.departed)
+    assert encode(reordered) == encode(original)
 
-
-@given(configurations)
-def test_a_stored_configuration_can_be_loaded(configuration: Configuration) -> None:
     disk = SimDisk(Random(0))
     assert load_configuration(disk) == BLANK
     store_configuration(disk, configuration)

@@ -35,6 +35,12 @@ from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
 
 
+@pytest.fixture
+def rare_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make simulated hours cheap: most of their cost is in periodic tasks with nothing to do."""
+    monkeypatch.setattr(LeaderSettings, "tick_ms", 10_000)
+
+
 def runs(cluster: JobCluster) -> list[str]:
     found = (name.partition("@") for name in cluster.registry.jobs.records)
     return [due.removeprefix("1970-01-01T") for _, at, due in found if at]
@@ -62,6 +68,7 @@ def test_a_schedule_runs_its_job_each_time() -> None:
     [("skip", ["01:10Z"]), ("allow", ["01:10Z", "01:20Z"]), ("replace", ["01:10Z", "01:20Z"])],
 )
 @pytest.mark.heavy
+@pytest.mark.usefixtures("rare_ticks")
 def test_a_run_can_last_longer_than_until_the_next(overlap: str, expected: list[str]) -> None:
     cluster = scheduled({"schedule": "*/10 * * * *", "overlap": overlap})
     pass_time(cluster, 25, ends=False)
@@ -105,6 +112,7 @@ def test_18_two_leaders_start_a_run_once() -> None:
 
 
 @pytest.mark.heavy
+@pytest.mark.usefixtures("rare_ticks")
 def test_18_a_leader_whose_clock_is_an_hour_off_repeats_nothing() -> None:
     cluster = scheduled("0 * * * *")
     cluster.leader.state.calendar_offset_ms += HOUR_MS
@@ -118,6 +126,7 @@ def test_18_a_leader_whose_clock_is_an_hour_off_repeats_nothing() -> None:
 
 
 @pytest.mark.heavy
+@pytest.mark.usefixtures("rare_ticks")
 def test_18_a_clock_that_was_years_off_does_not_stop_a_cron_job() -> None:
     cluster = scheduled("0 * * * *")
     cluster.leader.state.calendar_offset_ms += 20 * 365 * 24 * HOUR_MS
@@ -129,6 +138,7 @@ def test_18_a_clock_that_was_years_off_does_not_stop_a_cron_job() -> None:
 
 @pytest.mark.long
 @pytest.mark.heavy
+@pytest.mark.usefixtures("rare_ticks")
 def test_18_a_clock_that_was_hours_ahead_does_not_stop_a_schedule() -> None:
     cluster = scheduled()
     pass_time(cluster, 175)
@@ -151,6 +161,7 @@ def test_old_runs_make_room_for_new_ones() -> None:
 
 
 @pytest.mark.heavy
+@pytest.mark.usefixtures("rare_ticks")
 def test_a_schedule_can_be_changed_held_and_cancelled() -> None:
     cluster = scheduled()
     cluster.submit(name=NIGHTLY, cron="0 * * * *", command=["other"])
@@ -173,6 +184,7 @@ def test_a_schedule_can_be_changed_held_and_cancelled() -> None:
     ("stop", "go_on"), [(JobAction.HOLD, JobAction.RELEASE), (JobAction.CANCEL, JobAction.RETRY)]
 )
 @pytest.mark.heavy
+@pytest.mark.usefixtures("rare_ticks")
 def test_runs_that_were_not_wanted_are_not_made_up_for(stop: JobAction, go_on: JobAction) -> None:
     cluster = scheduled("0 * * * *")
     pass_time(cluster, 55)
