@@ -27,11 +27,12 @@ def test_examples_with_a_flipped_bit_are_read_or_refused(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_any_bytes_are_read_or_refused(name: str) -> None:
+@pytest.mark.parametrize("examples", [50, pytest.param(150, marks=pytest.mark.long)])
+def test_any_bytes_are_read_or_refused(name: str, examples: int) -> None:
     sound = SOUND[name]
     cuts = st.integers(0, len(sound))
 
-    @settings(max_examples=150)
+    @settings(max_examples=examples)
     @given(begin=cuts, end=cuts, between=st.binary(max_size=64))
     def takes(begin: int, end: int, between: bytes) -> None:
         TARGETS[name](sound[:begin] + between + sound[end:])

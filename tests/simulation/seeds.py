@@ -1,7 +1,7 @@
-"""Splits the seeds of a test: `make test` runs the first ones, `make test-long` the others."""
+"""Splits the seeds or cases of a test: `make test` runs some, `make test-long` the others."""
 
 import os
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Any
 
 import pytest
@@ -19,3 +19,8 @@ def with_long(seeds: Iterable[int], short: int, *, step: int = 1) -> list[Any]:
         else pytest.param(seed, marks=pytest.mark.long)
         for seed in shifted_seeds
     ]
+
+
+def long_if_in(cases: Iterable[object], long: Container[object]) -> list[Any]:
+    """Return the cases as parameters, and mark those in `long`."""
+    return [pytest.param(case, marks=pytest.mark.long) if case in long else case for case in cases]

@@ -6,6 +6,7 @@ import pytest
 
 from tests.harness.replication.lone_replica import entries, lone_replica
 from tests.simulation.raft.world import World, simulated
+from tests.simulation.seeds import with_long
 from trimast.replication.raft.elections import Elections
 from trimast.replication.transport import messages as msg
 
@@ -140,18 +141,16 @@ def test_a_killed_leader_is_replaced_without_waiting_for_the_timeout() -> None:
 
 
 @pytest.mark.parametrize("names", ["abc", "abcde"])
-def test_a_frozen_leader_is_replaced_soon_after_the_shortest_timeout(
-    names: str,
-) -> None:
-    for seed in range(20):
-        with simulated(seed, names) as world:
-            a = world.elect("a")
-            world.run(0.5 + world.random.random())
-            a.pause(5.0)
-            frozen_s = world.now_s
-            b = world.replicas["b"]
-            assert world.run(5.0, until=lambda world=world, b=b: world.leader() is b)  # type: ignore[misc]
-            assert 0.35 < world.now_s - frozen_s < 0.62
+@pytest.mark.parametrize("seed", with_long(range(20), short=6))
+def test_a_frozen_leader_is_replaced_soon_after_the_shortest_timeout(names: str, seed: int) -> None:
+    with simulated(seed, names) as world:
+        a = world.elect("a")
+        world.run(0.5 + world.random.random())
+        a.pause(5.0)
+        frozen_s = world.now_s
+        b = world.replicas["b"]
+        assert world.run(5.0, until=lambda: world.leader() is b)
+        assert 0.35 < world.now_s - frozen_s < 0.62
 
 
 def test_a_leader_whose_machine_dies_is_replaced_after_the_timeout() -> None:

@@ -5,6 +5,7 @@ import pytest
 from tests.harness.replication.lone_replica import lone_replica
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from tests.simulation.seeds import with_long
 from trimast.replication.raft.elections import Elections
 from trimast.replication.replicated_log import (
     Committed,
@@ -29,19 +30,19 @@ def wait_for(world: World, outcomes: list[TransferOutcome]) -> TransferOutcome:
     return outcomes[0]
 
 
-def test_the_named_replica_leads_within_milliseconds() -> None:
-    for seed in range(30):
-        with simulated(seed, "abcde" if seed % 2 else "abc") as world:
-            a = world.elect("a")
-            world.run(1.0)
-            term, began_s = a.engine.status().term, world.now_s
-            outcomes = hand_over(a, "c")
-            assert world.run(2.0, until=lambda world=world: world.leader() is world.replicas["c"])  # type: ignore[misc]
-            assert world.now_s - began_s < 0.02
-            assert wait_for(world, outcomes) is TransferOutcome.TRANSFERRED
-            assert world.ledger.leaders[1, term + 1] == "c"
-            world.run(3.0)
-            assert max(world.ledger.leaders) == (1, term + 1)
+@pytest.mark.parametrize("seed", with_long(range(30), short=6))
+def test_the_named_replica_leads_within_milliseconds(seed: int) -> None:
+    with simulated(seed, "abcde" if seed % 2 else "abc") as world:
+        a = world.elect("a")
+        world.run(1.0)
+        term, began_s = a.engine.status().term, world.now_s
+        outcomes = hand_over(a, "c")
+        assert world.run(2.0, until=lambda: world.leader() is world.replicas["c"])
+        assert world.now_s - began_s < 0.02
+        assert wait_for(world, outcomes) is TransferOutcome.TRANSFERRED
+        assert world.ledger.leaders[1, term + 1] == "c"
+        world.run(3.0)
+        assert max(world.ledger.leaders) == (1, term + 1)
 
 
 def test_the_most_up_to_date_follower_becomes_leader() -> None:

@@ -1,8 +1,11 @@
 """A read sees every write that was acknowledged before it began."""
 
+import pytest
+
 from tests.harness.replication.lone_replica import body_of
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from tests.simulation.seeds import with_long
 from trimast.replication.replicated_log import ReadOutcome, ReadReady, ReadRefusalCause, ReadRefused
 from trimast.replication.transport.messages import Heartbeat
 
@@ -103,22 +106,22 @@ def test_responses_to_messages_from_before_the_read_do_not_count() -> None:
         assert outcomes == []
 
 
-def test_a_leader_that_was_frozen_serves_no_old_state() -> None:
-    for seed in range(20):
-        with simulated(seed) as world:
-            a = led(world)
-            asked_before = ask(a) if seed % 2 else []
-            a.pause(3.0)
-            assert world.run(2.5, until=lambda world=world, a=a: world.leader() not in (None, a))  # type: ignore[misc]
-            successor = world.leader()
-            assert successor is not None
-            world.propose(successor, b"new")
-            world.run(0.2)
-            assert world.ledger.acknowledged == [b"new"]
-            asked_asleep = ask(a)
-            world.run(5.0)
-            assert asked_asleep == [NOT_LEADING]
-            assert asked_before in ([], [NOT_LEADING])
+@pytest.mark.parametrize("seed", with_long(range(20), short=6))
+def test_a_leader_that_was_frozen_serves_no_old_state(seed: int) -> None:
+    with simulated(seed) as world:
+        a = led(world)
+        asked_before = ask(a) if seed % 2 else []
+        a.pause(3.0)
+        assert world.run(2.5, until=lambda: world.leader() not in (None, a))
+        successor = world.leader()
+        assert successor is not None
+        world.propose(successor, b"new")
+        world.run(0.2)
+        assert world.ledger.acknowledged == [b"new"]
+        asked_asleep = ask(a)
+        world.run(5.0)
+        assert asked_asleep == [NOT_LEADING]
+        assert asked_before in ([], [NOT_LEADING])
 
 
 def test_a_read_waits_until_committed_entries_are_applied() -> None:

@@ -94,7 +94,12 @@ def promises_do_not_count(patch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(
     "variant",
-    [done_when_started, replaced_tasks_go_on, losses_are_failures, promises_do_not_count],
+    [
+        done_when_started,
+        promises_do_not_count,
+        pytest.param(replaced_tasks_go_on, marks=pytest.mark.long),
+        pytest.param(losses_are_failures, marks=pytest.mark.long),
+    ],
     ids=lambda variant: variant.__name__,
 )
 def test_a_wrong_variant_is_caught(

@@ -16,20 +16,30 @@ from tests.simulation.cluster.lasting_faults import (
     TRUTH_MS,
     Fault,
     FaultStory,
+    flapping_link,
     frozen_disk,
+    hung_launcher,
+    hung_sync,
+    killed,
+    paused,
+    slow_link,
 )
-from tests.simulation.seeds import with_long
+from tests.simulation.seeds import long_if_in, with_long
 from trimast.master.registry.records import AgentState
 
 _SEED = os.environ.get("SEED")
 _SEEDS = [int(_SEED)] if _SEED else range(int(os.environ.get("SEEDS", "4")))
 RECOVERY_MS = 30_000
+VARIATIONS = {flapping_link, hung_launcher, hung_sync, killed, paused, slow_link}
+"""Each is a part of another fault, or looks like another one to the leader."""
 
 each_seed = pytest.mark.parametrize("seed", with_long(_SEEDS, short=2, step=2))
 
 
 @each_seed
-@pytest.mark.parametrize("fault", TRUE_STATES, ids=lambda fault: fault.__name__)
+@pytest.mark.parametrize(
+    "fault", long_if_in(TRUE_STATES, VARIATIONS), ids=lambda fault: fault.__name__
+)
 def test_work_goes_on_beside_a_faulty_agent(fault: Fault, seed: int) -> None:
     story = FaultStory(seed)
     story.start_work()

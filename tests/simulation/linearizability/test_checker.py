@@ -26,6 +26,7 @@ from tests.simulation.linearizability.recorded import (
     history_of_texts,
     verdicts,
 )
+from tests.simulation.seeds import long_if_in
 
 
 @pytest.mark.parametrize("name", GOOD)
@@ -46,7 +47,7 @@ def test_histories_of_texts_are_checked() -> None:
         assert is_linearizable(Text(), history) is verdict
 
 
-@pytest.mark.parametrize("name", verdicts())
+@pytest.mark.parametrize("name", long_if_in(verdicts(), {"kv/c50-ok.txt"}))
 def test_recorded_histories_have_the_known_verdict(name: str) -> None:
     if name.startswith("kv"):
         assert is_linearizable(Text(), history_of_texts(name)) is verdicts()[name]

@@ -26,7 +26,11 @@ def is_broken(profile: str, seed: int) -> str | None:
 
 @pytest.mark.parametrize(
     ("profile", "seeds"),
-    [("blackouts", range(10)), ("power", range(25, 45)), ("reorder", range(10))],
+    [
+        ("blackouts", range(10)),
+        pytest.param("power", range(25, 45), marks=pytest.mark.long),
+        pytest.param("reorder", range(10), marks=pytest.mark.long),
+    ],
 )
 def test_pysyncobj_alone_loses_what_it_acknowledged(profile: str, seeds: range) -> None:
     assert any(is_broken(profile, seed) for seed in seeds)
