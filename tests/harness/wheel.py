@@ -8,15 +8,17 @@ import sys
 import sysconfig
 import venv
 from collections.abc import Iterator
+from importlib.util import cache_from_source
 from pathlib import Path
 from typing import Final
 
 import pytest
 
 from trimast.process import modules
+from trimast.process.uv import find_uv
 
 _ROOT: Final = Path(__file__).parents[2]
-_PIP: Final = (sys.executable, "-m", "pip", "--disable-pip-version-check", "-q")
+_BUILD: Final = "import setuptools.build_meta, sys; setuptools.build_meta.build_wheel(sys.argv[1])"
 
 
 def build_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -34,8 +36,8 @@ def build_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
                 shutil.copytree(_ROOT / name, source / name, symlinks=True, ignore=caches)
             for name in ("LICENSE", "README.md", "pyproject.toml", "setup.py"):
                 shutil.copy(_ROOT / name, source)
-            options = ("--no-deps", "--no-build-isolation", "-w", directory)
-            subprocess.run([*_PIP, "wheel", *options, source], check=True)
+            command = [sys.executable, "-P", "-c", _BUILD, str(directory)]
+            subprocess.run(command, cwd=source, stdout=subprocess.DEVNULL, check=True)
             shutil.rmtree(source)
     [wheel] = directory.glob("*.whl")
     return wheel
@@ -45,11 +47,28 @@ def install_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a new virtual environment that has the wheel and sees our dependencies."""
     environment = tmp_path_factory.mktemp("installed")
     venv.create(environment, symlinks=True)
-    install = ("--python", environment / "bin" / "python", "install", "--no-deps", "--no-compile")
-    subprocess.run([*_PIP, *install, build_wheel(tmp_path_factory)], check=True)
+    wheel = build_wheel(tmp_path_factory)
+    options = ("--quiet", "--offline", "--no-config", "--no-cache", "--no-deps")
+    python = environment / "bin" / "python"
+    subprocess.run([find_uv(), "pip", "install", *options, "--python", python, wheel], check=True)
+    _copy_bytecode(site_packages(environment))
     # Python ignores the .pth files of that directory, and so the editable installation.
     (site_packages(environment) / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
     return environment
+
+
+def _copy_bytecode(packages: Path) -> None:
+    """Reuse the bytecode of the checkout, since compiling all modules again takes seconds."""
+    for module in packages.glob("trimast/**/*.py"):
+        source = _ROOT / module.relative_to(packages)
+        bytecode = Path(cache_from_source(source))
+        if bytecode.exists() and source.read_bytes() == module.read_bytes():
+            target = Path(cache_from_source(module))
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(bytecode, target)
+            # Python uses bytecode only if it has recorded the modification time of its source.
+            times = source.stat()
+            os.utime(module, ns=(times.st_atime_ns, times.st_mtime_ns))
 
 
 def site_packages(environment: Path) -> Path:
