@@ -8,9 +8,9 @@ import pytest
 
 from tests.conformance.scenarios import Served, leader_and_follower
 from tests.conformance.strict_client import Client
-from tests.harness.cluster.local_cluster import RESOURCES, start_cluster, stop_cluster
+from tests.harness.cluster.local_cluster import running_cluster, start_cluster
 from tests.harness.wheel import run_from
-from trimast.local.lifecycle import bring_up
+from trimast.local.cluster_file import ClusterFile
 
 __all__ = ["start_cluster"]
 
@@ -24,22 +24,18 @@ def from_wheel(installed_wheel: Path) -> Iterator[None]:
 @pytest.fixture(scope="package")
 def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     """One master, which always leads, and an agent. Tests may overload them."""
-    directory = tmp_path_factory.mktemp("lone") / "cluster"
-    cluster = asyncio.run(bring_up(directory, masters=1, agents=1, resources=RESOURCES))
-    [master] = cluster.masters
-    yield Served(cluster, master.http, master.http)
-    stop_cluster(directory)
+    with running_cluster(tmp_path_factory.mktemp("lone"), masters=1, agents=1) as cluster:
+        [master] = cluster.masters
+        yield Served(cluster, master.http, master.http)
 
 
 @pytest.fixture(scope="package")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     """Three masters and an agent, which must all live on, with the same leader."""
-    directory = tmp_path_factory.mktemp("shared") / "cluster"
-    cluster = asyncio.run(bring_up(directory, masters=3, agents=1, resources=RESOURCES))
 
-    async def find() -> tuple[str, str]:
+    async def find(cluster: ClusterFile) -> tuple[str, str]:
         async with Client() as client:
             return await leader_and_follower(client, cluster)
 
-    yield Served(cluster, *asyncio.run(find()))
-    stop_cluster(directory)
+    with running_cluster(tmp_path_factory.mktemp("shared"), masters=3, agents=1) as cluster:
+        yield Served(cluster, *asyncio.run(find(cluster)))

@@ -10,10 +10,9 @@ import pytest
 
 from tests.conformance.scenarios import FRAMEWORK, OPERATOR, SCHEDULER
 from tests.conformance.strict_client import JSON, Client, Response, as_json
-from tests.harness.cluster.local_cluster import RESOURCES
+from tests.harness.cluster.local_cluster import running_cluster
 from tests.harness.conditions import eventually
 from trimast.local.cluster_file import ClusterFile
-from trimast.local.lifecycle import bring_down, bring_up, cluster_in
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import Denied
 
@@ -24,13 +23,9 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterFile]:
     directory = tmp_path_factory.mktemp("guarded")
     (directory / "credentials").write_text("alice s3cret\nbob other\n")
     (directory / "credentials").chmod(0o600)
-    cluster_directory = directory / "cluster"
-    cluster_directory.mkdir()
-    settings = f'credentials = "{directory / "credentials"}"\n'
-    (cluster_directory / "settings.toml").write_text(f"[master]\n{settings}")
-    yield asyncio.run(bring_up(cluster_directory, masters=1, agents=0, resources=RESOURCES))
-    bring_down(cluster_directory, grace_s=5)
-    assert cluster_in(cluster_directory).alive == ()
+    settings = f'[master]\ncredentials = "{directory / "credentials"}"\n'
+    with running_cluster(directory, masters=1, agents=0, settings=settings) as cluster:
+        yield cluster
 
 
 def by(principal: str, secret: str) -> str:

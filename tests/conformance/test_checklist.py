@@ -60,9 +60,8 @@ def test_01_every_replica_returns_the_version(served: Served) -> None:
     served.run(story)
 
 
-@pytest.mark.parametrize("path", [SCHEDULER, OPERATOR])
-def test_02_subscribed_is_followed_by_heartbeats(served: Served, path: str) -> None:
-    async def story(client: Client) -> None:
+def test_02_subscribed_is_followed_by_heartbeats(served: Served) -> None:
+    async def listen(client: Client, path: str) -> None:
         stream = await client.open(served.leader)
         call = {"type": "SUBSCRIBE", "subscribe": {"framework_info": FRAMEWORK}}
         await stream.begin(path, as_json(call), Content_Type=JSON)
@@ -71,6 +70,9 @@ def test_02_subscribed_is_followed_by_heartbeats(served: Served, path: str) -> N
         for _ in range(2):
             while json.loads(await stream.record())["type"] != "HEARTBEAT":
                 pass
+
+    async def story(client: Client) -> None:
+        await asyncio.gather(listen(client, SCHEDULER), listen(client, OPERATOR))
 
     served.run(story)
 

@@ -222,9 +222,9 @@ def test_a_master_that_was_frozen_ignores_subscriptions_of_clients_that_have_gon
     asyncio.run(story())
 
 
-def test_tasks_without_a_network_have_no_address(served: Served) -> None:
+def test_tasks_without_a_network_have_no_address(lone: Served) -> None:
     async def story(client: Client) -> None:
-        framework = await subscribe(client, served.leader)
+        framework = await subscribe(client, lone.leader)
         offer = await framework.offer()
         container = {"type": "MESOS", "network_infos": [{"name": "none"}]}
         task = a_task(offer, "sleep 60", container=container)
@@ -237,9 +237,9 @@ def test_tasks_without_a_network_have_no_address(served: Served) -> None:
         status = (await framework.status_of("TASK_RUNNING"))["container_status"]
         assert "container_id" in status
         assert "network_infos" not in status
-        [shown] = (await page(client, served.leader, f"/tasks?task_id={task['name']}"))["tasks"]
+        [shown] = (await page(client, lone.leader, f"/tasks?task_id={task['name']}"))["tasks"]
         container_status = shown["statuses"][-1]["container_status"]
         assert container_status["network_infos"] == [{"ip_addresses": []}]
         await framework.end()
 
-    served.run(story)
+    lone.run(story)

@@ -9,6 +9,7 @@ import socket
 import time
 import zlib
 from collections.abc import Callable
+from functools import cache
 
 import pytest
 
@@ -135,6 +136,7 @@ def test_06_ten_thousand_pipelined_requests_are_answered(lone: Served) -> None:
     assert count == 10_000
 
 
+@cache
 def bomb() -> bytes:
     """64 MiB of spaces. The limit is 4 MiB."""
     return gzip.compress(b" " * (64 * 1024 * 1024), 9)

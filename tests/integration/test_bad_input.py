@@ -14,6 +14,7 @@ import pytest
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.registry_client import subscription
 from tests.harness.conditions import eventually
+from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
 from trimast.net.grpc_channel import open_channel
@@ -30,12 +31,10 @@ def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":
 def assert_serves(cluster: ClusterFile) -> None:
     """Asserts that every process runs, and that a task can use all of them."""
     assert len(cluster_in(cluster.directory).alive) == len(cluster.members)
-    masters = ",".join(cluster.master_addresses)
-    done = trimast("run", "--master", masters, "--", "true")
-    assert done.returncode == 0, done.stderr
+    submit("true", masters=cluster.master_addresses).wait(60)
 
 
-@pytest.mark.parametrize("process", ["master", "agent"])
+@pytest.mark.parametrize("process", [pytest.param("master", marks=pytest.mark.long), "agent"])
 def test_an_unknown_flag_is_named(process: str) -> None:
     done = trimast(process, "--no-such-flag", "1")
     assert done.returncode == 2
@@ -48,7 +47,14 @@ def test_a_missing_setting_is_named() -> None:
     assert "--data-dir" in done.stderr
 
 
-@pytest.mark.parametrize("flag", ["--http-port", "--grpc-port", "--raft-port"])
+@pytest.mark.parametrize(
+    "flag",
+    [
+        "--http-port",
+        pytest.param("--grpc-port", marks=pytest.mark.long),
+        pytest.param("--raft-port", marks=pytest.mark.long),
+    ],
+)
 def test_a_port_in_use_is_named_and_aborts_startup(tmp_path: Path, flag: str) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -71,6 +77,7 @@ def test_a_data_directory_that_cannot_be_used_is_named(tmp_path: Path) -> None:
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.long
 def test_a_data_directory_of_another_cluster_is_refused(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=0)
     bring_down(cluster.directory)

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.conditions import eventually
 from trimast import jobs
 from trimast.jobs import CallFailed, Calls, JobFailed
@@ -24,8 +23,7 @@ def where(cluster: ClusterFile) -> dict[str, Any]:
     return {"masters": cluster.master_addresses, "memory": 100}
 
 
-def test_calls_survive_the_leader(start_cluster: StartCluster, tmp_path: Path) -> None:
-    cluster = start_cluster(masters=3, agents=2)
+def test_calls_survive_the_leader(quorum: ClusterFile, tmp_path: Path) -> None:
     gate = tmp_path / "gate"
 
     def wait(number: int) -> int:
@@ -35,13 +33,13 @@ def test_calls_survive_the_leader(start_cluster: StartCluster, tmp_path: Path) -
 
     with ThreadPoolExecutor(1) as pool:
         mapped: Future[list[Any]] = pool.submit(
-            lambda: jobs.map(wait, range(20), name="squares", chunk=5, **where(cluster))
+            lambda: jobs.map(wait, range(20), name="squares", chunk=5, **where(quorum))
         )
-        assert eventually(lambda: any(row.running for row in _progress(cluster)))
-        kill_member(cluster_in(cluster.directory), asyncio.run(leader_of(cluster, 20)).id)
+        assert eventually(lambda: any(row.running for row in _progress(quorum)))
+        kill_member(cluster_in(quorum.directory), asyncio.run(leader_of(quorum, 20)).id)
         gate.touch()
         assert mapped.result() == [number**2 for number in range(20)]
-    again = jobs.results("squares", masters=cluster.master_addresses)
+    again = jobs.results("squares", masters=quorum.master_addresses)
     assert again == [number**2 for number in range(20)]
 
 

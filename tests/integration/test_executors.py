@@ -22,6 +22,7 @@ from trimast.framework import (
     TaskState,
     executor_task,
 )
+from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, start_one
 
 WAIT_MAX_S = 30
@@ -84,23 +85,20 @@ def executors_below(directory: Path) -> list[int]:
     ]
 
 
-def test_an_executor_and_what_it_reports_outlive_the_agent(
-    start_cluster: StartCluster, tmp_path: Path
-) -> None:
-    cluster = start_cluster(masters=1, agents=1)
+def test_an_executor_and_what_it_reports_outlive_the_agent(small_cluster: ClusterFile) -> None:
     scheduler = LongTaskScheduler()
 
     async def main() -> None:
         framework = FrameworkInfo(name="waiting", checkpoint=True, failover_timeout_ms=60_000)
-        async with SchedulerDriver(scheduler, framework, cluster.master_addresses) as driver:
+        async with SchedulerDriver(scheduler, framework, small_cluster.master_addresses) as driver:
             await scheduler.until(2)
-            before = executors_below(tmp_path)
+            before = executors_below(small_cluster.directory)
             assert len(before) == 1
-            kill_member(cluster, "a1")
+            kill_member(small_cluster, "a1")
             driver.kill("a")
-            start_one(cluster_in(cluster.directory), "a1")
+            start_one(cluster_in(small_cluster.directory), "a1")
             await scheduler.until(3)
-            assert executors_below(tmp_path) == before
+            assert executors_below(small_cluster.directory) == before
             async with asyncio.timeout(WAIT_MAX_S), scheduler.changed:
                 driver.send_message(scheduler.agent_id, "echo", b"hi")
                 await scheduler.changed.wait_for(lambda: b"echo of hi" in scheduler.heard)

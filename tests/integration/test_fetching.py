@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 import pytest
 from aiohttp import web
@@ -11,11 +10,9 @@ from aiohttp import web
 from tests.harness.agent.fetcher_rig import Server
 from tests.harness.agent.hostile_archives import a_file, tar
 from tests.harness.cluster.launches import Launches
-from tests.harness.cluster.local_cluster import StartCluster
 from trimast.framework import SchedulerDriver, StatusReason, TaskId, TaskState
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, revive
-from trimast.local.startup import SETTINGS_NAME
 from trimast.net.http_server import HttpServer
 
 
@@ -34,18 +31,10 @@ async def serving() -> AsyncIterator[Server]:
         await http.stop()
 
 
-@pytest.fixture
-def cluster(start_cluster: StartCluster, tmp_path: Path) -> ClusterFile:
-    directory = tmp_path / "cluster"
-    directory.mkdir()
-    (directory / SETTINGS_NAME).write_text("[agent]\nfetcher_allow_loopback = true\n")
-    return start_cluster(masters=1, agents=1)
-
-
-def test_a_task_has_all_its_files_or_fails(cluster: ClusterFile) -> None:
+def test_a_task_has_all_its_files_or_fails(small_cluster: ClusterFile) -> None:
     async def story() -> None:
         launches = Launches()
-        masters = cluster.master_addresses
+        masters = small_cluster.master_addresses
         async with (
             asyncio.timeout(60),
             serving() as server,
@@ -75,20 +64,22 @@ def test_a_task_has_all_its_files_or_fails(cluster: ClusterFile) -> None:
 
 
 @pytest.mark.long
-def test_a_task_whose_agent_was_killed_while_fetching_never_starts(cluster: ClusterFile) -> None:
-    ran = cluster.directory / "ran"
+def test_a_task_whose_agent_was_killed_while_fetching_never_starts(
+    small_cluster: ClusterFile,
+) -> None:
+    ran = small_cluster.directory / "ran"
 
     async def story() -> None:
         launches = Launches()
         async with (
             asyncio.timeout(60),
             serving() as server,
-            SchedulerDriver(launches, "fetching", cluster.master_addresses),
+            SchedulerDriver(launches, "fetching", small_cluster.master_addresses),
         ):
             await launches.run("t", f"touch {ran}", server.uri("/slow"))
             await server.is_waiting.wait()
-            kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
-            await revive(cluster.directory)
+            kill_member(cluster_in(small_cluster.directory), small_cluster.agents[0].id)
+            await revive(small_cluster.directory)
             end = await launches.end()
             assert (end.state, end.reason) == (TaskState.DROPPED, StatusReason.AGENT_RESTARTED)
             assert (len(server.asked), ran.exists()) == (1, False)

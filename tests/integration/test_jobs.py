@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 from collections import Counter
@@ -16,8 +15,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.harness.cluster.local_cluster import StartCluster, trimast
+from tests.harness.cluster.local_cluster import StartCluster, invoke, trimast
+from tests.harness.conditions import eventually
 from trimast.jobs import ClusterError, Conflict, Job, JobFailed, Progress, submit
+from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
@@ -25,23 +26,22 @@ from trimast.local.lifecycle import cluster_in, kill_member, revive
 COUNT = 120
 
 
-def test_an_array_survives_killed_leaders_and_agents(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=3, agents=2)
-    ledger = cluster.directory / "ledger"
+def test_an_array_survives_killed_leaders_and_agents(quorum: ClusterFile) -> None:
+    ledger = quorum.directory / "ledger"
     command = f'echo "$TRIMAST_TASK_NUMBER" | tee -a {ledger}; sleep 0.05'
-    submitted = trimast(cluster, "submit", "--count", str(COUNT), "--", "sh", "-c", command)
-    assert submitted.returncode == 0, submitted.stderr
+    submitted = invoke(quorum, "submit", "--count", str(COUNT), "--", "sh", "-c", command)
+    assert submitted.exit_code == 0, submitted.stderr
     for _ in range(2):
-        leader = asyncio.run(leader_of(cluster, 20))
-        kill_member(cluster_in(cluster.directory), leader.id)
-        asyncio.run(revive(cluster.directory))
-    kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
-    asyncio.run(revive(cluster.directory))
-    waited = trimast(cluster, "job", "wait", "last")
-    assert waited.returncode == 0, waited.stdout + waited.stderr
+        leader = asyncio.run(leader_of(quorum, 20))
+        kill_member(cluster_in(quorum.directory), leader.id)
+        asyncio.run(revive(quorum.directory))
+    kill_member(cluster_in(quorum.directory), quorum.agents[0].id)
+    asyncio.run(revive(quorum.directory))
+    waited = invoke(quorum, "job", "wait", "last")
+    assert waited.exit_code == 0, waited.stdout + waited.stderr
     ran = Counter(map(int, ledger.read_text().split()))
     assert ran == Counter(range(COUNT)), "each instance ran exactly once"
-    logs = trimast(cluster, "job", "logs", "last")
+    logs = invoke(quorum, "job", "logs", "last")
     assert logs.stdout.split() == [str(number) for number in range(COUNT)]
 
 
@@ -51,10 +51,10 @@ def test_a_command_prints_its_output_and_returns_its_exit_code(
     ran = trimast(shared_cluster, "run", "--", "sh", "-c", "echo out; echo err >&2; exit 3")
     assert (ran.stdout, ran.returncode) == ("out\n", 3)
     assert "err" in ran.stderr
-    submitted = trimast(shared_cluster, "submit", "--cpus", "99", "--name", "big", "--", "true")
-    assert (submitted.returncode, submitted.stdout) == (0, "big\n")
+    submitted = invoke(shared_cluster, "submit", "--cpus", "99", "--name", "big", "--", "true")
+    assert (submitted.exit_code, submitted.stdout) == (0, "big\n")
     assert "no agent can ever run it" in submitted.stderr
-    assert "no agent can ever run it" in trimast(shared_cluster, "explain", "job", "big").stdout
+    assert "no agent can ever run it" in invoke(shared_cluster, "explain", "job", "big").stdout
 
 
 def test_jobs_from_python_and_over_http(shared_cluster: ClusterFile, tmp_path: Path) -> None:
@@ -99,31 +99,30 @@ def test_a_notebook_submits_jobs_and_reads_their_output(shared_cluster: ClusterF
         Job("sweep", job.masters).cancel()
 
 
-def test_a_service_is_reached_at_its_port(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=1)
+def test_a_service_is_reached_at_its_port(small_cluster: ClusterFile) -> None:
     serve = f"exec {sys.executable} -m http.server --bind 127.0.0.1 $PORT"
     described = ("--service", "--ports", "1", "--health", "/stdout", "--name", "web", "--clean")
-    submitted = trimast(cluster, "submit", *described, "--count", "2", "--", "sh", "-c", serve)
-    assert submitted.returncode == 0, submitted.stderr
+    submitted = invoke(small_cluster, "submit", *described, "--count", "2", "--", "sh", "-c", serve)
+    assert submitted.exit_code == 0, submitted.stderr
+    service = Job("web", tuple(small_cluster.master_addresses))
+    try:
+        assert eventually(lambda: len(_serving_ports(small_cluster)) == 2, retry_on=(OSError,))
+    finally:
+        service.cancel()
+        connect(service.masters).wait([service.name])
+
+
+def _serving_ports(cluster: ClusterFile) -> set[int]:
+    """Return the ports of the instances. Raises OSError if one of them does not respond yet."""
+    shown = json.loads(invoke(cluster, "job", "show", "web", "--json").stdout)
     ports: set[int] = set()
-    for number in range(2):
-        port = _port_of(cluster, number)
-        ports.add(port)
-        with urlopen(f"http://127.0.0.1:{port}/stdout") as response:
-            assert response.status == 200
-    assert len(ports) == 2
-
-
-def _port_of(cluster: ClusterFile, number: int) -> int:
-    """The port of an instance, once it accepts connections."""
-    for _ in range(200):
-        shown = json.loads(trimast(cluster, "job", "show", "web", "--json").stdout)
-        found = [each for each in shown.get("instances", ()) if each.get("number", 0) == number]
-        if found and found[0].get("ports"):
-            [port] = found[0]["ports"]
-            with suppress(OSError), socket.create_connection(("127.0.0.1", port), 1):
-                return int(port)
-    raise AssertionError(f"instance {number} does not listen")
+    for instance in shown.get("instances", ()):
+        if instance.get("ports"):
+            [port] = instance["ports"]
+            with urlopen(f"http://127.0.0.1:{port}/stdout") as response:
+                assert response.status == 200
+            ports.add(port)
+    return ports
 
 
 @pytest.mark.long
@@ -144,15 +143,14 @@ def test_a_service_changes_to_a_new_version_without_an_outage(start_cluster: Sta
 
 
 def test_files_that_a_job_brings_along_survive_the_leader(
-    start_cluster: StartCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    quorum: ClusterFile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster = start_cluster(masters=3, agents=1)
     (tmp_path / "run.sh").write_text("cat data/$1")
     (tmp_path / "data").mkdir()
     for name in "01":
         (tmp_path / "data" / name).write_text(name)
     monkeypatch.chdir(tmp_path)
-    masters = cluster.master_addresses
+    masters = quorum.master_addresses
     first = submit("sleep 100", masters=masters)
     job = submit(
         ["sh", "run.sh", "{}"],
@@ -161,7 +159,7 @@ def test_files_that_a_job_brings_along_survive_the_leader(
         after=[f"{first.name}:any"],
         masters=masters,
     )
-    kill_member(cluster, asyncio.run(leader_of(cluster, 20)).id)
+    kill_member(quorum, asyncio.run(leader_of(quorum, 20)).id)
     first.cancel()
     job.wait()
     assert job.outputs() == {0: b"0", 1: b"1"}

@@ -72,24 +72,23 @@ def test_every_task_runs_once_and_its_exit_code_is_reported(start_cluster: Start
 
 
 def test_exits_of_tasks_are_reported_when_the_masters_are_back(
-    start_cluster: StartCluster,
+    small_cluster: ClusterFile,
 ) -> None:
-    cluster = start_cluster(masters=1, agents=1)
-    ledger = cluster.directory / "ledger"
+    ledger = small_cluster.directory / "ledger"
 
     async def story() -> None:
         writer = Writer(ledger, Random(SEED), lasts_s=2.0)
-        async with asyncio.timeout(60), driver_for(writer, cluster):
+        async with asyncio.timeout(60), driver_for(writer, small_cluster):
             await until_started(ledger, 5)
             writer.is_enough = True
             # A launch in transit would be lost with the master, which is not the subject here.
             await until_all_started(ledger, writer)
-            kill_member(cluster_in(cluster.directory), "m1")
+            kill_member(cluster_in(small_cluster.directory), "m1")
             going = writer.going
             await until_finished(ledger, {n for n in going if writer.runs[n].code is not None})
             # Kill the agent, too. Its reports are on its disk.
-            kill_member(cluster_in(cluster.directory), AGENT)
-            await revive(cluster.directory)
+            kill_member(cluster_in(small_cluster.directory), AGENT)
+            await revive(small_cluster.directory)
             await writer.until_over()
         ledgers = ledger_of(ledger)
         assert len(going) > 2

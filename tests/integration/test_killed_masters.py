@@ -67,11 +67,9 @@ def test_every_acknowledged_write_outlives_any_kill(start_cluster: StartCluster)
     asyncio.run(read_back(cluster_in(cluster.directory), set(acknowledged)))
 
 
-def test_a_single_master_keeps_what_it_acknowledged(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=0)
-
+def test_a_single_master_keeps_what_it_acknowledged(small_cluster: ClusterFile) -> None:
     async def write_some() -> list[str]:
-        client = RegistryClient(cluster)
+        client = RegistryClient(small_cluster)
         try:
             for number in range(20):
                 assert await client.write(f"w-{number}")
@@ -80,6 +78,6 @@ def test_a_single_master_keeps_what_it_acknowledged(start_cluster: StartCluster)
         return client.acknowledged
 
     acknowledged = asyncio.run(write_some())
-    kill_member(cluster_in(cluster.directory), "m1")
-    asyncio.run(revive(cluster.directory))
-    asyncio.run(read_back(cluster_in(cluster.directory), set(acknowledged)))
+    kill_member(cluster_in(small_cluster.directory), "m1")
+    asyncio.run(revive(small_cluster.directory))
+    asyncio.run(read_back(cluster_in(small_cluster.directory), set(acknowledged)))

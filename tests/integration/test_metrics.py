@@ -1,8 +1,6 @@
 """The parser of Prometheus reads the metrics of every process."""
 
 import asyncio
-import subprocess
-import sys
 import urllib.request
 from collections.abc import Iterator
 
@@ -11,6 +9,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.harness.cluster.local_cluster import StartCluster, trimast
 from tests.harness.conditions import eventually
+from trimast.jobs import submit
+from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 
 OF_A_MASTER = {
@@ -49,34 +49,44 @@ def samples_of(address: str) -> Iterator[tuple[str, dict[str, str], float, str]]
             yield sample.name, sample.labels, sample.value, family.name
 
 
+def count_submissions(cluster: ClusterFile) -> float:
+    leader = asyncio.run(leader_of(cluster, 10))
+    return sum(
+        value
+        for name, labels, value, _ in samples_of(leader.http)
+        if name == "trimast_master_commands_decided_total" and labels["command"] == "SubmitJob"
+    )
+
+
+def count_launches(cluster: ClusterFile) -> float:
+    return sum(
+        value
+        for agent in cluster.agents
+        for name, _, value, _ in samples_of(agent.http)
+        if name == "trimast_agent_launches_total"
+    )
+
+
 def test_the_metrics_of_every_process_are_complete_and_can_be_parsed(
-    start_cluster: StartCluster,
+    quorum: ClusterFile,
 ) -> None:
-    cluster = start_cluster(masters=3, agents=1)
-    masters = ",".join(cluster.master_addresses)
-    run = [sys.executable, "-m", "trimast.cli", "run", "--master", masters, "--count", "3"]
-    subprocess.run([*run, "--", "true"], check=True, capture_output=True)
+    submissions_before = count_submissions(quorum)
+    launches_before = count_launches(quorum)
+    submit("true", count=3, masters=quorum.master_addresses).wait(60)
 
     leaders = {}
-    for master in cluster.masters:
+    for master in quorum.masters:
         samples = list(samples_of(master.http))
         assert {family for *_, family in samples} >= OF_A_MASTER
         values = {name: value for name, labels, value, _ in samples if not labels}
         leaders[master.id] = values["trimast_master_leading"]
         assert values["trimast_log_commit_index"] > 3
-    leader = asyncio.run(leader_of(cluster, 10))
-    assert leaders == {m.id: float(m.id == leader.id) for m in cluster.masters}
-    commands = {
-        labels["command"]: value
-        for name, labels, value, _ in samples_of(leader.http)
-        if name == "trimast_master_commands_decided_total"
-    }
-    assert commands["SubmitJob"] == 1
-    [agent] = cluster.agents
-    samples = list(samples_of(agent.http))
-    assert {family for *_, family in samples} >= OF_AN_AGENT
-    launches = [value for name, *_, value, _ in samples if name == "trimast_agent_launches_total"]
-    assert launches == [3.0]
+    leader = asyncio.run(leader_of(quorum, 10))
+    assert leaders == {m.id: float(m.id == leader.id) for m in quorum.masters}
+    assert count_submissions(quorum) == submissions_before + 1
+    for agent in quorum.agents:
+        assert {family for *_, family in samples_of(agent.http)} >= OF_AN_AGENT
+    assert count_launches(quorum) == launches_before + 3
 
 
 @pytest.mark.long

@@ -2,29 +2,19 @@
 
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
-from contextlib import ExitStack
 
 import pytest
 
-from tests.harness.cluster.lone_processes import running_agent, running_master
+from trimast.local.cluster_file import ClusterFile
 
 OLD_INTERFACE = "http://old.example:5050"
-JSONP = ("--jsonp-origins", OLD_INTERFACE)
 FROM_A_SCRIPT = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "no-cors"}
 
 
-@pytest.fixture(scope="module")
-def addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
-    """The HTTP addresses of a master and an agent."""
-    directory = tmp_path_factory.mktemp("cluster")
-    with ExitStack() as running:
-        named = ("--host-names", "proxy.example")
-        master = running.enter_context(running_master(directory, *JSONP, *named))
-        grpc = master.told("grpc")
-        agent = running.enter_context(running_agent(directory, *JSONP, *named, grpc=grpc))
-        assert agent.told("id")
-        yield master.told("http"), agent.told("http")
+@pytest.fixture
+def addresses(small_cluster: ClusterFile) -> tuple[str, str]:
+    """The HTTP addresses of a master and an agent that allow OLD_INTERFACE and proxy.example."""
+    return small_cluster.masters[0].http, small_cluster.agents[0].http
 
 
 def send_request(url: str, headers: dict[str, str], data: bytes | None = None) -> tuple[int, bytes]:

@@ -16,7 +16,7 @@ from tests.harness.other_user import run_as_nobody, start_as_nobody
 from trimast.cli.connection import Masters
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
-from trimast.local.lifecycle import bring_down, bring_up, kill_member
+from trimast.local.lifecycle import kill_member
 from trimast.local.startup import log_of, master_arguments
 from trimast.net.grpc_channel import open_channel
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
@@ -39,9 +39,8 @@ with socket.create_connection(("127.0.0.1", int(sys.argv[1]))) as connection:
 """
 
 
-def test_each_port_serves_its_owner_and_refuses_others(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=1)
-    [master], [agent] = cluster.masters, cluster.agents
+def test_each_port_serves_its_owner_and_refuses_others(shared_cluster: ClusterFile) -> None:
+    [master], [agent] = shared_cluster.masters, shared_cluster.agents
     run = ("-m", "trimast.cli", "run", "--master", master.grpc, "--", "id", "-u")
 
     own = subprocess.run([sys.executable, *run], capture_output=True, text=True, check=False)
@@ -58,21 +57,21 @@ def test_each_port_serves_its_owner_and_refuses_others(start_cluster: StartClust
     ]
     assert REFUSAL in run_as_nobody("-c", LISTEN_TO, master.raft.rpartition(":")[2]).stdout
 
-    bring_down(cluster.directory, grace_s=5)
-    asyncio.run(bring_up(cluster.directory, allow_users=("nobody",)))
-    allowed = run_as_nobody(*run)
+
+def test_an_allowed_user_is_served(start_cluster: StartCluster) -> None:
+    [master] = start_cluster(masters=1, agents=1, allow_users=("nobody",)).masters
+    allowed = run_as_nobody("-m", "trimast.cli", "run", "--master", master.grpc, "--", "id", "-u")
     assert allowed.returncode == 0, allowed.stderr
-    assert run_as_nobody("-c", GET, *urls[:1]).stdout == "200 \n"
+    assert run_as_nobody("-c", GET, f"http://{master.http}/state").stdout == "200 \n"
 
 
-def test_another_user_cannot_take_the_place_of_a_dead_master(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=3, agents=0)
-    leader = asyncio.run(leader_of(cluster, 10))
-    dead = next(master for master in cluster.masters if master.id != leader.id)
-    kill_member(cluster, dead.id)
-    others = [master for master in cluster.masters if master.id != dead.id]
-    with _master_of_nobody(cluster, dead):
-        asyncio.run(_is_shut_out(cluster, dead, others))
+def test_another_user_cannot_take_the_place_of_a_dead_master(quorum: ClusterFile) -> None:
+    leader = asyncio.run(leader_of(quorum, 10))
+    dead = next(master for master in quorum.masters if master.id != leader.id)
+    kill_member(quorum, dead.id)
+    others = [master for master in quorum.masters if master.id != dead.id]
+    with _master_of_nobody(quorum, dead):
+        asyncio.run(_is_shut_out(quorum, dead, others))
 
 
 @pytest.mark.long

@@ -1,15 +1,15 @@
 """An order that an agent cannot read or execute fails one task and nothing else."""
 
 import asyncio
-import os
-import subprocess
-import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+
+from click.testing import CliRunner
 
 from tests.harness.agent.fake_master import FakeMaster, run_task
 from tests.harness.agent.whole_agent import AgentProcess
 from tests.harness.cluster.lone_processes import running_master
+from trimast.cli.__main__ import cli
 from trimast.model.ids import ID_CHARS_MAX
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
@@ -152,15 +152,8 @@ def test_a_job_shows_why_an_agent_has_refused_an_instance(tmp_path: Path) -> Non
         address = master.told("grpc")
 
         def trimast(*arguments: str) -> str:
-            done = subprocess.run(
-                [sys.executable, "-m", "trimast.cli", *arguments],
-                env={**os.environ, "TRIMAST_MASTERS": address},
-                capture_output=True,
-                text=True,
-                check=False,
-                timeout=60,
-            )
-            return done.stdout
+            variables = {"TRIMAST_MASTERS": address}
+            return CliRunner().invoke(cli, arguments, env=variables, catch_exceptions=False).stdout
 
         agent = AgentProcess(tmp_path, address, program=("-c", AGENT_OF_AN_EARLIER_VERSION))
         try:

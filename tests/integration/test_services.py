@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -10,7 +11,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.harness.cluster.local_cluster import trimast
+from tests.harness.cluster.local_cluster import invoke
 from tests.harness.conditions import eventually
 from tests.harness.programs.load_balancers import (
     TRAEFIK,
@@ -21,6 +22,7 @@ from tests.harness.programs.load_balancers import (
     traefik,
 )
 from trimast.jobs import submit
+from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import free_ports
 
@@ -28,13 +30,13 @@ SERVER = 'exec python3 -m http.server "$PORT" --bind 127.0.0.1'
 
 
 def addresses(cluster: ClusterFile) -> set[str]:
-    return set(trimast(cluster, "job", "show", "site", "--addresses").stdout.split())
+    return set(invoke(cluster, "job", "show", "site", "--addresses").stdout.split())
 
 
-@pytest.fixture
-def site(shared_cluster: ClusterFile) -> ClusterFile:
+@pytest.fixture(scope="module")
+def site(shared_cluster: ClusterFile) -> Iterator[ClusterFile]:
     """A cluster with a service of two instances."""
-    submit(
+    service = submit(
         SERVER,
         name="site",
         service=True,
@@ -45,10 +47,14 @@ def site(shared_cluster: ClusterFile) -> ClusterFile:
         masters=shared_cluster.master_addresses,
     )
     assert eventually(lambda: len(addresses(shared_cluster)) == 2, retry_on=(OSError,))
-    return shared_cluster
+    yield shared_cluster
+    service.cancel()
+    connect(service.masters).wait([service.name])
+    service.forget()
 
 
 @pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs the package prometheus")
+@pytest.mark.long
 def test_prometheus_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     master = f"http://{site.masters[-1].http}"
     config = {
@@ -132,8 +138,8 @@ def test_dig_reads_the_answers(site: ClusterFile) -> None:
 
 def test_an_instance_has_no_address_while_it_is_paused(site: ClusterFile) -> None:
     for order, left in (("pause", 1), ("resume", 2)):
-        done = trimast(site, "task", order, "site.1")
-        assert done.returncode == 0, done.stderr
+        done = invoke(site, "task", order, "site.1")
+        assert done.exit_code == 0, done.stderr
         assert eventually(
             partial(lambda count: len(addresses(site)) == count, left), retry_on=(OSError,)
         )

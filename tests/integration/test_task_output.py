@@ -1,17 +1,17 @@
 """Output of real tasks can be read while they run, and does not fill the disk."""
 
 import asyncio
-from pathlib import Path
+import json
 
 import pytest
+from click.testing import Result
 
 from tests.harness import conditions
 from tests.harness.clients.command import trimast
 from tests.harness.cluster.launches import Launches
-from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster, invoke
 from trimast.framework import SchedulerDriver, StatusReason, TaskState
 from trimast.local.cluster_file import ClusterFile
-from trimast.local.startup import SETTINGS_NAME
 
 MIB = 1024 * 1024
 
@@ -46,20 +46,12 @@ def test_excess_output_does_not_fill_the_disk(start_cluster: StartCluster) -> No
     asyncio.run(story())
 
 
-def test_a_task_that_exceeds_its_disk_is_killed(
-    start_cluster: StartCluster, tmp_path: Path
-) -> None:
-    (tmp_path / "cluster").mkdir()
-    (tmp_path / "cluster" / SETTINGS_NAME).write_text(
-        "[agent]\nenforce_container_disk_quota = true\ncontainer_disk_watch_interval_ms = 200\n"
-    )
-    cluster = start_cluster(masters=1, agents=1)
-
+def test_a_task_that_exceeds_its_disk_is_killed(small_cluster: ClusterFile) -> None:
     async def story() -> None:
         launches = Launches()
         async with (
             asyncio.timeout(60),
-            SchedulerDriver(launches, "disk", cluster.master_addresses),
+            SchedulerDriver(launches, "disk", small_cluster.master_addresses),
         ):
             # At once: the usage may be measured at any time.
             line = "fallocate -l 9000000 file; sleep 600"
@@ -97,25 +89,28 @@ def test_a_follower_misses_nothing_when_output_is_rotated(start_cluster: StartCl
 def test_files_of_a_sandbox_can_be_listed_and_read(shared_cluster: ClusterFile) -> None:
     target = shared_cluster.directory / "target"
 
+    async def files(*arguments: str) -> Result:
+        return await asyncio.to_thread(invoke, shared_cluster, "task", "files", "t 1", *arguments)
+
     async def story() -> None:
         launches = Launches()
-        to = ("--master", shared_cluster.master_addresses[0])
-        async with asyncio.timeout(60), SchedulerDriver(launches, "look", to[1]):
+        masters = shared_cluster.master_addresses
+        async with asyncio.timeout(60), SchedulerDriver(launches, "look", masters):
             await launches.run("t 1", "mkdir -p 'a b'; echo deep > 'a b/ü&=%2e'; mkfifo f")
             assert (await launches.end()).state is TaskState.FINISHED
-            listed = await trimast("task", "files", "t 1", "--json", *to)
-            below = await trimast("task", "files", "t 1", "a b", *to)
-            one = ("task", "files", "t 1", "a b/ü&=%2e", "--download")
-            fetched = await trimast(*one, str(target), *to)
-            shown = await trimast(*one, "-", *to)
-            out = await trimast("task", "files", "t 1", "../..", *to)
-            fifo = await trimast("task", "files", "t 1", "f", "--download", "-", *to)
-        names = {entry["name"]: entry["mode"][0] for entry in listed.document}
+            listed = await files("--json")
+            below = await files("a b")
+            one = ("a b/ü&=%2e", "--download")
+            fetched = await files(*one, str(target))
+            shown = await files(*one, "-")
+            out = await files("../..")
+            fifo = await files("f", "--download", "-")
+        names = {entry["name"]: entry["mode"][0] for entry in json.loads(listed.stdout)}
         assert names == {"a b": "d", "f": "p", "stdout": "-", "stderr": "-"}
-        assert "ü&=%2e" in below.out
-        assert (fetched.code, target.read_text(), shown.out) == (0, "deep\n", "deep\n")
-        assert (out.code, fifo.code) == (1, 1)
-        assert "the agent returned 403" in out.err
-        assert "not a regular file" in fifo.err
+        assert "ü&=%2e" in below.stdout
+        assert (fetched.exit_code, target.read_text(), shown.stdout) == (0, "deep\n", "deep\n")
+        assert (out.exit_code, fifo.exit_code) == (1, 1)
+        assert "the agent returned 403" in out.stderr
+        assert "not a regular file" in fifo.stderr
 
     asyncio.run(story())

@@ -85,44 +85,45 @@ class Database(Scheduler):
         driver.launch(offer, [task], refuse_ms=0, operations=operations)
         return await self.ends.get()
 
+    async def release(self, driver: SchedulerDriver, place: Path) -> None:
+        """Destroy the volume at `place` and its reservation, and check that nothing is left."""
+        offer = await self.offer(ids=["files"])
+        destroyed = destroy_volumes(volumes_in(offer.resources))
+        # An offer of the remaining resources; the others come in a new one.
+        self.offered.clear()
+        driver.launch(offer, [], refuse_ms=0, operations=[destroyed])
+        offer = await self.offer(ids=[])
+        assert str(reserved_in(offer.resources)) == "disk(db):64"
+        await conditions.until(lambda: not place.exists())
+        trash = place.parent.parent.parent / "trash"
+        await conditions.until(lambda: os.listdir(trash) == [])
+        freed = [unreserve(reserved_in(offer.resources))]
+        self.offered.clear()
+        driver.launch(offer, [], refuse_ms=0, operations=freed)
+        offer = await self.offer(ids=[])
+        assert reserved_in(offer.resources).is_empty
+
 
 def volume_of(cluster: ClusterFile) -> Path:
     return next(iter(cluster.directory.rglob("volumes"))) / "roles" / "db" / "files"
 
 
-def test_a_task_finds_the_files_of_an_earlier_one_in_a_volume(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=1)
-
+def test_a_task_finds_the_files_of_an_earlier_one_in_a_volume(small_cluster: ClusterFile) -> None:
     async def story() -> None:
         database = Database()
-        driver = SchedulerDriver(database, DATABASE, cluster.master_addresses)
+        driver = SchedulerDriver(database, DATABASE, small_cluster.master_addresses)
         async with asyncio.timeout(100), driver:
             line = "echo kept > data/file"
             end = await database.run(driver, "writes", line, *MAKE, ids=[])
             assert (end.state, end.message) == (TaskState.FINISHED, end.message)
-            kill_member(cluster_in(cluster.directory), "a1")
-            await revive(cluster.directory)
+            kill_member(cluster_in(small_cluster.directory), "a1")
+            await revive(small_cluster.directory)
             line = "grep -q kept data/file && test ! -e file"
             end = await database.run(driver, "reads", line, ids=["files"])
             assert (end.state, end.message) == (TaskState.FINISHED, end.message)
-            place = volume_of(cluster)
+            place = volume_of(small_cluster)
             assert (place / "file").read_text() == "kept\n"
-
-            offer = await database.offer(ids=["files"])
-            destroyed = destroy_volumes(volumes_in(offer.resources))
-            # An offer of the remaining resources; the others come in a new one.
-            database.offered.clear()
-            driver.launch(offer, [], refuse_ms=0, operations=[destroyed])
-            offer = await database.offer(ids=[])
-            assert str(reserved_in(offer.resources)) == "disk(db):64"
-            await conditions.until(lambda: not place.exists())
-            trash = place.parent.parent.parent / "trash"
-            await conditions.until(lambda: os.listdir(trash) == [])
-            freed = [unreserve(reserved_in(offer.resources))]
-            database.offered.clear()
-            driver.launch(offer, [], refuse_ms=0, operations=freed)
-            offer = await database.offer(ids=[])
-            assert reserved_in(offer.resources).is_empty
+            await database.release(driver, place)
 
     asyncio.run(story())
 
@@ -151,12 +152,10 @@ def test_a_task_whose_volume_was_deleted_fails(
     asyncio.run(story())
 
 
-def test_an_executor_finds_the_volume_of_its_task(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=1)
-
+def test_an_executor_finds_the_volume_of_its_task(small_cluster: ClusterFile) -> None:
     async def story() -> None:
         database = Database()
-        driver = SchedulerDriver(database, DATABASE, cluster.master_addresses)
+        driver = SchedulerDriver(database, DATABASE, small_cluster.master_addresses)
         async with asyncio.timeout(100), driver:
             for fresh, name in ((True, "first"), (False, "second")):
                 offer = await database.offer(ids=[] if fresh else ["files"])
@@ -168,10 +167,11 @@ def test_an_executor_finds_the_volume_of_its_task(start_cluster: StartCluster) -
                 operations = MAKE if fresh else ()
                 driver.launch(offer, [task], refuse_ms=0, operations=operations)
                 await database.runs(name)
-                links = cluster.directory.rglob("executors/echo/runs/*/data")
-                assert {link.resolve() for link in links} == {volume_of(cluster)}
+                links = small_cluster.directory.rglob("executors/echo/runs/*/data")
+                assert {link.resolve() for link in links} == {volume_of(small_cluster)}
                 driver.kill(name)
                 end = await database.ends.get()
                 assert (end.task_id, end.state) == (name, TaskState.KILLED), end.message
+            await database.release(driver, volume_of(small_cluster))
 
     asyncio.run(story())

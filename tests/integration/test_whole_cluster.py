@@ -27,18 +27,16 @@ async def registry_of_leader(cluster: ClusterFile) -> Rows:
     )
 
 
-def test_killed_agents_find_their_tasks_again(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=2)
-
+def test_killed_agents_find_their_tasks_again(quorum: ClusterFile) -> None:
     async def story() -> None:
-        holder = WatchedHolder(6, cluster.directory / "long.ledger")
-        async with asyncio.timeout(60), driver_for(holder, cluster):
+        holder = WatchedHolder(6, quorum.directory / "long.ledger")
+        async with asyncio.timeout(60), driver_for(holder, quorum):
             processes = await all_started(holder)
-            before = await registry_of_leader(cluster)
-            for agent in cluster.agents:
-                kill_member(cluster_in(cluster.directory), agent.id)
-            await revive(cluster.directory)
-            assert await registry_of_leader(cluster_in(cluster.directory)) == before
+            before = await registry_of_leader(quorum)
+            for agent in quorum.agents:
+                kill_member(cluster_in(quorum.directory), agent.id)
+            await revive(quorum.directory)
+            assert await registry_of_leader(cluster_in(quorum.directory)) == before
             holder.assert_untouched(processes)
 
     asyncio.run(story())
