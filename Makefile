@@ -282,7 +282,7 @@ docs: .venv/installed $(MERMAID)
 	tar -xzf $(MERMAID) -C .venv/mermaid --no-same-owner --strip-components=2 package/dist/mermaid.min.js
 	@$(call install,-e '.[docs]')
 	$(BIN)/python -m tests.reference_pages
-	$(BIN)/sphinx-build -q --fail-on-warning --fresh-env docs build/site
+	$(BIN)/sphinx-build -q --fail-on-warning --fresh-env --doctree-dir build/doctrees docs build/site
 	@echo "Open build/site/index.html"
 
 # The sdist, the wheel, the packages and the image. ARTIFACTS names a subset: wheel, packages, image.
