@@ -142,9 +142,11 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         }
         self.cluster = FakeCluster(self)
         self._streams: asyncio.Queue[FakeStream] = asyncio.Queue()
-        self._server = grpc.aio.server()
 
     async def __aenter__(self) -> Self:
+        # Some fakes are never entered. A server that was never started cannot be stopped, and if it
+        # lives until Python exits, its finalizer fails with "Error in sys.excepthook".
+        self._server = grpc.aio.server()
         scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(self, self._server)
         cluster_pb2_grpc.add_ClusterServicer_to_server(self.cluster, self._server)
         self.address = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
