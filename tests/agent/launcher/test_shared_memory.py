@@ -11,7 +11,6 @@ import pytest
 
 from tests.harness.launcher.reports import next_exit
 from tests.harness.launcher.rig import WITH_A_LIMIT, Rig
-from trimast.agent.launcher.shared_memory import PrivateShm
 
 WAYS = pytest.mark.parametrize("box", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
@@ -68,21 +67,23 @@ def test_mounts_of_the_machine_appear_in_running_tasks(held: Rig, tmp_path: Path
         os.system(f"umount -R {place}")
 
 
-# The launcher has no threads when it forks, but the test runner has some.
-@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+def run_without_threads(code: str) -> str:
+    """Return the output of a new process, since that of the tests has threads and must not fork."""
+    imports = "import os; from trimast.agent.launcher.shared_memory import PrivateShm, try_in_child"
+    return subprocess.check_output([sys.executable, "-c", f"{imports}\n{code}"], text=True).strip()
+
+
 def test_without_the_right_to_it_the_reason_is_known() -> None:
-    own = PrivateShm()
-    assert bool(own.error) is (os.geteuid() != 0)
-    with own.for_children(is_wanted=os.geteuid() != 0):
-        pass
+    lacks_right = os.geteuid() != 0
+    has_error = run_without_threads(
+        "shm = PrivateShm()\n"
+        f"with shm.for_children(is_wanted={lacks_right}): print(bool(shm.error))"
+    )
+    assert has_error == str(lacks_right)
 
 
 def response_to(action: str) -> str:
-    """In a process of its own, since the one of the tests has threads, and must not fork."""
-    code = "import os; from trimast.agent.launcher.shared_memory import try_in_child\n"
-    code += f"print(try_in_child(lambda: {action}))"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    return done.stdout.strip()
+    return run_without_threads(f"print(try_in_child(lambda: {action}))")
 
 
 def test_the_reason_is_that_of_the_failure() -> None:
