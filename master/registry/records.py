@@ -251,8 +251,8 @@ class TaskRecord(Value):
         behind: For a prefetched task, the predecessor whose resources it takes over when that task
             finishes. None once it has them. See `PrefetchInstances`.
         job_instance: The job instance that the task runs, or None for a framework's task.
-        running_since_ms: When a job's task with a time limit was first reported as running, by the
-            leader's wall clock, or 0.
+        running_since_ms: When the task of a service, or of a job with a time limit, was first
+            reported as running, by the leader's wall clock, or 0.
     """
 
     framework_id: FrameworkId

@@ -5,6 +5,7 @@ from typing import Literal
 
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import UPDATE_STOPPED
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.service_addresses import serving_task
 
@@ -43,13 +44,19 @@ def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Ro
         not ((job.is_updating and job.info.count) or name in registry.jobs.surging)
         and len(instances) == job.info.count
         and all(
-            task and task.fence > job.restart_before and task.launched_at_ms <= started_by_ms
+            task and task.fence > job.restart_before and _running_since_ms(task) <= started_by_ms
             for task in tasks
         )
     )
     if is_complete:
         return Rollout("complete", "", *update)
     return Rollout("progressing", "", *update)
+
+
+def _running_since_ms(task: TaskRecord) -> int:
+    # Pulling an image may take longer than `min_healthy_time`, and proves nothing. Under the rules
+    # of release 1.0, only the launch is recorded.
+    return task.running_since_ms or task.launched_at_ms
 
 
 def _find_failure(registry: RegistryState, job: JobRecord) -> str:

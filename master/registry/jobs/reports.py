@@ -85,7 +85,7 @@ class UpdateInstanceStatuses(JobCommand):
                 sequence=max(task.sequence, update.sequence),
                 may_lack_reports=False,
             )
-            if _starts_time_limit(task, update) and state.has_rules_of_1_1:
+            if _starts_clock(state, task, update) and state.has_rules_of_1_1:
                 running = replace(running, running_since_ms=commit.at_ms)
             state.replace_task(running)
             if not has_right_image:
@@ -125,9 +125,12 @@ def _is_new(task: TaskRecord, update: StatusUpdate) -> bool:
     return is_newer and update.state in NEXT_STATES[task.state]
 
 
-def _starts_time_limit(task: TaskRecord, update: StatusUpdate) -> bool:
+def _starts_clock(state: RegistryState, task: TaskRecord, update: StatusUpdate) -> bool:
+    """Return whether a time limit or `min_healthy_time` begins to count with this update."""
     has_begun = update.state is TaskState.RUNNING and task.state is not TaskState.RUNNING
-    return has_begun and task.info.max_completion_ms is not None
+    job = state.jobs.records.get(task.instance_id.job)
+    is_service = job is not None and job.info.policy.is_service
+    return has_begun and (is_service or task.info.max_completion_ms is not None)
 
 
 def _is_unhealthy(task: TaskRecord, update: StatusUpdate) -> bool:

@@ -28,12 +28,22 @@ def cluster() -> JobCluster:
 def state_after(cluster: JobCluster, age_ms: int, **changes: Any) -> str:
     [task] = cluster.registry.tasks.values()
     job = replace(cluster.job(WEB), **changes)
-    return describe_rollout(cluster.registry, job, task.launched_at_ms + age_ms).state
+    return describe_rollout(cluster.registry, job, task.running_since_ms + age_ms).state
 
 
 def test_a_rollout_is_complete_after_the_healthy_time(cluster: JobCluster) -> None:
     assert state_after(cluster, HEALTHY_MS - 1) == "progressing"
     assert state_after(cluster, HEALTHY_MS) == "complete"
+
+
+def test_a_slow_start_does_not_count_as_healthy_time() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(name=WEB, service=True, update=UPDATE)
+    cluster.wait(HEALTHY_MS)
+    report(cluster, 0)
+    now_ms = cluster.leader.state.wall_ms(cluster.now_ms)
+    assert describe_rollout(cluster.registry, cluster.job(WEB), now_ms).state == "progressing"
 
 
 def test_a_rollout_waits_for_a_restart(cluster: JobCluster) -> None:
