@@ -117,6 +117,13 @@ class ImageIdentified(Value):
     image: str
 
 
+class ContainerExited(Value):
+    """The container of a running task has exited. The task terminates once it is removed."""
+
+    key: TaskKey
+    fence: int
+
+
 class ProcessPaused(Value):
     """All processes of a task were paused, or resumed if `paused` is False."""
 
@@ -354,6 +361,7 @@ AgentEvent = (
     | RecordsWritten
     | ProcessStarted
     | ImageIdentified
+    | ContainerExited
     | ProcessPaused
     | StartPostponed
     | StartFailed

@@ -21,6 +21,8 @@ WAITING_TO_START: Final = "waiting to start"
 """The prefix of the message of an instance that a transient error keeps from starting."""
 WAITING_TO_UPLOAD: Final = "waiting to upload its results"
 """The prefix of the message of an instance that has exited while its store is unavailable."""
+EXITED: Final = "it has exited, and its agent is cleaning up"
+"""The message of a service's instance until its container is removed and its results are stored."""
 UUID_BYTES: Final = 16
 TIMESTAMP_MS_MAX: Final = 2**53
 """Executors choose their timestamps, and the log stores only 64 bits."""

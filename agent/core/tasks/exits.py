@@ -6,7 +6,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.agent.core.effects import AgentEffect
-from trimast.agent.core.events import ProcessExited, ProcessMissing, ProcessVanished, VanishReason
+from trimast.agent.core.events import (
+    ContainerExited,
+    ProcessExited,
+    ProcessMissing,
+    ProcessVanished,
+    VanishReason,
+)
 from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.exceeded_limits import (
     disk_limitation,
@@ -17,12 +23,21 @@ from trimast.agent.core.tasks.exceeded_limits import (
     memory_message,
     time_remedy,
 )
-from trimast.agent.core.tasks.reports import finish_task
+from trimast.agent.core.tasks.reports import announce_exit, finish_task
 from trimast.agent.core.tasks.task import Exit, Kill, Phase
 from trimast.agent.core.tasks.uploads import conclude
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
+
+
+def on_container_exited(
+    state: AgentState, event: ContainerExited, stamps: Stamps
+) -> list[AgentEffect]:
+    task = state.tasks.get(event.key)
+    if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
+        return []  # The container of an executor has no task.
+    return announce_exit(state, stamps, task)
 
 
 def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -> list[AgentEffect]:

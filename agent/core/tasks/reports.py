@@ -23,6 +23,7 @@ from trimast.model.ids import ExecutorKey, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
+    EXITED,
     IMAGE_DIGEST_LABEL,
     NO_SUMMARY,
     RunSummary,
@@ -52,6 +53,8 @@ def make_report(
     assert state.agent_id is not None
     if task_state.is_terminal:
         drop_superseded(state, task)
+    elif task.is_exit_announced and not message:
+        message = EXITED  # The late result of a check must not make the task look alive again.
     has_summary = task_state.is_terminal and task.key.framework_id == JOBS and bool(task.pid)
     update = StatusUpdate(
         framework_id=task.key.framework_id,
@@ -312,6 +315,20 @@ def write_report(state: AgentState, task: Task, *records: Record) -> list[AgentE
         held.rounds = ROUNDS_MAX
         state.holds_terminal_report = True
     return []
+
+
+def announce_exit(state: AgentState, stamps: Stamps, task: Task) -> list[AgentEffect]:
+    """Report that the instance of a service has exited, although its terminal report must wait.
+
+    Otherwise the instance would get requests meanwhile, and could complete a rolling update.
+    """
+    if not task.metadata.is_service or task.is_exit_announced:
+        return []
+    if task.healthy is False or task.kill is not None:
+        return []  # It is down or stopping already, and this report would hide the reason.
+    task.is_exit_announced = True
+    report = make_report(state, stamps, task, TaskState.RUNNING, message=EXITED)
+    return write_report(state, task, report)
 
 
 def drop_superseded(state: AgentState, task: Task) -> None:

@@ -255,6 +255,7 @@ class Task:
         role: The role to which its resources were offered, or "" if unknown.
         owner, inputs, options: Copied from its order, and only needed for its start.
         exit: Set while it is uploading.
+        is_exit_announced: See `announce_exit`.
         predecessor: The task whose resources it inherits, or None once it has them.
         is_revoked: True if the masters revoked it. This has no effect once it has started.
         over_disk: Set if the agent is killing it for exceeding its disk limit.
@@ -280,6 +281,7 @@ class Task:
     secrets: tuple[TaskSecret, ...] = field(default=(), compare=False)
     options: ProcessOptions = field(default=DEFAULT_OPTIONS, compare=False)
     exit: Exit | None = None
+    is_exit_announced: bool = field(default=False, compare=False)
     predecessor: TaskKey | None = None
     is_revoked: bool = False
     pid: int = 0

@@ -12,6 +12,7 @@ from trimast.agent.core.effects import AgentEffect, LimitUpload, UploadResults
 from trimast.agent.core.events import UploadDelayed, UploadEnded
 from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.reports import (
+    announce_exit,
     cancel_timers,
     make_report,
     report_terminal,
@@ -49,11 +50,12 @@ def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[A
     assert state.agent_id is not None
     task.phase = Phase.UPLOADING
     task.exit = end
-    task.kill = None
     cancel_timers(state, task)
     if (held := state.held_reports.get(task.key)) is not None:
         held.rounds -= HELD_ROUNDS
-    effects: list[AgentEffect] = [UploadResults(state.agent_id, task.key, task.fence, plan)]
+    effects = announce_exit(state, stamps, task)
+    task.kill = None
+    effects.append(UploadResults(state.agent_id, task.key, task.fence, plan))
     if end.state not in (TaskState.FINISHED, TaskState.FAILED):
         effects.append(LimitUpload(task.key, task.fence, STOPPED_UPLOAD_MS))
     return effects

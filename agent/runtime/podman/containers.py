@@ -352,6 +352,8 @@ class Containers:
                 container.is_paused = event.paused
                 self._on_event(event)
             else:
+                if container.is_reported:
+                    self._on_event(ev.ContainerExited(*run))
                 await self._end(container, event)
                 return
 

@@ -162,7 +162,8 @@ def _record_work_done(
     job = jobs.records[name]
     if update.fence < job.restart_before:
         return  # It was stopped for a restart.
-    if update.task_id in rollout.healthy_since_ms or job.info.run.template.health_check is None:
+    was_healthy = update.healthy or update.task_id in rollout.healthy_since_ms
+    if was_healthy or job.info.run.template.health_check is None:
         rollout.proven.add((number, instance.version))
 
 

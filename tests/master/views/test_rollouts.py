@@ -11,6 +11,7 @@ from tests.harness.leader.service_addresses import WEB, report
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.records import Instance, Outgoing, StopReason
 from trimast.master.views.rollouts import describe_rollout
+from trimast.model.status_update import EXITED, WAITING_TO_UPLOAD
 
 HEALTHY_MS = 10_000
 UPDATE = {"min_healthy_time": "10s"}
@@ -44,6 +45,15 @@ def test_a_slow_start_does_not_count_as_healthy_time() -> None:
     report(cluster, 0)
     now_ms = cluster.leader.state.wall_ms(cluster.now_ms)
     assert describe_rollout(cluster.registry, cluster.job(WEB), now_ms).state == "progressing"
+
+
+@pytest.mark.parametrize("message", [EXITED, f"{WAITING_TO_UPLOAD}: timed out"])
+def test_an_instance_that_has_exited_completes_no_rollout(
+    cluster: JobCluster, message: str
+) -> None:
+    [task] = cluster.registry.tasks.values()
+    cluster.report_from(task.agent_id, replace(cluster.running_report(task), message=message))
+    assert state_after(cluster, HEALTHY_MS) == "progressing"
 
 
 def test_a_rollout_waits_for_a_restart(cluster: JobCluster) -> None:

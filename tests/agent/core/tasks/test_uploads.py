@@ -1,6 +1,7 @@
 """A task with outputs or a result store succeeds only after its upload."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.agent.one_agent import (
     AGENT,
@@ -16,7 +17,9 @@ from tests.harness.agent.one_agent import (
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import LimitUpload, ReleaseSandbox, UploadResults
 from trimast.agent.core.events import (
+    ContainerExited,
     DeadlinePassed,
+    ImageIdentified,
     KillTasks,
     MemoryExceeded,
     ProcessExited,
@@ -31,7 +34,7 @@ from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
 from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
 from trimast.model.jobs.results import ResultPlan
-from trimast.model.status_update import Upload
+from trimast.model.status_update import EXITED, Upload
 from trimast.model.task_lifecycle import TaskState
 
 KEY = TaskKey(JOBS, TaskId("j.0.0"))
@@ -149,3 +152,17 @@ def test_a_sandbox_is_released_as_stored_only_after_a_successful_upload(error: s
     effects = forget(agent.state, agent.state.tasks[KEY], last_report(agent, KEY))
     assert effects == [ReleaseSandbox(KEY, 7, not error)]
     assert not agent.state.held_reports
+
+
+@pytest.mark.parametrize("event", [ProcessExited(KEY, 7, 1, None), ContainerExited(KEY, 7)])
+@pytest.mark.parametrize(("is_service", "message"), [(True, EXITED), (False, "")])
+def test_the_exit_of_a_service_is_announced_before_its_terminal_report(
+    event: ProcessExited | ContainerExited, is_service: bool, message: str
+) -> None:
+    agent = running()
+    task = agent.state.tasks[KEY]
+    task.metadata = replace(task.metadata, is_service=is_service)
+    for step in (event, ImageIdentified(KEY, 7, "image")):
+        agent.handle(step, 0)
+        report = last_report(agent, KEY)
+        assert (report.state, report.message) == (TaskState.RUNNING, message)

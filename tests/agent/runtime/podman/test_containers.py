@@ -96,7 +96,8 @@ def test_a_container_is_removed_before_the_exit_of_its_task_is_reported(tell: Te
         node.start("echo out; echo err >&2; exit 3")
         assert await node.exit_code() == 3
         assert not node.has_container()
-        assert [type(event) for event in node.events] == [ev.ProcessStarted, ev.ProcessExited]
+        kinds = [type(event) for event in node.events if not isinstance(event, ev.ContainerExited)]
+        assert kinds == [ev.ProcessStarted, ev.ProcessExited]
         assert (node.written(), node.written("stderr")) == ("out\n", "err\n")
 
     tell(story)
@@ -363,7 +364,7 @@ def test_the_exit_of_a_task_waits_for_the_removal_of_its_container(
         await node.next(ev.ProcessStarted)
         broken.touch()
         await until(lambda: calls.read_text().count('"rm"') >= 2)
-        assert [type(event) for event in node.events] == [ev.ProcessStarted]
+        assert [type(event) for event in node.events] == [ev.ProcessStarted, ev.ContainerExited]
         broken.unlink()
         assert await node.exit_code() == 0
 
