@@ -97,7 +97,7 @@ def backup(
     if new_key:
         if out or data_dir or checked:
             raise click.UsageError("--new-key cannot be combined with --out, --check or --data-dir")
-        replace_recovery_key(resolve_masters(target))
+        _replace_recovery_key(resolve_masters(target))
         click.echo(
             "\nEarlier backups need the earlier key. Make a new one: trimast backup --out FILE"
         )
@@ -139,7 +139,7 @@ def backup(
         raise Failed(f"{written.error}. Try again in a minute")
 
 
-def replace_recovery_key(masters: Masters) -> None:
+def _replace_recovery_key(masters: Masters) -> None:
     """Create a recovery key, send its public half to the masters, and print the secret half."""
     key = new_recovery_key()
     try:

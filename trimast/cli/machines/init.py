@@ -25,9 +25,9 @@ from trimast.auth.known_clusters import (
     set_login_aside,
 )
 from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.auth.ca_options import ca_options, load_ca
 from trimast.cli.auth.requests import FIRST_AGENTS, new_token, show_access
-from trimast.cli.cluster.backup import replace_recovery_key
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import (
@@ -105,6 +105,8 @@ def init(
     here.check_ports(endpoint)
     addresses = here.master_addresses(endpoint.advertised)
     replaced = None
+    # The cluster has the key from its beginning, because its first backup is due at once.
+    recovery_key = new_recovery_key()
     with ExitStack() as undo:
         undo.callback(_remove_master, here, here.read_settings())
         if backup is not None:
@@ -125,6 +127,7 @@ def init(
                 {name: (here.identity, addresses)},
                 {own_name(): (clusters_directory() / cluster, Level.ADMIN)},
                 authority=authority,
+                recipient=recovery_key.recipient,
             )
         here.write_master_settings(cluster, name, endpoint)
         start(here)
@@ -139,9 +142,12 @@ def init(
         f"Created the cluster {cluster}, with master {name} at {endpoint.advertised}. You are its "
         "administrator."
     )
-    _print_joins(masters)
-    click.echo()
-    replace_recovery_key(masters)
+    try:
+        _print_joins(masters)
+    finally:
+        # Backups are already encrypted for this key, so no error may keep it from the operator.
+        click.echo()
+        click.echo(recovery_key.format_notice())
 
 
 def _masters_at(here: Machine, endpoint: Endpoint, identity: Path) -> Masters:
