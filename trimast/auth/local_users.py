@@ -70,7 +70,10 @@ class LocalUsers:
         if not is_over_loopback(client):
             return ANYBODY
         uid = self._owners.uid(client, server)
-        if uid is not None and uid in self._served:
+        if uid is None:
+            # A client that gives up on a busy server is no intruder, so this is not counted.
+            raise Unidentified("the connection is closed, or its owner is unknown")
+        if uid in self._served:
             return _principal_of(uid)
         self._count_refusal(port, uid)
         owner = name_of(os.geteuid())
@@ -85,7 +88,7 @@ class LocalUsers:
             raise Unidentified("the connection is closed")
         return self.principal(port, client[:2], transport.get_extra_info("sockname")[:2])
 
-    def _count_refusal(self, port: str, uid: int | None) -> None:
+    def _count_refusal(self, port: str, uid: int) -> None:
         """Log the first refusal at once, and later ones together every 10 s."""
         self._refused.labels(port).inc()
         self._unlogged[port] += 1
@@ -93,13 +96,10 @@ class LocalUsers:
         if now_ms - self._logged_ms.get(port, -LOG_EVERY_MS) < LOG_EVERY_MS:
             return
         self._logged_ms[port] = now_ms
-        last_user = "unknown: the connection is closed"
-        if uid is not None:
-            last_user = name_of(uid)
         log.warning(
             "user_refused",
             port=port,
-            last_user=last_user,
+            last_user=name_of(uid),
             refused=self._unlogged.pop(port),
             remedy="--allow-users, if this user may command the cluster",
         )

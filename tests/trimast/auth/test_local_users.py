@@ -83,10 +83,12 @@ def test_root_is_always_served(monkeypatch: pytest.MonkeyPatch) -> None:
         assert refusal(users, "grpc", *of_nobody) is None, "the owner of the process"
 
 
-def test_a_closed_connection_is_refused() -> None:
+def test_a_closed_connection_is_refused_without_a_warning() -> None:
     with own_connection() as ends:
         pass
-    assert refusal(LocalUsers(), "grpc", *ends) == REFUSAL
+    with capture_logs() as logs, pytest.raises(Unidentified, match="the connection is closed"):
+        LocalUsers().principal("grpc", *ends)
+    assert logs == []
 
 
 def test_only_loopback_connections_are_checked() -> None:
