@@ -324,7 +324,7 @@ class RoleTree:
             return
         for name in (role, *ancestor_roles(role)):
             if name in self.roles and self.roles[name].limit.each:
-                yield name, self._role(name)
+                yield name, self._find(name)
 
     def unguaranteed(self, participant: Participant) -> Amounts:
         """Return the free resources that are not set aside for the guarantees of others.
@@ -390,7 +390,8 @@ class RoleTree:
             return []
         ahead: list[Participant] = []
         with self.assuming(released=released):
-            for node in path_to_root(self._leaf(participant)):
+            leaf = self._leaf(participant)
+            for node in path_to_root(leaf):
                 if node.parent is None:
                     break
                 share = self._share(node)
@@ -402,6 +403,7 @@ class RoleTree:
                         ahead.append(sibling.key)
                     else:
                         ahead += leaves_of(sibling)
+            self._prune(leaf)
         return ahead
 
     def limits_against(
@@ -412,7 +414,7 @@ class RoleTree:
             record = self.roles.get(name)
             if record is None:
                 continue
-            node = self._role(name)
+            node = self._find(name)
             for limit in record.limit.each:
                 used = quota_usage(node, limit.name)
                 asked = more.amounts.scalar_milli(limit.name)
@@ -421,11 +423,11 @@ class RoleTree:
 
     def used(self, role: str, name: str) -> int:
         """Return the thousandths of a resource that a role's subtree uses or has reserved."""
-        return quota_usage(self._role(role), name)
+        return quota_usage(self._find(role), name)
 
     def is_exceeded(self, role: str) -> bool:
         """Return whether a role uses more than its limit."""
-        node = self._role(role)
+        node = self._find(role)
         return any(quota_usage(node, name) > limit for name, limit in node.limit.items())
 
     def is_below_guarantee(self, role: str) -> bool:
@@ -434,14 +436,14 @@ class RoleTree:
             return False
         return any(
             quota_usage(node, name) < milli
-            for node in path_to_root(self._role(role))
+            for node in path_to_root(self._find(role))
             for name, milli in node.guarantee.items()
         )
 
     def times_owed(self, role: str, needed: Resources, limit: int) -> int:
         """Return how often `needed` fits into the unmet guarantee of the role or an ancestor."""
         times = 0
-        for node in path_to_root(self._role(role)):
+        for node in path_to_root(self._find(role)):
             missing = [
                 max(0, node.guarantee[name] - quota_usage(node, name)) // milli
                 for name, milli in needed.amounts.scalars
@@ -456,10 +458,10 @@ class RoleTree:
 
         The guarantees of its ancestors must hold too.
         """
-        shared = set(path_to_root(self._role(other)))
+        shared = set(path_to_root(self._find(other)))
         return all(
             quota_usage(node, name) - milli >= node.guarantee.get(name, 0)
-            for node in path_to_root(self._role(role))
+            for node in path_to_root(self._find(role))
             if node not in shared
             for name, milli in less.amounts.scalars
         )
@@ -564,7 +566,15 @@ class RoleTree:
         """Return the node that groups the participants of a role."""
         return child_of(self._role(role), "")
 
+    def _find(self, name: str) -> RoleNode:
+        """Return the node of a role for reading. An empty role is not added to the tree."""
+        node = self._root
+        for part in name.split("/"):
+            node = node.children.get(part) or RoleNode(node, part)
+        return node
+
     def _role(self, name: str) -> RoleNode:
+        """Return the node of a role, and add it if necessary. The caller must fill or prune it."""
         node = self._root
         path = ""
         for part in name.split("/"):

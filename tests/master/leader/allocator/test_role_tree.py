@@ -282,3 +282,16 @@ def test_a_role_can_spare_what_exceeds_its_guarantee(
     tree.set_used(ENG, CORE.times(used))
     assert tree.is_below_guarantee("eng") == is_below
     assert tree.can_spare("eng", CORE, "ops") == can_spare
+
+
+def test_queries_leave_no_empty_roles_in_the_tree() -> None:
+    tree = a_tree(a_role("eng", guarantee=1))
+    tree.add(Participant(JOBS, "eng"))
+    assert tree.used("a", "cpus") == 0
+    assert not tree.is_exceeded("b")
+    assert tree.is_below_guarantee("eng/c")
+    assert tree.times_owed("d", CORE, 1) == 0
+    assert not tree.can_spare("e", CORE, "f")
+    assert tree.ahead_of(Participant(JOBS, "g"), {}) == [Participant(JOBS, "eng")]
+    assert list(tree._root.children) == ["eng"]
+    assert list(tree._root.children["eng"].children) == [""]
