@@ -438,7 +438,7 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
             per_agent = count_fitting(job, capacity.total, _UNLIMITED)
             index.scanned += len(agents)
             _, agent_ids = found.groups.setdefault(capacity, (per_agent, []))
-            agent_ids += (name for name in agents if job.accepts(agents[name]))
+            agent_ids += index.filter_matching(agents, job.policy.constraints)
     return list(found.groups.values())
 
 

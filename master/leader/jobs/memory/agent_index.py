@@ -3,6 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from trimast.model.attributes import Attribute
@@ -13,6 +14,10 @@ from trimast.model.resources import Resources
 CURSORS_MAX: Final = 20_000
 SELECTED_MAX: Final = 64
 """So few agents are examined faster than a cache or a cursor is maintained."""
+
+
+_AttributeKey = tuple[str, str | None]
+"""The name and value of an attribute. As in a `Constraint`, None stands for any value."""
 
 
 class Capacity(NamedTuple):
@@ -60,7 +65,7 @@ class AgentIndex:
     added: list[tuple[AgentId, Capacity]] = field(default_factory=list)
     position: int = 0
     scanned: int = 0
-    _by_attribute: dict[Attribute, dict[AgentId, None]] = field(default_factory=dict)
+    _by_attribute: dict[_AttributeKey, dict[AgentId, None]] = field(default_factory=dict)
     _capacity_of: dict[AgentId, Capacity] = field(default_factory=dict)
     _freed: list[tuple[int, AgentId]] = field(default_factory=list)
     """Entries whose position differs from that in `_position_of` are outdated."""
@@ -76,7 +81,7 @@ class AgentIndex:
         self.remove(agent_id)
         self.groups.setdefault(capacity, {})[agent_id] = attributes
         self._capacity_of[agent_id] = capacity
-        for attribute in attributes:
+        for attribute in _keys_of(attributes):
             self._by_attribute.setdefault(attribute, {})[agent_id] = None
         if self.eligible:
             self.added.append((agent_id, capacity))
@@ -87,7 +92,7 @@ class AgentIndex:
         capacity = self._capacity_of.pop(agent_id, None)
         if capacity is not None:
             self.clear_eligible()
-            for attribute in set(self.groups[capacity].pop(agent_id)):
+            for attribute in _keys_of(self.groups[capacity].pop(agent_id)):
                 del self._by_attribute[attribute][agent_id]
                 if not self._by_attribute[attribute]:
                     del self._by_attribute[attribute]
@@ -99,10 +104,22 @@ class AgentIndex:
         for constraint in constraints:
             if constraint.text is None or constraint.is_negated:
                 continue
-            agent_ids = self._by_attribute.get(Attribute(constraint.name, constraint.text), {})
+            agent_ids = self._by_attribute.get((constraint.name, constraint.text), {})
             if len(agent_ids) <= SELECTED_MAX:
                 return {agent_id: self._capacity_of[agent_id] for agent_id in agent_ids}
         return None
+
+    def filter_matching(
+        self, agent_ids: Iterable[AgentId], constraints: Iterable[Constraint]
+    ) -> Iterable[AgentId]:
+        """Return those agents that satisfy the constraints, without a Python call per agent."""
+        for constraint in constraints:
+            having = self._by_attribute.get((constraint.name, constraint.text), {})
+            if constraint.is_negated:
+                agent_ids = filterfalse(having.__contains__, agent_ids)
+            else:
+                agent_ids = filter(having.__contains__, agent_ids)
+        return agent_ids
 
     def clear_eligible(self) -> None:
         self.eligible.clear()
@@ -144,3 +161,7 @@ class AgentIndex:
 
     def _is_current(self, position: int, agent_id: AgentId) -> bool:
         return self._position_of.get(agent_id) == position
+
+
+def _keys_of(attributes: Iterable[Attribute]) -> set[_AttributeKey]:
+    return {(attribute.name, text) for attribute in attributes for text in (attribute.text, None)}

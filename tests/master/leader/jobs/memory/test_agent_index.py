@@ -68,3 +68,17 @@ def test_only_a_rare_value_selects_agents(index: AgentIndex) -> None:
     ]
     assert index.select(broad) is None
     assert index.select([*broad, Constraint("host", "2")]) == {AgentId("h2"): SMALL}
+
+
+@pytest.mark.parametrize("text", [None, "1", "3"])
+@pytest.mark.parametrize("is_negated", [False, True])
+def test_the_index_agrees_with_a_constraint(text: str | None, is_negated: bool) -> None:
+    racks = (Attribute("rack", "2"), Attribute("rack", "1"))
+    agents = {AgentId(f"a{count}"): racks[:count] for count in range(3)}
+    index = AgentIndex()
+    for agent_id, attributes in agents.items():
+        index.add(agent_id, SMALL, racks)
+        index.add(agent_id, SMALL, attributes)
+    constraint = Constraint("rack", text, is_negated)
+    accepted = [agent_id for agent_id in agents if constraint.accepts(agents[agent_id])]
+    assert list(index.filter_matching(agents, [constraint])) == accepted
