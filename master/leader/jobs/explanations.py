@@ -328,6 +328,7 @@ _TEXTS = {
         "every instance of it, so attempts there are backing off",
     ),
     UnschedulableReason.STALLED: (_ARE, "stalled"),
+    UnschedulableReason.SHRUNK: (_ARE, "registering again with fewer resources"),
     UnschedulableReason.SHORT_OF_SPACE: (_ARE, "short of disk space"),
     UnschedulableReason.RESERVED: (_ARE, "reserved for another job"),
     UnschedulableReason.BUSY: (("lacks", "lack"), "free resources"),

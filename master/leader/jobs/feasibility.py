@@ -67,6 +67,8 @@ class UnschedulableReason(StrEnum):
     """The release of the agent cannot download the job's input from other agents."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
+    SHRUNK = "shrunk"
+    """The agent has restarted with fewer resources, and has yet to register them."""
     SHORT_OF_SPACE = "short_of_space"
     MAX_PER_AGENT = "max_per_agent"
     """The agent already runs `max_per_agent` instances of the job."""
@@ -120,6 +122,7 @@ class Room:
     is_failing: bool = False
     is_connected: bool = True
     is_stalled: bool = False
+    is_shrunk: bool = False
     is_short_of_space: bool = False
     is_too_old: bool = False
     can_bridge: bool = True
@@ -205,6 +208,7 @@ class Snapshot:
             has_environment=agent_id in self._warm,
             is_connected=link is not None,
             is_stalled=agent_id in cluster.agents.stalled,
+            is_shrunk=link is not None and link.is_shrunk,
             is_short_of_space=link is not None and link.is_short_of_space,
             is_too_old=link is not None and link.runs_release_1_0 and self._reads_from_agents,
             can_bridge=link is None or link.can_bridge,
@@ -462,6 +466,8 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return UnschedulableReason.DRAINING
     if room.volume_slots <= 0:
         return UnschedulableReason.NO_DATA
+    if room.is_shrunk:
+        return UnschedulableReason.SHRUNK
     if room.is_short_of_space:
         return UnschedulableReason.SHORT_OF_SPACE
     if job.policy.max_per_agent is not None and room.running >= job.policy.max_per_agent:

@@ -9,6 +9,7 @@ from tests.harness.leader.machine_cluster import FIRST, REBOOTED, MachineCluster
 from trimast.master.leader.effects import CloseAgentLink
 from trimast.master.registry.agents import UpdateAgent
 from trimast.master.registry.jobs.attempts import EndReason
+from trimast.master.views.job_explanations import explanation
 from trimast.model.agent import NO_INCARNATION, Incarnation
 from trimast.model.agent_link import AgentRejected, Pong, RunTask, Welcome
 from trimast.model.status_update import StatusReason
@@ -102,6 +103,7 @@ def test_a_shrunk_machine_reports_its_dead_tasks_and_then_registers_its_size() -
     cluster.lose()
     cluster.submit(name="small")
     assert cluster.all_running == []
+    assert "with fewer resources" in explanation(cluster.leader.state, cluster.job("small"))[1]
     [closed] = cluster.feed(Pong(cluster.current_link))
     assert isinstance(closed, CloseAgentLink)
     cluster.reconnect(REBOOTED, smaller)
