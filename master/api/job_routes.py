@@ -34,7 +34,7 @@ from trimast.master.views.attempts import (
 )
 from trimast.master.views.failure_groups import item_of, select_like
 from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
-from trimast.master.views.job_explanations import explanation, warnings_about
+from trimast.master.views.job_explanations import explanation, survey_agents, warnings_about
 from trimast.master.views.job_rows import (
     InstanceRow,
     JobDetails,
@@ -380,7 +380,10 @@ class JobRoutes:
         """
         job = find_job(call, name)
         may_read = may_read_output(job.owner)
-        return Explanation(explanation(call.leader.state, job, with_messages=may_read))
+        state = call.leader.state
+        surveys = await run_in_slices(survey_agents(state, job))
+        job = refresh_job(call, job)
+        return Explanation(explanation(state, job, surveys, with_messages=may_read))
 
     @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL)
     async def cancel_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:

@@ -1,6 +1,6 @@
 """Why a job waits or fails, and the warnings about a job that can never run."""
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator, Sequence
 from functools import partial
 from itertools import filterfalse, islice
 from typing import Final
@@ -8,10 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.master.leader.agents import brake
+from trimast.master.leader.jobs.agent_survey import AgentSurvey
 from trimast.master.leader.jobs.deadlines import UNAVAILABLE
 from trimast.master.leader.jobs.explanations import (
     Queue,
-    count_possible_in,
     explain,
     explain_cron_job,
     explain_too_few_agents,
@@ -20,7 +20,6 @@ from trimast.master.leader.jobs.explanations import (
 )
 from trimast.master.leader.jobs.feasibility import (
     Obstacle,
-    Room,
     Snapshot,
     assess_limits,
     count_possible,
@@ -48,12 +47,42 @@ from trimast.model.resources import milli_text
 from trimast.model.status import FailureKind
 
 EXAMINED_MAX: Final = 200
-"""The most agents to describe for a warning, since every submission may cause one."""
+"""The most agents to examine at once: for a warning, or in one step of an explanation."""
 _MINUTE_MS: Final = 60_000
 
 
-def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = True) -> list[str]:
-    """Return why a job waits or fails, with or without the messages of its tasks."""
+def survey_agents(state: LeaderState, job: JobRecord) -> Generator[None, None, list[AgentSurvey]]:
+    """Compare all agents with the versions of a job that may wait, and yield after each batch."""
+    if job.schedule is not None or job.ended_at_ms is not None:
+        return []
+    versions = {version.version: version for version in split_by_version(state.registry.jobs, job)}
+    versions[job.version] = job
+    surveys = [AgentSurvey(version.info) for version in versions.values()]
+    accounts = state.ledger.accounts
+    for survey in surveys:
+        remaining = filter(accounts.__contains__, list(accounts))  # Agents may leave meanwhile.
+        while batch := list(islice(remaining, EXAMINED_MAX)):
+            if job.info.name not in state.registry.jobs.records:
+                return []
+            for room in Snapshot(state, survey.job, batch).rooms.values():
+                survey.add(room)
+            yield
+    return surveys
+
+
+def explanation(
+    state: LeaderState,
+    job: JobRecord,
+    surveys: Sequence[AgentSurvey] = (),
+    *,
+    with_messages: bool = True,
+) -> list[str]:
+    """Return why a job waits or fails, with or without the messages of its tasks.
+
+    Args:
+        surveys: The result of `survey_agents`. For a version that it lacks, such as one that was
+            submitted since, all agents are examined at once.
+    """
     if job.update_error and not with_messages:
         job = replace(job, update_error="its last update has failed")
     jobs = state.registry.jobs
@@ -62,7 +91,7 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
         next_run_ms = state.jobs.cron.next_run_ms.get(name, 0)
         lines = list(explain_cron_job(job, job.schedule, next_run_ms))
     else:
-        lines = list(_explain_versions(state, job))
+        lines = list(_explain_versions(state, job, surveys))
         lines[1:1] = [f"  {line}" for line in explain_volumes(state, job)]
     if surging := len(jobs.surging.get(name, ())):
         lines.append(
@@ -83,7 +112,9 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
     return lines + explain_set_aside(state.failures, job)
 
 
-def _explain_versions(state: LeaderState, job: JobRecord) -> Iterator[str]:
+def _explain_versions(
+    state: LeaderState, job: JobRecord, surveys: Sequence[AgentSurvey]
+) -> Iterator[str]:
     """Explain a job by the version that is most in need, and then any others that wait."""
     jobs = state.registry.jobs
     name = job.info.name
@@ -94,7 +125,7 @@ def _explain_versions(state: LeaderState, job: JobRecord) -> Iterator[str]:
         job=replace(job, info=first.info),
         running=jobs.number_running(name),
         retrying=len(jobs.waiting.get(name, ())),
-        rooms=_all_rooms(state, first.info),
+        survey=_find_survey(state, first, surveys),
         queue=_queue_before(state, first),
         holder_of=partial(holder_of, state),
     )
@@ -102,7 +133,7 @@ def _explain_versions(state: LeaderState, job: JobRecord) -> Iterator[str]:
         yield f"  {UNAVAILABLE}"
     for version in versions:
         if version.version != first.version:
-            yield from explain_version(version, _all_rooms(state, version.info))
+            yield from explain_version(version, _find_survey(state, version, surveys))
 
 
 def warnings_about(state: LeaderState, name: JobName) -> list[str]:
@@ -145,7 +176,7 @@ def _count_ever_possible(state: LeaderState, job: JobInfo) -> int:
     # Only the ready agents are indexed.
     away = filterfalse(state.allocator.agents.__contains__, state.ledger.accounts)
     snapshot = Snapshot(state, job, islice(away, EXAMINED_MAX))
-    possible_away = count_possible_in(job, list(snapshot.rooms.values()))
+    possible_away = AgentSurvey(job, snapshot.rooms.values()).possible
     return count_possible(state, job, without=()) + possible_away
 
 
@@ -171,9 +202,14 @@ def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
     return []
 
 
-def _all_rooms(state: LeaderState, job: JobInfo) -> list[Room]:
-    """Return rooms for all agents, including unreachable and draining ones."""
-    return list(Snapshot(state, job, state.ledger.accounts).rooms.values())
+def _find_survey(state: LeaderState, job: JobRecord, surveys: Sequence[AgentSurvey]) -> AgentSurvey:
+    """Return a survey of all agents, including unreachable and draining ones."""
+    if job.ended_at_ms is not None:
+        return AgentSurvey(job.info)  # Its explanation mentions no agents.
+    for survey in surveys:
+        if survey.job == job.info:
+            return survey
+    return AgentSurvey(job.info, Snapshot(state, job.info, state.ledger.accounts).rooms.values())
 
 
 def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:

@@ -1,17 +1,11 @@
 """Explains why the instances of a job are waiting, and when a cron job runs."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice
 
+from trimast.master.leader.jobs.agent_survey import NAMED_MAX, AgentSurvey
 from trimast.master.leader.jobs.deadlines import fails_at_ms
-from trimast.master.leader.jobs.feasibility import (
-    Room,
-    UnschedulableReason,
-    count_fitting,
-    count_placeable,
-    unschedulable_reason,
-)
+from trimast.master.leader.jobs.feasibility import Room, UnschedulableReason
 from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import CronState, JobRecord
@@ -24,7 +18,6 @@ from trimast.model.status import BRAKE_REMEDY
 from trimast.model.strings import pluralize
 from trimast.model.units import duration_text, format_clock
 
-NAMED_MAX = 3
 HolderOf = Callable[[AgentId, str], str]
 
 
@@ -75,7 +68,7 @@ def explain(
     job: JobRecord,
     running: int,
     retrying: int,
-    rooms: list[Room],
+    survey: AgentSurvey,
     queue: Queue,
     holder_of: HolderOf = lambda _agent_id, _name: "",
 ) -> Iterator[str]:
@@ -118,9 +111,7 @@ def explain(
         yield "  no old instance is stopped until a new one could start"
         yield from (f"  {limit}" for limit in queue.limits)
         yield from (f"  {line}" for line in queue.pools)
-        yield from _explain_agents(
-            info, rooms, holder_of, starts_soon=False, can_grow=queue.can_grow
-        )
+        yield from _explain_agents(survey, holder_of, starts_soon=False, can_grow=queue.can_grow)
     elif not waiting and queue.prefetched:
         yield "  the waiting instances are prefetched on agents and start when others finish"
     elif not waiting:
@@ -136,7 +127,7 @@ def explain(
         yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
     else:
         yield from _explain_obstacles(
-            job, rooms, queue, holder_of, running=running, retrying=retrying
+            job, survey, queue, holder_of, running=running, retrying=retrying
         )
     if queue.jobs_ahead and waiting and job.ended_at_ms is None:
         yield (
@@ -147,7 +138,7 @@ def explain(
 
 def _explain_obstacles(
     job: JobRecord,
-    rooms: list[Room],
+    survey: AgentSurvey,
     queue: Queue,
     holder_of: HolderOf,
     *,
@@ -159,12 +150,11 @@ def _explain_obstacles(
     yield from (f"  {limit}" for limit in queue.limits)
     yield from (f"  {line}" for line in queue.pools)
     if (info.policy.is_gang or info.policy.is_service) and not queue.can_grow:
-        possible = count_possible_in(info, rooms)
-        yield from (f"  {line}" for line in explain_too_few_agents(info, possible))
+        yield from (f"  {line}" for line in explain_too_few_agents(info, survey.possible))
     if job.is_updating and running:
         yield "  waiting instances count as down, so the update may pause until they run"
     if info.policy.is_gang:
-        yield _explain_gang(info, running, rooms)
+        yield _explain_gang(info, running, survey)
     elif retrying:
         # Nobody knows which of the instances that a lost agent had prefetched have started.
         yield (
@@ -175,7 +165,7 @@ def _explain_obstacles(
         yield (f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}")
     if queue.expected_start and not queue.limits:
         yield f"  {queue.expected_start}"
-    able = {room.agent_id for room in rooms if unschedulable_reason(info, room) is None}
+    able = survey.able
     is_avoiding = bool(able) and able <= queue.avoided
     if is_avoiding:
         yield (
@@ -183,24 +173,15 @@ def _explain_obstacles(
             f"wait for another agent until {format_clock(queue.avoided_until_ms)}"
         )
     starts_soon = not queue.limits and not is_avoiding
-    yield from _explain_agents(
-        info, rooms, holder_of, starts_soon=starts_soon, can_grow=queue.can_grow
-    )
+    yield from _explain_agents(survey, holder_of, starts_soon=starts_soon, can_grow=queue.can_grow)
 
 
 def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
     """Explain why no agent can ever run the job. Return [] if one can or there are none."""
-    if _are_permanent(_group_by_reason(job, rooms)):
-        return [line.strip() for line in _explain_agents(job, rooms)]
+    survey = AgentSurvey(job, rooms)
+    if survey.is_hopeless:
+        return [line.strip() for line in _explain_agents(survey)]
     return []
-
-
-def count_possible_in(job: JobInfo, rooms: list[Room]) -> int:
-    """Return how many instances these agents could run if they were ready and idle."""
-    able = [room for room in rooms if not _are_permanent([unschedulable_reason(job, room)])]
-    return sum(
-        count_fitting(job, room.total, job.policy.max_per_agent or job.count) for room in able
-    )
 
 
 def explain_too_few_agents(job: JobInfo, possible: int) -> Iterator[str]:
@@ -211,21 +192,6 @@ def explain_too_few_agents(job: JobInfo, possible: int) -> Iterator[str]:
             f"the agents can run only {possible} of its {job.count} instances at a time, so "
             f"{blocked} cannot start unless more are added"
         )
-
-
-def _group_by_reason(
-    job: JobInfo, rooms: list[Room]
-) -> dict[UnschedulableReason | None, list[Room]]:
-    """Group agents by the reason why they cannot run an instance, or under None if they can."""
-    reasons: dict[UnschedulableReason | None, list[Room]] = {}
-    for room in rooms:
-        reasons.setdefault(unschedulable_reason(job, room), []).append(room)
-    return reasons
-
-
-def _are_permanent(reasons: Iterable[UnschedulableReason | None]) -> bool:
-    found = [*reasons]
-    return bool(found) and all(reason is not None and reason.is_permanent for reason in found)
 
 
 def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
@@ -240,10 +206,10 @@ def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
         yield f"  the rollout fails unless another instance is healthy by {format_clock(due_ms)}"
 
 
-def explain_version(job: JobRecord, rooms: list[Room]) -> Iterator[str]:
+def explain_version(job: JobRecord, survey: AgentSurvey) -> Iterator[str]:
     """Yield the lines for the instances that wait for `job.version`, beside those of another."""
     yield f"  waiting instances of version {job.version} need {job.info.run.template.resources}"
-    yield from (f"  {line}" for line in _explain_agents(job.info, rooms, starts_soon=False))
+    yield from (f"  {line}" for line in _explain_agents(survey, starts_soon=False))
 
 
 def _pace_text(pace: UpdatePace) -> str:
@@ -253,44 +219,40 @@ def _pace_text(pace: UpdatePace) -> str:
     )
 
 
-def _explain_gang(job: JobInfo, running: int, rooms: list[Room]) -> str:
+def _explain_gang(job: JobInfo, running: int, survey: AgentSurvey) -> str:
     if running:
         return f"  gang scheduling: {pluralize(running, 'running instance')} must stop first"
-    fitting = (count_placeable(job, room, job.count) for room in rooms)
+    fitting = min(job.count, survey.placeable)
     instances = pluralize(job.count, "instance")
-    return f"  gang scheduling: there is room for {min(job.count, sum(fitting))} of {instances}"
+    return f"  gang scheduling: there is room for {fitting} of {instances}"
 
 
 def _explain_agents(
-    job: JobInfo,
-    rooms: list[Room],
+    survey: AgentSurvey,
     holder_of: HolderOf = lambda _agent_id, _name: "",
     *,
     starts_soon: bool = True,
     can_grow: bool = False,
 ) -> Iterator[str]:
-    if not rooms and not can_grow:
+    job = survey.job
+    if survey.is_empty and not can_grow:
         yield "  there are no agents; add one: trimast join --help"
         return
-    reasons = _group_by_reason(job, rooms)
-    if _are_permanent(reasons) and not can_grow:
+    if survey.is_hopeless and not can_grow:
         yield "  no agent can ever run it, unless a larger or matching one is added"
-    able = reasons.pop(None, None)
-    if able is not None and not job.policy.is_gang and starts_soon:
-        yield f"  {_agents(len(able), _HAVE)} room: instances will start shortly"
-    for reason, found in sorted(reasons.items(), key=lambda item: str(item[0])):
-        assert reason is not None
+    if survey.able and not job.policy.is_gang and starts_soon:
+        yield f"  {_agents(len(survey.able), _HAVE)} room: instances will start shortly"
+    for reason in sorted(survey.unable):
+        unable = survey.unable[reason]
         verb, text = _TEXTS[reason]
-        shown = found[: NAMED_MAX + 1]
-        names = [_detail(job, reason, room, holder_of) for room in shown]
-        yield f"  {_agents(len(found), verb)} {text}: {_listed(names)}"
+        names = [_detail(job, reason, room, holder_of) for room in unable.examples]
+        yield f"  {_agents(unable.count, verb)} {text}: {_listed(names)}"
         if reason.is_permanent:
-            yield from _explain_distrust(found)
+            yield from _explain_distrust(unable.distrusted)
 
 
 def _explain_distrust(rooms: list[Room]) -> Iterator[str]:
-    claiming = (room for room in rooms if room.agent.distrusted)
-    for room in islice(claiming, NAMED_MAX):
+    for room in rooms:
         yield (
             f"  {room.agent_id} is not trusted with what it claims "
             f"({room.agent.distrusted}); an operator can allow it: trimast agent trust "

@@ -1,12 +1,15 @@
 """Warnings about a job examine a bounded number of agents."""
 
+import asyncio
+
 import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.views import job_explanations
-from trimast.master.views.job_explanations import explanation, warnings_about
+from trimast.master.views.job_explanations import explanation, survey_agents, warnings_about
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState
+from trimast.process.event_loop import run_in_slices
 
 
 @pytest.fixture
@@ -53,3 +56,12 @@ def test_an_instance_that_waits_for_another_attempt_is_counted_in_the_queue() ->
     cluster.submit()
     lines = explanation(cluster.leader.state, cluster.job())
     assert "  ahead of it in the queue: 1 job with 1 waiting instance" in lines
+
+
+def test_an_explanation_examines_all_agents_in_batches(cluster: JobCluster) -> None:
+    cluster.submit(cpus=3)
+    state = cluster.leader.state
+    assert len(list(survey_agents(state, cluster.job()))) == 3
+    surveys = asyncio.run(run_in_slices(survey_agents(state, cluster.job())))
+    cluster.connect("late", an_agent(cpus=2))
+    assert explanation(state, cluster.job(), surveys)[-1].startswith("  5 agents are too small")

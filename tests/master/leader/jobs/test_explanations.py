@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
+from trimast.master.leader.jobs.agent_survey import AgentSurvey
 from trimast.master.leader.jobs.explanations import (
     Queue,
     explain,
@@ -36,7 +37,7 @@ def a_room(name: str, free_cpus: int, cpus: int = 4, drain: Drain | None = None)
 def explained(
     job: JobRecord, *rooms: Room, queue: Queue = EMPTY_QUEUE, retrying: int = 0
 ) -> list[str]:
-    return list(explain(job, 0, retrying, list(rooms), queue))
+    return list(explain(job, 0, retrying, AgentSurvey(job.info, rooms), queue))
 
 
 def test_agents_are_grouped_by_the_reason_and_named() -> None:
@@ -179,7 +180,8 @@ def test_a_reason_is_given_only_where_it_applies(
     ],
 )
 def test_max_parallel_is_named_once_it_is_reached(running: int, reason: str) -> None:
-    lines = list(explain(a_job(max_parallel=2), running, 0, [a_room("a1", 4)], EMPTY_QUEUE))
+    job = a_job(max_parallel=2)
+    lines = list(explain(job, running, 0, AgentSurvey(job.info, [a_room("a1", 4)]), EMPTY_QUEUE))
     assert lines[1:] == [reason]
 
 
@@ -192,7 +194,8 @@ def test_only_three_agents_are_named(agents: int, names: str) -> None:
 def test_a_resource_that_just_suffices_is_not_blamed() -> None:
     room = a_room("a1", 2)
     room.free = Resources.of({"cpus": 2_000, "mem": 5_000})
-    lines = list(explain(a_job(), 0, 0, [room], EMPTY_QUEUE, lambda _, name: f"db uses {name}"))
+    survey = AgentSurvey(a_job().info, [room])
+    lines = list(explain(a_job(), 0, 0, survey, EMPTY_QUEUE, lambda _, name: f"db uses {name}"))
     assert lines[-1].endswith("a1 (mem:5 free; db uses mem)")
 
 
