@@ -525,7 +525,14 @@ async def commit_job(call: Call, command: SubmitJob) -> Submission:
     request_id = command.request_id
     state = call.leader.state
     before = call.registry.jobs.records.get(job.name)
-    response = await call.commit(command)
+    try:
+        response = await call.commit(command)
+    except ApiError as error:
+        # The registry knows that a dependency is missing, but not what the caller may have meant.
+        _, is_missing, name = str(error).partition(": there is no job ")
+        if is_missing and (advice := _suggest_name(call, name)):
+            raise ApiError(error.status, f"{error}; {advice}") from None
+        raise
     log.info("job_submitted", job=job.name, instances=job.count)
     stored = find_job(call, job.name)
     notes = list(list_notes(job))

@@ -200,6 +200,14 @@ async def test_forgetting_an_unfinished_job_is_a_conflict(edge: JobEdge, send: S
 
 
 @served
+async def test_a_dependency_without_its_suffix_gets_a_hint(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs", {"name": "train-1f", "command": ["true"]})
+    for field in ("after", "input_from"):
+        refused = await send("POST /v1/jobs", {**JOB, field: ["train"]})
+        assert refused["error"] == f"{field}: there is no job train; did you mean train-1f?"
+
+
+@served
 async def test_a_name_in_the_style_of_slurm_leads_to_ours(edge: JobEdge, send: Send) -> None:
     await send("POST /v1/jobs", {"name": "train-1f", "command": ["true"], "array": "1-3"})
     for name, advice in (
