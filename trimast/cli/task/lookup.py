@@ -12,6 +12,7 @@ from trimast.jobs.locations import Location, locate
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.jobs.names import LAST, validate_job_name
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.api_client import ABSENT_AGENT_STATES, WAIT_MS, ApiClient
 from trimast.net.errors import Conflict, NotFound
@@ -60,6 +61,7 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Laun
             raise
         location = _locate_instance(masters, task_id)
         if location is None:
+            _check_not_a_job(masters, task_id)
             raise
         return location
     row = launches[0]
@@ -87,6 +89,18 @@ def locate_attempt(
         return _find_attempt(masters, task_id)
     except NotStarted:
         return None
+
+
+def _check_not_a_job(masters: Masters, text: str) -> None:
+    """Raise Failed with the remedy if a user has named a job in place of a task."""
+    if text != LAST and validate_job_name(text) is not None:
+        return
+    with cli_errors(), masters.jobs() as client:
+        try:
+            name = client.show(text, 0)["job"]["name"]
+        except (NotFound, Conflict):
+            return
+    raise Failed(f"{name} is a job, not a task; name one of its instances, such as {name}.0")
 
 
 def _locate_instance(masters: Masters, text: str) -> tuple[LaunchRow, HttpPeer] | None:

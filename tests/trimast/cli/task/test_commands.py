@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 from tests.harness.clients.command import invoke
+from tests.harness.clients.fake_jobs import a_job, details
 from tests.harness.clients.fake_master import FakeMaster, a_row, run
 from trimast.master.views.rows import AgentRow, TaskRow
 
@@ -35,6 +36,17 @@ def test_a_task_is_paused_and_resumed_by_its_id() -> None:
         assert (paused.code, paused.err) == (0, "asked t1 to pause\n")
         assert (resumed.code, resumed.err) == (0, "asked t1 to resume\n")
         assert [each.route for each in master.api.received if each.route in routes] == routes
+
+    run(story())
+
+
+def test_the_name_of_a_job_leads_to_its_instances() -> None:
+    async def story() -> None:
+        async with FakeMaster() as master:
+            master.api.responses["GET /v1/jobs/web"] = details(a_job())
+            result = await invoke("task", "exec", "web", "--master", master.address, "--", "id")
+        assert result.code == 1
+        assert result.err.endswith("name one of its instances, such as web.0\n")
 
     run(story())
 
