@@ -79,9 +79,7 @@ def test_a_user_reaches_neither_the_tasks_of_others_nor_the_machine(agent: Share
     submit_server(agent, "private", ports=1)
     with forwarding(agent, USER_A, "private") as (port, _):
         assert fetch_page(port) == b"marker\n"
-    with forwarding(agent, USER_B, "private") as (port, messages):
-        assert fetch_page(port) == b""
-        assert USER_B in messages.readline()
+    assert USER_B in agent.cluster.run("job", "forward", "private", user=USER_B, code=1)
     port_of_machine = str(agent.web.server_port)
     with forwarding(agent, USER_A, "private", "--to", port_of_machine) as (port, messages):
         assert fetch_page(port) == b""

@@ -132,7 +132,24 @@ class ServicePort:
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_MAX_S)
         connector = aiohttp.TCPConnector(limit=0)
         async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
+            await self._check_permission(session)
             await self._listen(session, port)
+
+    async def _check_permission(self, session: aiohttp.ClientSession) -> None:
+        """Raise Failed if an agent refuses this user. Other problems may pass, and are ignored."""
+        instances = await self._find_instances()
+        if not instances:
+            return
+        with suppress(_NotConnected, aiohttp.ClientError, OSError):
+            agent = await self._locate_agent(instances[0])
+            url = agent.url(self._format_path(instances[0]))
+            # The request is no WebSocket, so the agent checks it without connecting to the task.
+            async with (
+                asyncio.timeout(CONNECT_MAX_S),
+                session.get(url, **agent.options) as response,
+            ):
+                if response.status in (401, 403):
+                    raise Failed(f"{self._name}: {detail_in(await response.read())}")
 
     async def _listen(self, session: aiohttp.ClientSession, port: int) -> None:
         connections: set[asyncio.Task[None]] = set()

@@ -444,10 +444,13 @@ def test_a_refusal_is_printed_and_not_bypassed(site: Site, status: int) -> None:
 
     async def story() -> None:
         site.app.router.add_get("/forward/jobs/web.0.0", refuse)
-        site.add_task(await site.listen())
         await site.start(has_route=False)
+        site.add_task(await site.listen())
         async with site.connect():
             await site.wait_for_message("trimast: web.0.0: not for you\n")
+        if status == 403:
+            with pytest.raises(Failed, match="web: not for you"):
+                await site.create_port().serve(0)
 
     site.run(story)
 
