@@ -60,7 +60,7 @@ def describe_routes(document: dict[str, Any]) -> Iterator[str]:
             yield "\n".join(
                 f"- `{each['name']}`: {' '.join(each['description'].split())}"
                 for each in operation["parameters"]
-                if each["in"] == "query"
+                if each["in"] != "path"
             )
 
 

@@ -13,7 +13,7 @@ from trimast.master.api.openapi.job_description import JOB_SCHEMAS
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import Call, ReadOptions, Route, route, routes_of
 from trimast.model.version import VERSION
-from trimast.net.errors import INDEX_HEADER, ErrorCode
+from trimast.net.errors import ADDRESSEE_HEADER, INDEX_HEADER, ErrorCode
 
 Schema = dict[str, Any]
 
@@ -34,6 +34,12 @@ _ERROR: Final = {
 _REDIRECT: Final = {
     "description": "With `Trimast-Forward: no`, a follower names the leader in `Location`.",
     "headers": {"Location": {"schema": {"type": "string"}}},
+}
+_ADDRESSEE: Final[Schema] = {
+    "name": ADDRESSEE_HEADER,
+    "in": "header",
+    "required": False,
+    "schema": {"type": "string"},
 }
 _INDEX: Final = {"description": "For blocking queries: see `index`.", "schema": {"type": "integer"}}
 
@@ -92,6 +98,9 @@ class ApiDescription:
             parameters.append(
                 {"name": name, "in": "query", "required": is_required, "schema": schema}
             )
+        if declared.has_addressee:
+            parameters.append(_ADDRESSEE)
+            texts[ADDRESSEE_HEADER] = "The id of the master that must respond."
         permission = ""
         if declared.permission:
             permission = f"It needs the permission `{declared.permission}`."

@@ -62,3 +62,9 @@ def test_every_parameter_and_field_is_explained() -> None:
         if not field.get("description")
     ]
     assert unexplained == []
+
+
+def test_only_a_route_about_one_master_has_the_header_that_chooses_it() -> None:
+    paths = document()["paths"]
+    assert "Trimast-Master" in values_of("name", paths["/v1/status/master"])
+    assert "Trimast-Master" not in values_of("name", paths["/v1/jobs"])
