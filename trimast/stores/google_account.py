@@ -1,6 +1,7 @@
 """Gets tokens with google-auth, for the types of credentials that obstore does not know."""
 
 import os
+import ssl
 import threading
 import warnings
 from collections.abc import Iterator
@@ -50,7 +51,7 @@ class GoogleAccount:
     def _send(self, *arguments: Any, **options: Any) -> Any:
         """Send a request with the authorities and the proxy that obstore uses."""
         options["timeout"] = _TIMEOUT_S
-        if authorities := os.environ.get("SSL_CERT_FILE"):
+        if authorities := _find_authorities():
             options["verify"] = authorities
         if proxy := os.environ.get("GOOGLE_PROXY_URL"):
             options["proxies"] = {"https": proxy}
@@ -73,3 +74,9 @@ class GoogleAccount:
                 reason = str(error.args[0])  # The others are responses, which may have tokens.
             message = f"{redact(reason)}; check the credentials in {self._path}"
             raise StoreError(message, is_permanent=is_permanent) from None
+
+
+def _find_authorities() -> str | None:
+    """Return the file or directory of the machine's authorities, which requests would ignore."""
+    system = ssl.get_default_verify_paths()
+    return os.environ.get("SSL_CERT_FILE") or system.cafile or system.capath

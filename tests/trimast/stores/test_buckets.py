@@ -14,6 +14,7 @@ from tests.harness.programs.scripted_bucket import ScriptedBucket, scripted_buck
 from trimast.auth.authority import key_to_pem
 from trimast.stores.bucket_settings import load_settings
 from trimast.stores.errors import ObjectLost, StoreError
+from trimast.stores.google_account import GoogleAccount
 from trimast.stores.result_store import Bucket
 
 pytestmark = pytest.mark.usefixtures("server")
@@ -110,17 +111,23 @@ def test_a_panic_is_a_permanent_error(monkeypatch: pytest.MonkeyPatch, function:
     assert fail(r"a setting is invalid \(marker\)").is_permanent
 
 
+def create_private_tls(directory: Path) -> ssl.SSLContext:
+    """Return the context of a server, and write its authority to ca.pem."""
+    authority = Ca("private")
+    names = x509.SubjectAlternativeName([x509.DNSName("localhost")])
+    host = Ca("host", authority, names, is_ca=False)
+    (directory / "ca.pem").write_bytes(authority.pem)
+    (directory / "host.pem").write_bytes(host.pem + key_to_pem(host.key))
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(directory / "host.pem")
+    return tls
+
+
 @pytest.mark.parametrize("variable", ["AWS_CA_BUNDLE", "SSL_CERT_FILE", ""])
 def test_a_private_authority_is_trusted_once_it_is_named(
     tmp_path: Path, config: Path, monkeypatch: pytest.MonkeyPatch, variable: str
 ) -> None:
-    authority = Ca("private")
-    names = x509.SubjectAlternativeName([x509.DNSName("localhost")])
-    host = Ca("host", authority, names, is_ca=False)
-    (tmp_path / "ca.pem").write_bytes(authority.pem)
-    (tmp_path / "host.pem").write_bytes(host.pem + key_to_pem(host.key))
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(tmp_path / "host.pem")
+    tls = create_private_tls(tmp_path)
     config.write_text(f"[default]\n{keys('file')}")
     with scripted_bucket(tls) as server:
         monkeypatch.setenv("AWS_ENDPOINT_URL", server.url)
@@ -209,18 +216,34 @@ def test_root_runs_no_program_that_another_user_can_name(
     assert not (tmp_path / "marker").exists()
 
 
-def test_an_external_account_of_google_gets_its_token(
-    tmp_path: Path, server: ScriptedBucket, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    account = {
+def create_external_account(directory: Path, server: ScriptedBucket) -> dict[str, object]:
+    (directory / "subject").write_text("subject")
+    return {
         "type": "external_account",
         "audience": "//iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/p",
         "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
         "token_url": f"{server.url}/token",
-        "credential_source": {"file": f"{tmp_path}/subject"},
+        "credential_source": {"file": f"{directory}/subject"},
     }
+
+
+def test_an_external_account_of_google_trusts_the_authorities_of_the_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    system = ssl.get_default_verify_paths()._replace(cafile=f"{tmp_path}/ca.pem")
+    monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: system)
+    monkeypatch.delenv("SSL_CERT_FILE")
+    with scripted_bucket(create_private_tls(tmp_path)) as server:
+        server.body = '{"access_token": "exchanged", "expires_in": 3600}'
+        account = GoogleAccount(create_external_account(tmp_path, server), tmp_path)
+        assert account.fetch_credentials()["token"] == "exchanged"
+
+
+def test_an_external_account_of_google_gets_its_token(
+    tmp_path: Path, server: ScriptedBucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    account = create_external_account(tmp_path, server)
     (tmp_path / "account.json").write_text(json.dumps(account))
-    (tmp_path / "subject").write_text("subject")
     monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", f"{tmp_path}/account.json")
     monkeypatch.setenv("GOOGLE_BASE_URL", server.url)
     server.body = '{"access_token": "exchanged", "expires_in": 3600}'
