@@ -82,6 +82,7 @@ from trimast.master.server.replication_settings import persist_members
 from trimast.master.server.running_jobs import RunningJobsService
 from trimast.master.server.streams import Streams
 from trimast.master.server.supervision import Supervision
+from trimast.master.server.warm_up import count_streams
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import join_host_port
 from trimast.model.agent_link import Order
@@ -259,13 +260,7 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
     admission = Admission(lambda: leadership.leader is not None, leadership.submit, prometheus)
     links: Streams[Order] = Streams(replica.throttle)
 
-    def count_connected() -> int:
-        # The links of an earlier epoch may take seconds to close, and do not count.
-        if leadership.leader is None:
-            return admission.waiting
-        return admission.backlog + len(leadership.leader.state.agents.links)
-
-    replica.warm_up.count_connected = count_connected
+    replica.warm_up.count_connected = lambda: count_streams(admission, leadership.leader)
 
     def has_backlog() -> bool:
         is_warming_up = leadership.leader is not None and replica.warm_up.are_agents_arriving()

@@ -6,6 +6,9 @@ A master has none of their streams after a restart, and closes them when its lea
 from collections.abc import Callable
 from typing import Final
 
+from trimast.master.server.admission import Admission
+from trimast.master.server.leadership import ActiveLeader
+
 WARM_UP_MAX_MS: Final = 300_000
 """Agents that are still missing after this time are probably missing at every master."""
 MISSING_MAX: Final = 500
@@ -51,3 +54,13 @@ class WarmUp:
             self._arrived_ms = self._now_ms()
         is_progressing = self._now_ms() - self._arrived_ms < ARRIVALS_APART_MAX_MS
         return is_progressing and self._count_registered() > max(connected, MISSING_MAX)
+
+
+def count_streams(admission: Admission, leader: ActiveLeader | None) -> int:
+    """Return the number of agents that wait at this master or that its leader knows.
+
+    The links of an earlier epoch may take seconds to close, and do not count.
+    """
+    if leader is None:
+        return admission.waiting
+    return admission.backlog + len(leader.state.agents.links)

@@ -1,6 +1,8 @@
 """The leader registers a bounded number of agents at a time, and knows when it cannot listen."""
 
 import asyncio
+from types import SimpleNamespace
+from typing import cast
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -10,6 +12,8 @@ from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
 from trimast.master.leader.events import AgentsStandingBy
 from trimast.master.server.admission import PRESENTED_MAX, REGISTERING_MAX, Admission
 from trimast.master.server.deaf_time import GAP_MAX_MS, DeafTime
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.warm_up import count_streams
 from trimast.model.agent_link import Hello, LinkId
 
 
@@ -123,5 +127,20 @@ def test_reports_orders_changes_and_old_agents_get_invitations() -> None:
         assert crowd.list_invited() == [1, 2, 3]
         assert old_agent.invited.done()
         assert crowd.admission.waiting == PRESENTED_MAX - 3
+
+    asyncio.run(story())
+
+
+def test_an_agent_counts_once_as_connected_before_and_after_an_election() -> None:
+    async def story() -> None:
+        count = REGISTERING_MAX + 3
+        crowd = Crowd(count)
+        assert count_streams(crowd.admission, None) == count
+        await crowd.elect()
+        links = {hello.link_id for event in crowd.presented for hello in event.hellos}
+        links.update(map(LinkId, crowd.list_invited()))
+        state = SimpleNamespace(agents=SimpleNamespace(links=links))
+        leader = cast(ActiveLeader, SimpleNamespace(state=state))
+        assert count_streams(crowd.admission, leader) == count
 
     asyncio.run(story())
