@@ -178,7 +178,7 @@ class JoinedCluster:
     def restart(self, machine: Path, kind: str = "master") -> None:
         """Kill a process, and start it again with the same settings and identity."""
         self.kill(machine, kind)
-        eventually(lambda: not is_running(directories.machine(machine, kind)))
+        assert eventually(lambda: not is_running(directories.machine(machine, kind)))
         self.run("start", kind, "--dir", str(machine))
 
     def let_expire(self, identity: Path) -> None:
