@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from random import Random
 from typing import Any, Final
 
 import aiohttp
@@ -16,6 +17,7 @@ import aiohttp
 from tests.bench.replication import etcd, processes
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk
 from tests.harness.faults.machine_faults import DelayProxy
+from trimast.local.lifecycle import free_ports
 
 _START_TIMEOUT_S: Final = 60.0
 
@@ -69,7 +71,7 @@ class Quorum(ABC):
             self._session = await stack.enter_async_context(aiohttp.ClientSession())
             self.proxy = DelayProxy()
             stack.callback(self.proxy.close)
-            ports = iter(processes.free_ports(3 * size))
+            ports = iter(free_ports(3 * size, Random()))
             self.members = []
             for number in range(1, size + 1):
                 raft_port = next(ports)

@@ -5,12 +5,14 @@ import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
+from random import Random
 from typing import Final
 
 import grpc
 
 from tests.bench.replication import processes
 from tests.bench.replication.cluster import NAMES, call
+from trimast.local.lifecycle import free_ports
 
 _KEY: Final = b"bench"
 _RESPONSE_TIMEOUT_S: Final = 0.5
@@ -28,7 +30,7 @@ class Etcd:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        ports = processes.free_ports(2 * len(NAMES))
+        ports = free_ports(2 * len(NAMES), Random())
         self._peer_ports = dict(zip(NAMES, ports[: len(NAMES)], strict=True))
         self._client_ports = dict(zip(NAMES, ports[len(NAMES) :], strict=True))
         self._running: dict[str, subprocess.Popen[bytes]] = {}

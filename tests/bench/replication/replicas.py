@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Mapping
 from pathlib import Path
+from random import Random
 from typing import Any, Final
 
 import grpc
@@ -14,6 +15,7 @@ from tests.bench.replication import processes
 from tests.bench.replication.cluster import NAMES, call
 from tests.bench.replication.measured import Measured
 from tests.bench.replication.service import COMMITTED, SERVICE
+from trimast.local.lifecycle import free_ports
 
 _RESPONSE_TIMEOUT_S: Final = 0.5
 _UP_WITHIN_S: Final = 60.0
@@ -41,7 +43,7 @@ class Replicas:
         self._directory = directory
         self._one_by_one = one_by_one
         self._settings = dict(settings or {})
-        ports = processes.free_ports(2 * len(NAMES))
+        ports = free_ports(2 * len(NAMES), Random())
         self._raft_ports = dict(zip(NAMES, ports[: len(NAMES)], strict=True))
         self._grpc_ports = dict(zip(NAMES, ports[len(NAMES) :], strict=True))
         self._running: dict[str, subprocess.Popen[bytes]] = {}

@@ -105,10 +105,12 @@ class RemoteCluster:
     def __init__(self, cluster: JoinedCluster, disk: LoopDisk) -> None:
         self.cluster = cluster
         self._disk = disk
-        cluster.agent_settings["resources"] = "cpus:2;mem:4096;disk:1000;ports:[31000-31200]"
         for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
-        for token in (for_masters, for_masters, for_agents, for_agents):
-            cluster.set_up("join", token)
+        for _ in range(2):
+            cluster.set_up("join", for_masters)
+        for ports in ("31000-31099", "31100-31199"):  # The agents share the network of one host.
+            cluster.agent_settings["resources"] = f"cpus:2;mem:4096;disk:1000;ports:[{ports}]"
+            cluster.set_up("join", for_agents)
         cluster.log_in("monitor", "admin")
         self.agents = cluster.machines[3:]
         self.laptop = Laptop(cluster.directory / "home")
