@@ -254,6 +254,7 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.chain
 	$(BIN)/python -m tests.bench.environments
 	$(BIN)/python -m tests.bench.memory
+	$(BIN)/python -m tests.bench.many_jobs
 	$(BIN)/python -m tests.bench.snapshots
 	$(BIN)/python -m tests.bench.lost_machine
 	$(BIN)/python -m tests.bench.web_ui
