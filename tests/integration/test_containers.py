@@ -133,10 +133,11 @@ def test_an_agent_of_the_chart_keeps_its_identity_from_tasks_and_across_pods(
     release.apply("agents.replicas=1")
     assert eventually(
         lambda: [name for name, state in tasks().items() if state == "running"] == ["long.0.1"]
-    )
+    ), release.trimast("m1", "job", "show", "long")
     assert agents() == before
     for container in ("trimast-m1-0-master", "trimast-agent-0-agent"):
         log = podman.run("sh", "-c", f"podman logs {container} 2>&1")
+        assert [line for line in log.splitlines() if not line.startswith("{")] == []
         assert all("event" in json.loads(line) for line in log.splitlines())
 
 
