@@ -1,6 +1,7 @@
 """`trimast master` refuses unsafe and invalid settings with a clear message."""
 
 import asyncio
+import socket
 from pathlib import Path
 from unittest.mock import patch
 
@@ -107,3 +108,13 @@ def test_credentials_that_others_can_read_are_refused_at_the_start(tmp_path: Pat
     assert (ended.code, ended.err.count("\n")) == (1, 1)
     assert f"{credentials} is readable by other users: chmod 600 {credentials}" in ended.err
     assert "s3cret" not in ended.err
+
+
+def test_a_busy_grpc_port_is_the_last_message(tmp_path: Path) -> None:
+    """The gRPC server is never started, and its finalizer must not fail when Python exits."""
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        port = busy.getsockname()[1]
+        options = f"--id m1 --data-dir {tmp_path} --raft-port 0 --http-port 0 --grpc-port {port}"
+        result = asyncio.run(trimast("master", *options.split()))
+    assert result.code == 1, result.err
+    assert str(port) in result.err.splitlines()[-1], result.err
