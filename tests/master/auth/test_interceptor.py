@@ -122,6 +122,9 @@ async def _limited(
     finally:
         await channel.close()
         await server.stop(None)
+        # Otherwise gRPC reports the end of open streams to this event loop after it has closed.
+        if calls := asyncio.all_tasks() - {asyncio.current_task()}:
+            await asyncio.wait(calls, timeout=10)
 
 
 def test_many_agents_do_not_lock_out_frameworks_or_operators() -> None:
