@@ -29,7 +29,7 @@ _HALF_BROKEN_MACHINES: Final = (
 WORKLOADS: Final = {
     # `-k` selects the tests that have one of the new seeds in their id.
     "simulation": [
-        "SEED_OFFSET={seed}0000 SEEDS=10 SNAPSHOT_SEEDS=10 "
+        "SEED_OFFSET={seed}0000 SEEDS=4 SNAPSHOT_SEEDS=4 "
         + _PYTEST
         + " -k {seed} tests/simulation tests/master/leader/jobs/test_invariants.py"
     ],

@@ -45,13 +45,14 @@ def test_20_operation_update_during_failover(seed: int) -> None:
         assert len(outcomes) == 1, f"seed {seed}: {operation_id} ended as {outcomes}"
     assert reserved_in_registry(story) == framework.has_reserved, f"seed {seed}"
     assert story.masters.registry_log.state.operations == {}
-    assert story.elections >= 1
 
 
 @pytest.mark.long
 def test_the_runs_contain_lost_and_repeated_updates() -> None:
     """Some operations were lost with a leader, and some updates were sent more than once."""
-    frameworks = [framework_of(ReservingStory(seed).tell()) for seed in range(12)]
+    stories = [ReservingStory(seed).tell() for seed in range(12)]
+    assert all(story.elections >= 1 for story in stories)
+    frameworks = [framework_of(story) for story in stories]
     outcomes = [
         end for framework in frameworks for ends in framework.outcomes.values() for end in ends
     ]
