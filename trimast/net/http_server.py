@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Callable
+from http import HTTPStatus
 from typing import Any, Final
 
 import structlog
@@ -117,6 +118,22 @@ class GuardedConnection(web.RequestHandler):
     def connection_lost(self, exc: BaseException | None) -> None:
         self._guard.lost(self)
         super().connection_lost(exc)
+
+    def handle_error(
+        self,
+        request: web.BaseRequest,
+        status: int = 500,
+        exc: BaseException | None = None,
+        message: str | None = None,
+    ) -> web.StreamResponse:
+        """Refuse a request that cannot be parsed, and so reaches no middleware, with JSON too."""
+        if status != HTTPStatus.BAD_REQUEST:
+            return super().handle_error(request, status, exc, message)
+        # The mistake is the client's, and aiohttp's message may quote its credentials.
+        log.debug("http_request_malformed", peer=request.remote, error=type(exc).__name__)
+        response = json_error(status, f"malformed HTTP request: {message}")
+        response.force_close()
+        return response
 
 
 def guarded_connections(

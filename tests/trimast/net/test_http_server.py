@@ -68,6 +68,22 @@ def test_errors_are_returned_as_json(method: str, path: str, status: int, text: 
     asyncio.run(main())
 
 
+def test_a_request_that_cannot_be_parsed_gets_json_and_logs_no_error(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async def main() -> None:
+        async with (
+            serving() as server,
+            aiohttp.ClientSession() as session,
+            session.get(f"http://{server.address}/hello?item={'x' * 9_000}") as response,
+        ):
+            assert response.status == 400
+            assert (await response.json())["code"] == "invalid"
+
+    asyncio.run(main())
+    assert caplog.records == []
+
+
 def test_a_body_that_is_too_large_is_refused() -> None:
     async def main() -> None:
         async with serving(body_bytes_max=1000) as server:
