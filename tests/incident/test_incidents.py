@@ -45,7 +45,7 @@ def test_nothing_expires_on_day_31(sites: Sites) -> None:
     # The operator's certificate has expired, and the masters have just seen their clocks jump.
     wait_until(lambda: site.status()["failure_tolerance"] == 2, "all masters are healthy")
     for agent in site.agents:
-        health = section("deploying", "Updates").command(":5051", HOST=agent.address)
+        health = section("deploying", "Updates").line(":5051", HOST=agent.address)
         wait_until(lambda: site.laptop.try_to_run(health).code == 0, "it has renewed")  # noqa: B023
     site.alerts.start()
     site.settle()
@@ -194,9 +194,11 @@ def test_a_rolling_upgrade_and_its_rollback_touch_no_task(site: Site, tmp_path: 
         before = site.status()["versions"]
         for machine in (*site.masters, *site.agents):
             machine.installation = installation
-            machine.run(updates.command("start"))
+            process = "master" if machine in site.masters else "agent"
+            machine.run(updates.line(f"stop {process}"))
+            machine.run(updates.line(f"start {process}"))
             port = ":5050" if machine in site.masters else ":5051"
-            machine.run(updates.command(port, HOST=machine.address))
+            machine.run(updates.line(port, HOST=machine.address))
             if machine is site.masters[0]:
                 site.wait_for_problems("runs 2 versions")
                 wait_until(

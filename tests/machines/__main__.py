@@ -23,7 +23,7 @@ def main() -> int:
     os.umask(0o022)
     # The tests cannot download anything, since they have a network of their own.
     cache.kernel()
-    cache.released_package()
+    cache.disk(cache.released_package())
     package = cache.package(is_exact=options.exact)
     cache.disk(package)
     build_caches(package)

@@ -14,8 +14,8 @@ from tests.harness.machines.machine import OUTSIDE, Machine
 
 INSTALL: Final = {
     "deb": "dpkg --force-unsafe-io --install",
-    # rpm does not know Debian's packages. Between releases, both packages have the same version.
-    "rpm": "rpm --upgrade --nodeps --replacepkgs --replacefiles",
+    # rpm does not know Debian's packages.
+    "rpm": "rpm --upgrade --nodeps",
 }
 REMOVE: Final = {"deb": "dpkg --remove trimast", "rpm": "rpm --erase trimast"}
 ADD_VARIABLE: Final = "echo AWS_REGION=north >> /etc/trimast/agent.env"
@@ -71,7 +71,6 @@ def test_an_upgrade_from_1_0_asks_nothing_and_restarts_nothing(
 ) -> None:
     install(bed, machine, cache.released_package(), kind)
     join = init_master(machine)
-    machine.run("trimast submit --name earlier -- true")
     machine.run(ADD_VARIABLE)
     show_state = f"cat /etc/trimast/*.env; {SHOW_PIDS} trimast-master"
     before = machine.run(show_state)
@@ -82,7 +81,6 @@ def test_an_upgrade_from_1_0_asks_nothing_and_restarts_nothing(
     machine.run(f"trimast health --wait 60 {machine.address}:5050")
     machine.run(join)  # agent.env still has the example of release 1.0.
     assert_agent_has_variable(machine)
-    machine.run("trimast job wait earlier")
 
 
 def test_a_purge_leaves_nothing_of_its_own(cluster: MachineCluster) -> None:

@@ -12,16 +12,12 @@ CURRENT_TAG: Final = "current"
 RELEASED_TAG: Final = "released"
 
 
-def released_source() -> Path:
-    return cache.cached("source-1.0.0", cache.check_out_release)
-
-
 def save_images(archive: Path) -> None:
     """Write both images to an archive. podman rebuilds only the layers that have changed."""
     if not run("podman", "images", "--quiet", release.BASE_IMAGE):
         release.build_base_image()
     current = _build(release.ROOT, CURRENT_TAG)
-    released = _build(released_source(), RELEASED_TAG)
+    released = _build(cache.released_source(), RELEASED_TAG)
     run("podman", "save", "--multi-image-archive", "--output", archive, current, released)
 
 

@@ -83,6 +83,15 @@ class Release:
     def upgrade(self, timeout: str = "5m") -> str:
         return self.shell(commands_with("--timeout 30m").replace("30m", timeout))
 
+    def lose_masters_and_restore(self, backup: str, key: str) -> None:
+        """Replace all masters by m4, m5 and m6, from a backup on their shared volume."""
+        self.kubectl("delete statefulset trimast-m{1,2,3}")
+        self.kubectl("delete pvc data-trimast-m{1,2,3}-0")
+        self.values["masters"]["ids"] = ["m4", "m5", "m6"]
+        restore = commands_with("init --restore").replace("FILE", backup).replace("KEY", key)
+        self.shell(commands_with("here=") + restore)
+        self.wait_for_pods("trimast-m4-0", "trimast-m5-0", "trimast-m6-0", "trimast-agent-0")
+
     def pods(self, component: str) -> dict[str, Any]:
         listing = self.kubectl(f"get pods -l app.kubernetes.io/component={component} -o json")
         return {pod["metadata"]["name"]: pod for pod in json.loads(listing)["items"]}

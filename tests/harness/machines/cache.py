@@ -21,7 +21,13 @@ _DEBIAN_PACKAGES: Final = (
     "systemd,systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,tzdata,libstdc++6,rpm"
 )
 _RELEASE_1_0: Final = "7fa43fb6feef33e7680d1c3b7d2406e08ae5faf6"
-_PACKAGING: Final = ("deploy/release.py", "deploy/requirements.lock", "deploy/packages", "setup.py")
+_PACKAGING: Final = (
+    "deploy/release.py",
+    "deploy/requirements.lock",
+    "deploy/packages",
+    "setup.py",
+    "trimast/model/version.py",
+)
 _SOURCES: Final = (
     "agent",
     "deploy",
@@ -98,15 +104,19 @@ def released_package() -> Path:
 
     def build(target: Path) -> None:
         source = target.with_name("source")
-        check_out_release(source)
+        _check_out_release(source)
         run(sys.executable, "-m", "deploy.release", "packages", cwd=source)
         _collect_packages(source / "dist", target)
 
     return cached("trimast-1.0.0", build) / "trimast.deb"
 
 
-def check_out_release(source: Path) -> None:
-    """Create a directory with the source code of release 1.0.0."""
+def released_source() -> Path:
+    """Return a directory with the source code of release 1.0.0."""
+    return cached("source-1.0.0", _check_out_release)
+
+
+def _check_out_release(source: Path) -> None:
     run("git", "clone", "--shared", "--no-checkout", release.ROOT, source)
     run("git", "checkout", _RELEASE_1_0, cwd=source)
 

@@ -57,7 +57,7 @@ class MachineCluster:
         printed = first.run(f"trimast init --cluster {_NAME} --address {first.address}")
         master_token, self._agent_token = TOKEN.findall(printed)
         for machine in self.masters[1:]:
-            machine.run(_join_command(machine, master_token))
+            machine.run(join_command(machine, master_token))
         for user, level in ((ADMIN, "admin"), (DEVELOPER, "developer")):
             [token] = TOKEN.findall(first.run(f"trimast token user {user} --level {level}"))
             with self.acting_as(user):
@@ -73,7 +73,7 @@ class MachineCluster:
 
     def join(self, machine: Machine) -> str:
         """Make the machine an agent, and return what `trimast join` prints."""
-        return machine.run(_join_command(machine, self._agent_token))
+        return machine.run(join_command(machine, self._agent_token))
 
     @contextmanager
     def acting_as(self, user: str) -> Iterator[None]:
@@ -146,5 +146,5 @@ class MachineCluster:
         self.wait_until(lambda: state in self.agents_at(machine).values(), f"{machine} is {state}")
 
 
-def _join_command(machine: Machine, token: str) -> str:
+def join_command(machine: Machine, token: str) -> str:
     return f"echo {token} | trimast join - --address {machine.address}"
