@@ -80,6 +80,8 @@ class MesosFramework:
                 self._on_update(event["update"]["status"])
             case "ERROR":
                 self._last_message = event["error"]["message"]
+            case _:
+                pass
 
     def _on_offer(self, offer: dict[str, Any]) -> None:
         scalars = [resource for resource in offer["resources"] if "scalar" in resource]
