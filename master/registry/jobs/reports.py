@@ -127,10 +127,12 @@ def _is_new(task: TaskRecord, update: StatusUpdate) -> bool:
 
 def _starts_clock(state: RegistryState, task: TaskRecord, update: StatusUpdate) -> bool:
     """Return whether a time limit or `min_healthy_time` begins to count with this update."""
-    has_begun = update.state is TaskState.RUNNING and task.state is not TaskState.RUNNING
+    if update.state is not TaskState.RUNNING or task.state is TaskState.RUNNING:
+        return False
+    if task.info.max_completion_ms is not None:
+        return True
     job = state.jobs.records.get(task.instance_id.job)
-    is_service = job is not None and job.info.policy.is_service
-    return has_begun and (is_service or task.info.max_completion_ms is not None)
+    return job is not None and job.info.policy.is_service
 
 
 def _is_unhealthy(task: TaskRecord, update: StatusUpdate) -> bool:
