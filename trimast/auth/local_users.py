@@ -71,7 +71,7 @@ class LocalUsers:
             return ANYBODY
         uid = self._owners.uid(client, server)
         if uid is None:
-            # A client that gives up on a busy server is no intruder, so this is not counted.
+            # The client has usually timed out and disconnected, so this is not logged as a refusal.
             raise Unidentified("the connection is closed, or its owner is unknown")
         if uid in self._served:
             return _principal_of(uid)
