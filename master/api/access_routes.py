@@ -35,10 +35,11 @@ from trimast.model.attributes import attributes_from_text
 from trimast.model.identity import IdentityKind, is_name
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.token_limits import validate_token_limits
+from trimast.model.units import DAY_MS
 from trimast.net.http_server import JSON_LINES
 from trimast.process.clock import wall_ms
 
-LOGIN_MAX_MS: Final = 3_650 * 86_400_000
+LOGIN_MAX_MS: Final = 3_650 * DAY_MS
 
 
 class Permissions(Body, frozen=True):

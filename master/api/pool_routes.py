@@ -19,10 +19,10 @@ from trimast.model.attributes import Attribute, attributes_from_text
 from trimast.model.ports import PORTS
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources
-from trimast.model.units import duration_ms, duration_text
+from trimast.model.units import DAY_MS, duration_ms, duration_text
 
 DEFAULT_PORTS: Final = Resources.of({}, {PORTS: [(31_000, 32_000)]})
-_DURATION_MAX_MS: Final = 3_650 * 86_400_000
+_DURATION_MAX_MS: Final = 3_650 * DAY_MS
 _SHORTEST_MS: Final = {
     "delay": 0,
     "idle": 1_000,

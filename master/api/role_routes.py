@@ -13,6 +13,7 @@ from trimast.master.views.roles import RoleRow, role_rows
 from trimast.master.views.usage import UsageBy, UsageRow, usage_rows
 from trimast.model.access import Verb
 from trimast.model.framework import ROLE_SETTINGS, is_within_role
+from trimast.model.units import DAY_MS
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Slice, rest
 
@@ -87,7 +88,7 @@ class RoleRoutes:
 
     @route("GET", "/v1/usage", Verb.VIEW)
     async def list_usage(
-        self, call: Call, *, period_ms: Count = 7 * 86_400_000, by: UsageBy = UsageBy.ROLE
+        self, call: Call, *, period_ms: Count = 7 * DAY_MS, by: UsageBy = UsageBy.ROLE
     ) -> Listing[UsageRow]:
         """List the resources that were used in a period, ordered by name.
 

@@ -7,6 +7,7 @@ from trimast.model.agent import AgentTraits
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId
 from trimast.model.resources import Resources
+from trimast.model.units import DAY_MS
 from trimast.model.value import Value
 
 POOL_ATTRIBUTE: Final = "pool"
@@ -27,7 +28,7 @@ class PoolInfo(Value):
     idle_ms: int = 300_000
     boot_timeout_ms: int = 600_000
     hook_timeout_ms: int = 60_000
-    keep_results_ms: int = 7 * 86_400_000
+    keep_results_ms: int = 7 * DAY_MS
     env: tuple[tuple[str, str], ...] = ()
 
     def shape_of(self, machine_id: str) -> AgentTraits:

@@ -22,11 +22,11 @@ from trimast.model.status import (
 )
 from trimast.model.strings import pluralize
 from trimast.model.token_limits import validate_token_limits
-from trimast.model.units import format_duration
+from trimast.model.units import DAY_MS, format_duration
 
 # These limits are those of the alerts in alerts.yml.
-BACKUP_AGE_MAX_MS: Final = 2 * 86_400_000
-CERTIFICATE_LEFT_MIN_MS: Final = 14 * 86_400_000
+BACKUP_AGE_MAX_MS: Final = 2 * DAY_MS
+CERTIFICATE_LEFT_MIN_MS: Final = 14 * DAY_MS
 CLOCK_ERROR_MAX_MS: Final = 30_000
 JOB_WAIT_MAX_MS: Final = 3_600_000
 
