@@ -219,6 +219,4 @@ def _strings(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
 
 def sync_whole(file: int) -> None:
     """Sync the file system of a file. Raises OSError for any write error since that was opened."""
-    if _LIBC.syncfs(file) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
+    _check(_LIBC.syncfs(file))
