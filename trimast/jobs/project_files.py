@@ -11,6 +11,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from trimast.auth.identity_directory import KEY_FILE, MASTERS_FILE
 from trimast.jobs.description import BadDescription
 from trimast.jobs.gitignore import IgnoreRules, read_outer_rules
 from trimast.jobs.packs import Entry
@@ -35,7 +36,7 @@ _OMITTED_PREFIXES: Final = (".env", "id_dsa", "id_ecdsa", "id_ed25519", "id_rsa"
 _OMITTED_SUFFIXES: Final = (".env", ".key", ".p12", ".pem", ".pfx")
 _OMITTED_MARKERS: Final = ("CACHEDIR.TAG", "conda-meta", "pyvenv.cfg")
 """A directory with one of these is a cache or an environment."""
-_IDENTITY_FILES: Final = ("key.pem", "masters.json")
+_IDENTITY_FILES: Final = (KEY_FILE, MASTERS_FILE)
 _DIRECTORY_MTIME_S: Final = 946_684_800
 """The year 2000. The real time changes with ignored files, which must not update a service."""
 _log: Final = logging.getLogger("trimast")
