@@ -5,9 +5,8 @@ from collections.abc import Mapping
 from random import Random
 from typing import Any, Final
 
-from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
+from tests.harness.agent.job_tasks import ENVIRONMENT, ENVIRONMENT_URI
 
-_DIGEST: Final = "0" * 64
 _SMALL: Final = {"cpus": 0.01, "memory": 1}
 JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {"command": ["true"]},
@@ -81,9 +80,9 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {"command": "true", "secrets": ["PASSWORD"]},
     {
         "command": "true",
-        "uris": [{"value": f"trimast:#sha256={_DIGEST}", "output_file": ENVIRONMENT_ARCHIVE}],
+        "uris": [ENVIRONMENT_URI],
         "environment": {
-            "digest": _DIGEST,
+            "digest": ENVIRONMENT["digest"],
             "python": "3",
             "import_paths": ["src"],
             # Agents that can import the module need no archive.

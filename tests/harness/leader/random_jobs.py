@@ -5,13 +5,13 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
+from tests.harness.agent.job_tasks import ENVIRONMENT, ENVIRONMENT_URI
 from trimast.master.api.job_parser import check_launchable
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.records import SecretKey
 from trimast.master.registry.secrets import SetSecret
 from trimast.model.ids import JobName
-from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 
@@ -76,10 +76,9 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
 }
 """The values of each field. None leaves the field out."""
 DRAWN_SEPARATELY: Final = ("name", "after", "input_from", "environment")
-_DIGEST: Final = "0" * 64
 _WITH_ENVIRONMENT: Final = {
-    "uris": [{"value": f"trimast:#sha256={_DIGEST}", "output_file": ENVIRONMENT_ARCHIVE}],
-    "environment": {"digest": _DIGEST, "python": "3"},
+    "uris": [ENVIRONMENT_URI],
+    "environment": {"digest": ENVIRONMENT["digest"], "python": "3"},
 }
 _CHANGEABLE: Final = (
     *("command", "cpus", "count", "max_parallel", "max_per_agent"),
