@@ -15,7 +15,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.harness.cluster.local_cluster import StartCluster, invoke, trimast
+from tests.harness.cluster.local_cluster import StartCluster, invoke_on, trimast
 from tests.harness.conditions import eventually
 from trimast.jobs import ClusterError, Conflict, Job, JobFailed, Progress, submit
 from trimast.jobs.connections import connect
@@ -29,7 +29,7 @@ COUNT = 120
 def test_an_array_survives_killed_leaders_and_agents(quorum: ClusterFile) -> None:
     ledger = quorum.directory / "ledger"
     command = f'echo "$TRIMAST_TASK_NUMBER" | tee -a {ledger}; sleep 0.05'
-    submitted = invoke(quorum, "submit", "--count", str(COUNT), "--", "sh", "-c", command)
+    submitted = invoke_on(quorum, "submit", "--count", str(COUNT), "--", "sh", "-c", command)
     assert submitted.exit_code == 0, submitted.stderr
     for _ in range(2):
         leader = asyncio.run(leader_of(quorum, 20))
@@ -37,11 +37,11 @@ def test_an_array_survives_killed_leaders_and_agents(quorum: ClusterFile) -> Non
         asyncio.run(revive(quorum.directory))
     kill_member(cluster_in(quorum.directory), quorum.agents[0].id)
     asyncio.run(revive(quorum.directory))
-    waited = invoke(quorum, "job", "wait", "last")
+    waited = invoke_on(quorum, "job", "wait", "last")
     assert waited.exit_code == 0, waited.stdout + waited.stderr
     ran = Counter(map(int, ledger.read_text().split()))
     assert ran == Counter(range(COUNT)), "each instance ran exactly once"
-    logs = invoke(quorum, "job", "logs", "last")
+    logs = invoke_on(quorum, "job", "logs", "last")
     assert logs.stdout.split() == [str(number) for number in range(COUNT)]
 
 
@@ -51,10 +51,10 @@ def test_a_command_prints_its_output_and_returns_its_exit_code(
     ran = trimast(shared_cluster, "run", "--", "sh", "-c", "echo out; echo err >&2; exit 3")
     assert (ran.stdout, ran.returncode) == ("out\n", 3)
     assert "err" in ran.stderr
-    submitted = invoke(shared_cluster, "submit", "--cpus", "99", "--name", "big", "--", "true")
+    submitted = invoke_on(shared_cluster, "submit", "--cpus", "99", "--name", "big", "--", "true")
     assert (submitted.exit_code, submitted.stdout) == (0, "big\n")
     assert "no agent can ever run it" in submitted.stderr
-    assert "no agent can ever run it" in invoke(shared_cluster, "explain", "job", "big").stdout
+    assert "no agent can ever run it" in invoke_on(shared_cluster, "explain", "job", "big").stdout
 
 
 def test_jobs_from_python_and_over_http(shared_cluster: ClusterFile, tmp_path: Path) -> None:
@@ -102,7 +102,9 @@ def test_a_notebook_submits_jobs_and_reads_their_output(shared_cluster: ClusterF
 def test_a_service_is_reached_at_its_port(small_cluster: ClusterFile) -> None:
     serve = f"exec {sys.executable} -m http.server --bind 127.0.0.1 $PORT"
     described = ("--service", "--ports", "1", "--health", "/stdout", "--name", "web", "--clean")
-    submitted = invoke(small_cluster, "submit", *described, "--count", "2", "--", "sh", "-c", serve)
+    submitted = invoke_on(
+        small_cluster, "submit", *described, "--count", "2", "--", "sh", "-c", serve
+    )
     assert submitted.exit_code == 0, submitted.stderr
     service = Job("web", tuple(small_cluster.master_addresses))
     try:
@@ -114,7 +116,7 @@ def test_a_service_is_reached_at_its_port(small_cluster: ClusterFile) -> None:
 
 def _serving_ports(cluster: ClusterFile) -> set[int]:
     """Return the ports of the instances. Raises OSError if one of them does not respond yet."""
-    shown = json.loads(invoke(cluster, "job", "show", "web", "--json").stdout)
+    shown = json.loads(invoke_on(cluster, "job", "show", "web", "--json").stdout)
     ports: set[int] = set()
     for instance in shown.get("instances", ()):
         if instance.get("ports"):

@@ -11,7 +11,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.harness.cluster.local_cluster import invoke
+from tests.harness.cluster.local_cluster import invoke_on
 from tests.harness.conditions import eventually
 from tests.harness.programs.load_balancers import (
     TRAEFIK,
@@ -30,7 +30,7 @@ SERVER = 'exec python3 -m http.server "$PORT" --bind 127.0.0.1'
 
 
 def addresses(cluster: ClusterFile) -> set[str]:
-    return set(invoke(cluster, "job", "show", "site", "--addresses").stdout.split())
+    return set(invoke_on(cluster, "job", "show", "site", "--addresses").stdout.split())
 
 
 @pytest.fixture(scope="module")
@@ -138,7 +138,7 @@ def test_dig_reads_the_answers(site: ClusterFile) -> None:
 
 def test_an_instance_has_no_address_while_it_is_paused(site: ClusterFile) -> None:
     for order, left in (("pause", 1), ("resume", 2)):
-        done = invoke(site, "task", order, "site.1")
+        done = invoke_on(site, "task", order, "site.1")
         assert done.exit_code == 0, done.stderr
         assert eventually(
             partial(lambda count: len(addresses(site)) == count, left), retry_on=(OSError,)

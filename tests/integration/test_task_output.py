@@ -9,7 +9,7 @@ from click.testing import Result
 from tests.harness import conditions
 from tests.harness.clients.command import trimast
 from tests.harness.cluster.launches import Launches
-from tests.harness.cluster.local_cluster import StartCluster, invoke
+from tests.harness.cluster.local_cluster import StartCluster, invoke_on
 from trimast.framework import SchedulerDriver, StatusReason, TaskState
 from trimast.local.cluster_file import ClusterFile
 
@@ -90,7 +90,9 @@ def test_files_of_a_sandbox_can_be_listed_and_read(shared_cluster: ClusterFile) 
     target = shared_cluster.directory / "target"
 
     async def files(*arguments: str) -> Result:
-        return await asyncio.to_thread(invoke, shared_cluster, "task", "files", "t 1", *arguments)
+        return await asyncio.to_thread(
+            invoke_on, shared_cluster, "task", "files", "t 1", *arguments
+        )
 
     async def story() -> None:
         launches = Launches()

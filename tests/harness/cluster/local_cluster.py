@@ -120,7 +120,7 @@ def trimast(
     )
 
 
-def invoke(cluster: ClusterFile, *arguments: str) -> Result:
+def invoke_on(cluster: ClusterFile, *arguments: str) -> Result:
     """Run a command in this process, which is much faster than `trimast`.
 
     It replaces `sys.stdout` meanwhile, so only one thread may use it at a time.
