@@ -23,7 +23,10 @@ log = structlog.get_logger()
 
 INTERVAL_S: Final = 60.0
 RECENT_S: Final = 600.0
-"""What was used within this time is probably between two instances of a job."""
+"""A cache or environment used within this many seconds is likely to be needed again soon.
+
+It is evicted only if the disk is full or its user exceeds the size limit.
+"""
 OVERFULL_FACTOR: Final = 2
 """A build needs room beside the downloads of earlier builds, which may fill the whole bound."""
 _ROUNDS_MAX: Final = 8
