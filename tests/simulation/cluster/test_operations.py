@@ -35,7 +35,10 @@ def reserved_in_registry(story: Story) -> Resources:
     return total_of(story.masters.registry_log.state.reserved.values())
 
 
-@pytest.mark.parametrize("seed", with_long(range(12), short=1))
+FIXED_SEEDS = range(12)
+
+
+@pytest.mark.parametrize("seed", with_long(FIXED_SEEDS, short=1))
 def test_20_operation_update_during_failover(seed: int) -> None:
     """An operation that finishes during a failover counts once, and the framework learns of it."""
     story = ReservingStory(seed).tell()
@@ -45,14 +48,14 @@ def test_20_operation_update_during_failover(seed: int) -> None:
         assert len(outcomes) == 1, f"seed {seed}: {operation_id} ended as {outcomes}"
     assert reserved_in_registry(story) == framework.has_reserved, f"seed {seed}"
     assert story.masters.registry_log.state.operations == {}
+    if seed in FIXED_SEEDS:  # A random seed of the soak may have no failover.
+        assert story.elections >= 1
 
 
 @pytest.mark.long
 def test_the_runs_contain_lost_and_repeated_updates() -> None:
     """Some operations were lost with a leader, and some updates were sent more than once."""
-    stories = [ReservingStory(seed).tell() for seed in range(12)]
-    assert all(story.elections >= 1 for story in stories)
-    frameworks = [framework_of(story) for story in stories]
+    frameworks = [framework_of(ReservingStory(seed).tell()) for seed in FIXED_SEEDS]
     outcomes = [
         end for framework in frameworks for ends in framework.outcomes.values() for end in ends
     ]

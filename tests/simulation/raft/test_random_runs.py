@@ -29,7 +29,7 @@ def profile_of(seed: int) -> str:
     return PROFILE or list(PROFILES)[seed // 12 % len(PROFILES)]
 
 
-@pytest.mark.parametrize("seed", with_long(seeds(), short=7 * len(PROFILES), step=25))
+@pytest.mark.parametrize("seed", with_long(seeds(), short=7 * len(PROFILES), step=11))
 def test_a_cluster_under_random_faults_keeps_every_guarantee(seed: int) -> None:
     names = "abcde" if seed % FIVE_EVERY == FIVE_EVERY - 1 else "abc"
     # Half of the runs with a long pipeline, where more can go wrong.
