@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.clients.python_projects import write_files
 from tests.harness.clients.upload_sink import UploadSink
 from trimast.jobs import packs, progress, project_files
 from trimast.jobs.bundle import collect_entries, upload_files
@@ -25,9 +26,7 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def write(names: str, text: str = "x") -> None:
-    for path in map(Path, names.split()):
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text)
+    write_files(Path(), dict.fromkeys(names.split(), text))
 
 
 def send(root: Path, **fields: object) -> dict[str, str]:

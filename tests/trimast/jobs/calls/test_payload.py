@@ -205,9 +205,7 @@ def test_a_shared_project_is_used_only_where_it_is_as_submitted(tmp_path: Path) 
     project = tmp_path / "project"
     sandbox = tmp_path / "sandbox"
     files = ["calls/__init__.py", "src/plain.py", "src/spaced/part.py", "src/edited/__init__.py"]
-    for name in (*files, "src/edited/data.txt"):
-        (project / name).parent.mkdir(parents=True, exist_ok=True)
-        (project / name).touch()
+    write_files(project, dict.fromkeys([*files, "src/edited/data.txt"], ""))
     shutil.copytree(project, sandbox)
     (project / "calls/ignored.bin").touch()
     (project / "src/edited/data.txt").write_text("another version")
