@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from tests.bench import nomad
+from tests.bench.peers import report_missing
 from tests.bench.spread import Median
 from trimast.jobs.api import JobApi
 from trimast.jobs.connections import connect
@@ -143,7 +144,7 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     if nomad.program() is None:
-        print("skipped: Nomad is not installed; make bench-setup does it")
+        report_missing("Nomad")
         return
     found = asyncio.run(bench(options.times, options.count))
     if options.json:

@@ -8,6 +8,8 @@ import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from tests.bench.peers import report_missing
+
 _RUN: Final = """
 import json, os, sys, time
 from hyperqueue import Job, LocalCluster
@@ -35,7 +37,11 @@ class Times(NamedTuple):
 
 
 def is_installed() -> bool:
-    return importlib.util.find_spec("hyperqueue") is not None
+    """Return whether HyperQueue is installed, and report it as missing if not."""
+    if importlib.util.find_spec("hyperqueue") is None:
+        report_missing("HyperQueue")
+        return False
+    return True
 
 
 def run_tasks(command: list[str], count: int, directory: Path) -> Times:

@@ -22,6 +22,7 @@ from typing import Final
 
 from tests.bench import nomad
 from tests.bench.other_build import AGAINST, checkouts
+from tests.bench.peers import report_missing
 from tests.bench.processes import rss_mib
 from trimast.local.cluster_file import load
 from trimast.local.processes import keepers_under, launchers_under, servers_under
@@ -105,7 +106,9 @@ def main() -> None:
             of_checkout(checkout, Path(name, str(number)), options.rest_seconds)
             for number, checkout in enumerate(directories)
         ]
-        if nomad.program() is not None:
+        if nomad.program() is None:
+            report_missing("Nomad")
+        else:
             found.append(asyncio.run(of_nomad(Path(name), options.rest_seconds)))
     if options.json:
         print(json.dumps([asdict(each) for each in found]))

@@ -191,7 +191,7 @@ def main() -> None:
         print(f"  {each.trimast:7.0f} tasks/s   xargs -P2 {each.xargs:7.0f}/s", end="")
         print(f"   ratio {each.trimast / each.xargs:.3f}", end="")
         if each.hyperqueue is None:
-            print("   (no HyperQueue: make bench-setup)")
+            print()
         else:
             ratio = each.trimast / each.hyperqueue
             print(f"   HyperQueue {each.hyperqueue:7.0f}/s   ratio {ratio:.2f}")

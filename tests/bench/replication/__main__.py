@@ -8,7 +8,6 @@ import asyncio
 import json
 import os
 import shutil
-import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
@@ -16,6 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from tests.bench.peers import report_missing
 from tests.bench.replication import catch_up, commits, etcd, failover, h2load, steady
 from tests.bench.replication.cluster import Cluster, up
 from tests.bench.replication.measured import percentile
@@ -25,12 +25,8 @@ PARTS = ("commits", "failover", "steady", "returning")
 
 
 def missing() -> list[str]:
-    found = []
-    if not etcd.is_there():
-        found.append("etcd is not installed: nothing stands beside our figures")
-    if not h2load.is_there():
-        found.append("h2load is not installed: etcd is measured with a Python client only")
-    return [f"{text} (make bench-setup)" for text in found]
+    peers = {"etcd": etcd.is_there(), "h2load": h2load.is_there()}
+    return [peer for peer, is_installed in peers.items() if not is_installed]
 
 
 async def bench(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
@@ -179,8 +175,8 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(PARTS)}")
-    for text in missing():
-        print(text, file=sys.stderr)
+    for peer in missing():
+        report_missing(peer)
     directory = Path(tempfile.mkdtemp(prefix="trimast-bench-", dir=options.dir))
     try:
         results = asyncio.run(bench(directory, options))
