@@ -1,17 +1,15 @@
 """Times `TrimastCluster` and `trimast.jobs.map` beside Dask's `LocalCluster`.
 
-python -m tests.bench.engines [--against BUILD] [--rounds 3] [--calls 2000]
+python -m tests.bench.engines [--rounds 3] [--calls 2000]
 
-The other build must have `trimast.jobs.Executor`. The figures are medians.
+The figures are medians.
 """
 
 import argparse
 from typing import Final
 
 from tests.bench.build_cluster import cluster_of
-from tests.bench.other_build import AGAINST, checkouts
-
-EXECUTOR_BUILD: Final = "d6926b48"
+from trimast.process.modules import IMPORT_ROOT
 
 _ENGINES: Final = """
 import collections, json, sys, time
@@ -52,44 +50,26 @@ for _ in range(rounds):
 print(json.dumps(times_ms))
 """
 
-_EXECUTOR: Final = """
-import json, os, time
-from trimast.jobs import Executor
-
-os.chdir(os.environ["PYTHONPATH"])  # Tasks import from the current directory first.
-times_ms = []
-with Executor() as executor:
-    for number in range(9):
-        began_s = time.perf_counter()
-        executor.submit(abs, number).result()
-        times_ms.append(1000 * (time.perf_counter() - began_s))
-print(json.dumps({"call executor": times_ms}))
-"""
-
 
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--against", metavar="BUILD", default=EXECUTOR_BUILD, help=AGAINST)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--calls", type=int, default=2000)
     options = parser.parse_args()
-    with checkouts(options.against) as (own, other):
-        # Further agents would offer the same cores again, which Dask does not get either.
-        with cluster_of(own, "--agents", "1") as cluster:
-            times_ms = cluster.run(_ENGINES, str(options.rounds), str(options.calls))
-        with cluster_of(other) as cluster:
-            times_ms |= cluster.run(_EXECUTOR)
-    for title, figure, rival, label, target in (
-        ("one call", "call", "executor", "Executor", 0.05),
-        ("one call", "call", "local", "LocalCluster", 1.3),
-        ("two workers ready", "start", "local", "LocalCluster", 1.5),
-        (f"map, {options.calls} calls", "map", "local", "LocalCluster", 1 / 3),
+    # Further agents would offer the same cores again, which Dask does not get either.
+    with cluster_of(IMPORT_ROOT, "--agents", "1") as cluster:
+        times_ms = cluster.run(_ENGINES, str(options.rounds), str(options.calls))
+    for title, figure, target in (
+        ("one call", "call", 1.3),
+        ("two workers ready", "start", 1.5),
+        (f"map, {options.calls} calls", "map", 1 / 3),
     ):
-        own_ms, rival_ms = times_ms[f"{figure} trimast"], times_ms[f"{figure} {rival}"]
+        own_ms = times_ms[f"{figure} trimast"]
+        rival_ms = times_ms[f"{figure} local"]
         print(
-            f"{title:18} {own_ms:.1f} ms  {label:12} {rival_ms:.1f} ms  "
+            f"{title:18} {own_ms:.1f} ms  LocalCluster {rival_ms:.1f} ms  "
             f"{own_ms / rival_ms:.3f} x (target: at most {target:.2f} x)"
         )
 

@@ -99,10 +99,9 @@ async def crowded(leader: Master, streams: int, deaf: int) -> dict[str, Any]:
 async def bench(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
     cluster = await bring_up(directory / "small", masters=3, agents=2, resources=RESOURCES)
     leader = await leader_of(cluster, _LEADER_WITHIN_S)
-    found: dict[str, Any] = {
-        "apis": await compare_apis(leader, options.seconds),
-        "crowd": await crowded(leader, options.streams, options.deaf),
-    }
+    found: dict[str, Any] = {"apis": await compare_apis(leader, options.seconds)}
+    if options.streams:
+        found["crowd"] = await crowded(leader, options.streams, options.deaf)
     await asyncio.to_thread(bring_down, cluster.directory)
     found["state"] = await large_state.bench(directory / "large")
     return found
@@ -117,17 +116,21 @@ def show(found: dict[str, Any]) -> None:
                 **each
             )
         )
-    seen = found["crowd"]
+    if "crowd" in found:
+        _show_crowd(found["crowd"])
+    state = found["state"]
+    print("/state of {agents} agents and {tasks} tasks, {mib} MiB: {took_s} s".format(**state))
+    print(f"  launch to RUNNING in ms: alone {state['launch_alone_ms']}")
+    print(f"    while it is asked for all the time {state['launch_beside_ms']}")
+
+
+def _show_crowd(seen: dict[str, Any]) -> None:
     print(f"{seen['streams']} streams, of which {seen['deaf']} do not read:")
     print(f"  subscribed {seen['subscribed_per_s']}/s, {seen['kib_a_stream']} KiB a stream")
     for name in ("alone", "beside_the_crowd", "beside_deaf_ones"):
         latency = seen[name]
         print(f"  {name:18} p50 {latency['p50_ms']:6.2f} ms   p99 {latency['p99_ms']:6.2f} ms")
     print(f"  the leader grew by {seen['grew_mib']} MiB")
-    state = found["state"]
-    print("/state of {agents} agents and {tasks} tasks, {mib} MiB: {took_s} s".format(**state))
-    print(f"  launch to RUNNING in ms: alone {state['launch_alone_ms']}")
-    print(f"    while it is asked for all the time {state['launch_beside_ms']}")
 
 
 def main() -> None:
@@ -135,7 +138,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--seconds", type=float, default=3.0)
-    parser.add_argument("--streams", type=int, default=1_000)
+    parser.add_argument("--streams", type=int, default=1_000, help="0 leaves them out")
     parser.add_argument("--deaf", type=int, default=100)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()

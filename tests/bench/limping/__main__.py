@@ -1,6 +1,6 @@
 """Measures writes and elections while masters hang or are slow, beside etcd. Needs root.
 
-python -m tests.bench.limping [FAULT ...] [--sizes 3 5] [--against BUILD] [--json]
+python -m tests.bench.limping [FAULT ...] [--sizes 3 5] [--against BUILD] [--no-etcd] [--json]
 
 One client writes through a follower. A write is a job for Trimast and a key for etcd, so each
 latency is compared with that of the same cluster before the fault. Every new term counts as an
@@ -106,14 +106,17 @@ def main() -> None:
     parser.add_argument("faults", nargs="*", metavar="FAULT", help=", ".join(FAULTS))
     parser.add_argument("--sizes", type=int, nargs="+", default=[3, 5])
     parser.add_argument("--against", help=AGAINST)
+    parser.add_argument("--no-etcd", action="store_true", help="measure only Trimast")
     parser.add_argument("--json", action="store_true", help="print one JSON object per line")
     options = parser.parse_args()
     if unknown := set(options.faults) - set(FAULTS):
         parser.error(f"{min(unknown)} is not a fault; choose from {', '.join(FAULTS)}")
-    if not etcd.is_there():
+    if not options.no_etcd and not etcd.is_there():
         parser.error("etcd is not installed; run: make bench-setup")
     with checkouts(options.against) as builds:
-        quorums = [*map(Masters, ["trimast", options.against], builds), Etcd()]
+        quorums: list[Quorum] = [*map(Masters, ["trimast", options.against], builds)]
+        if not options.no_etcd:
+            quorums.append(Etcd())
         for name, size, quorum in product(options.faults or FAULTS, options.sizes, quorums):
             result = asyncio.run(measure(quorum, size, FAULTS[name]))
             line = f"{name:15} {size} x {quorum.title:9} {result}"
