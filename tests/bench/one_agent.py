@@ -44,7 +44,7 @@ class Round:
 
 
 def _order(number: int) -> agent_link_pb2.RunTask:
-    """As a master sends an instance of an array."""
+    """Return an instance of an array, as a master of release 1.0 sends it."""
     variables = {"TRIMAST_JOB": "true", "TRIMAST_TASK_NUMBER": str(number), "TRIMAST_ATTEMPT": "0"}
     command = mesos_pb2.CommandInfo(shell=False, value="/bin/true", arguments=["/bin/true"])
     for name, value in variables.items():

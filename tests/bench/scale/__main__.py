@@ -4,7 +4,7 @@ memory.
 python -m tests.bench.scale [PHASE …] [--agents 1000] [--frameworks 10] [--tasks 100000]
 
 Runs three real masters, simulated agents with a gRPC connection each, and frameworks on the real
-SDK, all on this machine. Each phase prints a JSON object, `failover` one for each killed leader.
+SDK, all on this machine. Each phase prints a JSON object, or one for each round.
 """
 
 import argparse
@@ -74,7 +74,10 @@ async def _decline(directory: Path, options: argparse.Namespace) -> Results:
 
 async def _launches(directory: Path, options: argparse.Namespace) -> Results:
     sizes = _sizes(options, agents=1_000, tasks=20_000)
-    yield await launches(directory, **sizes, **_disturbed(options), is_burst=False)
+    for number in range(options.times or 1):
+        yield await launches(
+            directory / str(number), **sizes, **_disturbed(options), is_burst=False
+        )
 
 
 async def _mesos(directory: Path, options: argparse.Namespace) -> Results:
@@ -87,7 +90,9 @@ async def _burst(directory: Path, options: argparse.Namespace) -> Results:
 
 
 async def _jobs(directory: Path, options: argparse.Namespace) -> Results:
-    yield await jobs(directory, **_sizes(options, agents=1_000, tasks=20_000))
+    sizes = _sizes(options, agents=1_000, tasks=20_000)
+    for number in range(options.times or 1):
+        yield await jobs(directory / str(number), **sizes)
 
 
 async def _idle(directory: Path, options: argparse.Namespace) -> Results:
@@ -179,7 +184,7 @@ def main() -> None:
     )
     parser.add_argument("--watchers", type=int, help="open web pages; 50")
     parser.add_argument(
-        "--times", type=int, help="leaders to kill, one after another; 1, and 3 for watching"
+        "--times", type=int, help="rounds of failover, launches and jobs: 1; of watching: 3"
     )
     parser.add_argument(
         "--kill-every",

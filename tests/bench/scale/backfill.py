@@ -52,6 +52,8 @@ def main() -> None:
             if baseline := mean(other[name]):
                 line += f"{mean(values) / baseline:.2f} x {summarize(other[name])}"
         print(line)
+    for name in ("backfilled instances", "stopped instances"):
+        print(f"{name} of all days: {sum(current[name])}")
     if any(current["delayed reserved jobs"]):
         sys.exit("backfilled work has delayed a reserved job")
 

@@ -133,6 +133,7 @@ async def _compare(directory: Path, options: argparse.Namespace) -> None:
     sparse = await _profile(directory, agents, 1, has_tls=False)
     more_tasks = agents * (TASKS_AN_AGENT - 1)
     _show("a task", _growth(sparse.at_rest, plain.at_rest, more_tasks), options.sites)
+    _show("the process, with an almost empty registry", sparse.at_rest, options.sites)
 
 
 def main() -> None:
