@@ -92,7 +92,9 @@ class Workstation:
 
     def time_ms(self, *command: str) -> float:
         """Return the duration of a command, which must succeed."""
-        os.sync()  # It must not pay for the writes of the command before it.
+        # The command must not pay for the writes of the one before it. Other file systems are
+        # left alone, because a test may have frozen one.
+        subprocess.run(["sync", "--file-system", self.project], check=True)
         began_s = time.perf_counter()
         result = subprocess.run(
             command,
