@@ -13,7 +13,7 @@ FUZZ_SECONDS ?= 60
 # Selects tests by name, and files by shard, such as 2/10.
 SELECTION = $(if $(ONLY),-k '$(ONLY)') $(if $(SHARD),--shard=$(SHARD))
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick mutants test types tests compiled-tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-setup docs dist lock pictures protos clean
+.PHONY: help help-all setup demo quick mutants test types tests compiled-tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
@@ -45,8 +45,9 @@ help-all: help
 	@echo "make mutants            put faults into the cores, and list those that no test notices (COUNT=100, SOURCE=path)"
 	@echo "make fuzz               fuzz each parser of untrusted input (FUZZ_SECONDS=60)"
 	@echo "make fuzz-api           check the HTTP API against its OpenAPI document, with schemathesis"
-	@echo "make bench              benchmarks, each beside a peer in the same run"
-	@echo "make bench-setup        install the peers: etcd, nghttp2, HyperQueue and Nomad"
+	@echo "make bench              the benchmarks of docs/performance.md (needs root; ONLY=names, AGAIN=1)"
+	@echo "make bench-table        the runs of bench so far"
+	@echo "make bench-setup        install the peers and tools of the benchmarks"
 	@echo "make pictures           retake the screenshots of the README and the site"
 	@echo "make lock               update the versions of dependencies in the image and the packages"
 	@echo "make protos             regenerate the Python code in protos/"
@@ -238,36 +239,24 @@ fuzz: setup
 fuzz-api: setup
 	$(BIN)/python -m tests.fuzz.api_schema
 
-bench: setup .venv/pymesos/ready
-	$(BIN)/python -m tests.bench.tasks
-	$(BIN)/python -m tests.bench.jobs
-	$(BIN)/python -m tests.bench.scale.scheduling
-	$(BIN)/python -m tests.bench.scale.backfill
-	$(BIN)/python -m tests.bench.short_tasks
-	$(BIN)/python -m tests.bench.agent
-	$(BIN)/python -m tests.bench.one_agent
-	$(BIN)/python -m tests.bench.http
-	$(BIN)/python -m tests.bench.user_check
-	$(BIN)/python -m tests.bench.certificates
-	$(BIN)/python -m tests.bench.commands
-	$(BIN)/python -m tests.bench.clients
-	$(BIN)/python -m tests.bench.chain
-	$(BIN)/python -m tests.bench.environments
-	$(BIN)/python -m tests.bench.memory
-	$(BIN)/python -m tests.bench.many_jobs
-	$(BIN)/python -m tests.bench.snapshots
-	$(BIN)/python -m tests.bench.lost_machine
-	$(BIN)/python -m tests.bench.web_ui
-	$(BIN)/python -m tests.bench.beside_nomad
-	$(BIN)/python -m tests.bench.replication
-	$(BIN)/python -m tests.bench.scale
-	$(BIN)/python -m tests.bench.limping
+# The commands that docs/performance.md prints.
+bench: setup
+	@$(BIN)/python -m tests.bench $(if $(AGAIN),--again) $(subst $(comma), ,$(ONLY))
 
-bench-setup: setup
-	apt-get update -q && apt-get install -qy --no-install-recommends etcd-server nghttp2-client strace
-	@$(call install,hyperqueue ray)
-	@if command -v micromamba >/dev/null; then micromamba create -qy -p .venv/nomad -c conda-forge nomad; \
-	else echo "Nomad is not installed: micromamba is missing, which installs it from conda-forge."; fi
+bench-table: setup
+	@$(BIN)/python -m tests.bench --table
+
+# One part of `make bench`.
+bench-part:
+	$(BIN)/python -m $(BENCHMARK)
+
+bench-setup: setup .venv/pymesos/ready .venv/nomad
+	@$(call install_tools,etcd h2load strace chromium ip iptables mkfs.ext4,\
+		etcd-server nghttp2-client strace chromium iproute2 iptables e2fsprogs)
+	@$(call install,-e '.[dask]' 'hyperqueue==0.27.*' ray)
+
+.venv/nomad: | .venv/ready
+	-micromamba create -qy -p $(CURDIR)/$@ -c conda-forge nomad=1.11
 
 # The site has its own copy of Mermaid, which draws the diagrams.
 MERMAID_VERSION := 11.12.1

@@ -1,4 +1,4 @@
-"""Runs the parts of the release check that have not passed, and prints the results of all.
+"""Runs the parts that have not passed, and prints the results of all.
 
 Named parts also run if they have passed at another commit. The exit code is 0 only if every part
 has passed, including those that were not named.
@@ -18,7 +18,7 @@ from tests.release_check.runner import read_revision, run_part
 
 
 def main(checkout: Path, parts: Sequence[Part], arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.release_check", description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", metavar="PART", help="such as long-3, or long")
     parser.add_argument("--again", action="store_true", help="also run parts that have passed")
     parser.add_argument("--table", action="store_true", help="only print the results")

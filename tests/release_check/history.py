@@ -63,7 +63,7 @@ class AlreadyRunning(Exception):
 
 class History:
     def __init__(self, checkout: Path, part: Part) -> None:
-        self._directory = checkout / "build" / "release-check" / part.name
+        self._directory = checkout / part.history_directory / part.name
         self._command = part.command
 
     def last_number(self) -> int:

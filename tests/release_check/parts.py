@@ -16,6 +16,7 @@ class Part:
     name: str
     target: str
     variables: Mapping[str, str] = field(default_factory=dict)
+    history_directory: str = "build/release-check"
 
     @property
     def command(self) -> list[str]:
