@@ -15,7 +15,7 @@ from trimast.master.api.job_routes import find_with_attempts, refresh_job
 from trimast.master.api.router import ApiError, Call, Count, route
 from trimast.master.api.sandbox_routes import SandboxRoutes
 from trimast.master.views.attempts import InstanceStates, locate_attempt
-from trimast.master.views.failure_groups import hostname_of
+from trimast.master.views.failure_groups import agent_name_of, hostname_of
 from trimast.model.access import Verb
 from trimast.output.protocol import FileRange
 from trimast.process.fair_slots import FairSlots
@@ -60,7 +60,8 @@ class InstanceOutput:
         number: The number of the instance.
         attempt: The number of the attempt.
         state: The state of the instance, or cancelled if a later attempt has superseded this one.
-        hostname: The name of the attempt's agent, or its id if the agent was removed.
+        hostname: The address of the attempt's agent, or its id if the agent was removed.
+        agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         stream: The file.
         lines: The lines, in their order.
         omitted_lines: The number of earlier (matching) lines that were read but are left out.
@@ -72,6 +73,7 @@ class InstanceOutput:
     attempt: int
     state: str
     hostname: str
+    agent_name: str
     stream: Stream
     lines: list[LogLine]
     omitted_lines: int
@@ -225,6 +227,7 @@ class LogRoutes:
             attempt=location.attempt or 0,
             state=location.state,
             hostname=host,
+            agent_name=agent_name_of(call.registry, location.agent_id) or host,
             stream=stream,
             lines=lines,
             omitted_lines=omitted,

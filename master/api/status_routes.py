@@ -199,7 +199,9 @@ class StatusRoutes:
                     distrusted[agent.agent_id] = claims
             elif is_missed and len(missing) < MISSING_AGENTS_MAX:
                 stall = stalls.get(agent.agent_id, "")
-                missing.append(MissingAgent(agent.agent_id, agent.name, state, stall))
+                missing.append(
+                    MissingAgent(agent.agent_id, agent.info.hostname, state, stall, agent.name)
+                )
         return AgentSummary(
             dict(states),
             dict(versions),

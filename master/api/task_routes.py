@@ -62,7 +62,8 @@ class TaskDetails:
 
     Attributes:
         task: The task, or null if only its events are still known.
-        hostname: The name of its agent, or "".
+        hostname: The address of its agent, or "".
+        agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         command: Its command, or "" if the caller may not read its output.
         events: The latest changes of its state, oldest first.
         attempt: The record of a finished task of a job, or null.
@@ -72,6 +73,7 @@ class TaskDetails:
 
     task: TaskRow | None
     hostname: str
+    agent_name: str
     command: str
     events: list[TaskEvent]
     attempt: AttemptRow | None
@@ -234,6 +236,7 @@ class TaskRoutes:
             return TaskDetails(
                 task=None,
                 hostname="",
+                agent_name="",
                 command="",
                 events=events,
                 attempt=None,
@@ -249,7 +252,8 @@ class TaskRoutes:
             command_text = " ".join(command.arguments) or command.value
         return TaskDetails(
             task=redact_task(row, owner),
-            hostname="" if agent is None else agent.name,
+            hostname="" if agent is None else agent.info.hostname,
+            agent_name="" if agent is None else agent.name,
             command=command_text,
             events=events,
             attempt=attempt,

@@ -7,7 +7,7 @@ from typing import Final
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.failure_groups import hostname_of
+from trimast.master.views.failure_groups import agent_name_of, hostname_of
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.info import task_id_of
 
@@ -40,7 +40,8 @@ class AttemptRow:
         last_error_line: The last line of its stderr, unless it has succeeded. It is "" for users
             who may not read the job's output.
         is_stored: Whether its results are in the job's result store.
-        hostname: The name of its agent, or "" if that was removed.
+        hostname: The address of its agent, or "" if that was removed.
+        agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         is_failure: Whether it neither succeeded nor was stopped on purpose, as by a drain.
     """
 
@@ -60,6 +61,7 @@ class AttemptRow:
     last_error_line: str
     is_stored: bool
     hostname: str
+    agent_name: str
     is_failure: bool
 
 
@@ -206,6 +208,7 @@ def attempt_row(
         last_error_line=attempt.last_error_line,
         is_stored=attempt.is_stored,
         hostname=hostname_of(registry, attempt.agent_id),
+        agent_name=agent_name_of(registry, attempt.agent_id),
         is_failure=attempt.is_failure,
     )
 

@@ -26,12 +26,14 @@ class AgentCount:
 
     Attributes:
         agent_id: The id of the agent.
-        hostname: Its host name, or "" if it was removed.
+        hostname: Its address, or "" if it was removed.
+        agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         count: The number of attempts.
     """
 
     agent_id: AgentId
     hostname: str
+    agent_name: str
     count: int
 
 
@@ -148,7 +150,9 @@ def _group(registry: RegistryState, job: JobRecord, tally: _Tally) -> FailureGro
         item=item_of(job, example.number),
         numbers=tally.numbers,
         agents=[
-            AgentCount(agent_id, hostname_of(registry, agent_id), count)
+            AgentCount(
+                agent_id, hostname_of(registry, agent_id), agent_name_of(registry, agent_id), count
+            )
             for agent_id, count in top_agents
         ],
         agent_count=len(tally.agents),
@@ -162,6 +166,15 @@ def item_of(job: JobRecord, number: int) -> str:
 
 
 def hostname_of(registry: RegistryState, agent_id: AgentId) -> str:
+    """Return the address that an agent advertises, or "" if the agent was removed."""
+    agent = registry.agents.get(agent_id)
+    if agent is None:
+        return ""
+    return agent.info.hostname
+
+
+def agent_name_of(registry: RegistryState, agent_id: AgentId) -> str:
+    """Return the name to display for an agent, which need not resolve, or "" if it was removed."""
     agent = registry.agents.get(agent_id)
     if agent is None:
         return ""

@@ -18,7 +18,12 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import InstanceStates
-from trimast.master.views.failure_groups import FailureCounter, FailureGroup, hostname_of
+from trimast.master.views.failure_groups import (
+    FailureCounter,
+    FailureGroup,
+    agent_name_of,
+    hostname_of,
+)
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status_update import CallCounts
@@ -45,7 +50,8 @@ class Straggler:
         number: The number of its instance.
         attempt: The number of the attempt.
         agent_id: The id of its agent.
-        hostname: The name of its agent, or "".
+        hostname: The address of its agent, or "".
+        agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         run_ms: How long it took, or has run so far.
         is_running: Whether it still runs.
     """
@@ -54,6 +60,7 @@ class Straggler:
     attempt: int
     agent_id: AgentId
     hostname: str
+    agent_name: str
     run_ms: int
     is_running: bool
 
@@ -308,6 +315,7 @@ def _describe_durations(
             attempt=attempt,
             agent_id=agent,
             hostname=hostname_of(registry, agent),
+            agent_name=agent_name_of(registry, agent),
             run_ms=round(run_ms),
             is_running=is_running,
         )

@@ -18,7 +18,7 @@ from trimast.master.views.attempts import (
     deciding_attempt,
     first_successes,
 )
-from trimast.master.views.failure_groups import hostname_of, item_of
+from trimast.master.views.failure_groups import agent_name_of, hostname_of, item_of
 from trimast.master.views.job_health import describe_wait, find_failure
 from trimast.master.views.job_report import started_at_ms
 from trimast.master.views.rollouts import Rollout, describe_rollout
@@ -123,7 +123,8 @@ class InstanceRow:
         restart_reason: Why the previous attempt terminated, or "" if there was none.
         last_error_line: The last line of the stderr of an instance that has failed. It is "" for
             users who may not read the job's output.
-        hostname: The name of its agent, or "".
+        hostname: The address of its agent, or "".
+        agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         item: Its array index or item. It is "" without one, and for users who may not read output.
         started_at_ms: The start of its running or deciding attempt, or null.
         ended_at_ms: The end of its deciding attempt, or null.
@@ -146,6 +147,7 @@ class InstanceRow:
     restart_reason: str = ""
     last_error_line: str = ""
     hostname: str = ""
+    agent_name: str = ""
     item: str = ""
     started_at_ms: int | None = None
     ended_at_ms: int | None = None
@@ -268,6 +270,7 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
         agent_key=registry.access.key_of_agent(attempt.agent_id),
         last_error_line=attempt.last_error_line,
         hostname=hostname_of(registry, attempt.agent_id),
+        agent_name=agent_name_of(registry, attempt.agent_id),
         item=item_of(job, attempt.number),
         started_at_ms=attempt.ended_at_ms - attempt.run_ms,
         ended_at_ms=attempt.ended_at_ms,
@@ -445,6 +448,7 @@ def _open_row(
         gpus=task.gpus,
         restart_reason=instance.restart_reason,
         hostname=hostname_of(registry, task.agent_id),
+        agent_name=agent_name_of(registry, task.agent_id),
         item=item_of(job, number),
         started_at_ms=None if instance.is_prefetched else started_at_ms(task),
         address="" if address is None else address.first,

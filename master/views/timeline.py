@@ -11,7 +11,7 @@ from trimast.master.registry.jobs.attempts import Attempt, JobAttempts, Span, sp
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.failure_groups import hostname_of
+from trimast.master.views.failure_groups import agent_name_of, hostname_of
 from trimast.master.views.history import ClusterHistory
 from trimast.master.views.job_report import started_at_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId
@@ -52,7 +52,8 @@ class Lane:
 
     Attributes:
         agent_id: The id of the agent.
-        hostname: Its name, or "" if it was removed.
+        hostname: Its address, or "" if it was removed.
+        agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         slots: The number of rows that the bars need.
         bars: The attempts, by their start.
         load: The mean number of running attempts in each of 120 equal parts of the range.
@@ -61,6 +62,7 @@ class Lane:
 
     agent_id: AgentId
     hostname: str
+    agent_name: str
     slots: int
     bars: list[Bar]
     load: list[float]
@@ -190,11 +192,13 @@ class _Builder:
 
     def build_lane(self, registry: RegistryState, agent_id: AgentId) -> Lane:
         hostname = hostname_of(registry, agent_id)
+        agent_name = agent_name_of(registry, agent_id)
         load = self.loads[agent_id]
         if self.count > BARS_MAX:
             return Lane(
                 agent_id=agent_id,
                 hostname=hostname,
+                agent_name=agent_name,
                 slots=0,
                 bars=[],
                 load=load.means(),
@@ -225,6 +229,7 @@ class _Builder:
         return Lane(
             agent_id=agent_id,
             hostname=hostname,
+            agent_name=agent_name,
             slots=len(busy) + len(free),
             bars=bars,
             load=[],
@@ -267,7 +272,7 @@ def build_timeline(
                 yield
     busiest = sorted(builder.loads, key=lambda agent: -builder.loads[agent].count)[:LANES_MAX]
     lanes: list[Lane] = []
-    by_name = sorted(busiest, key=lambda agent: (hostname_of(registry, agent), len(agent), agent))
+    by_name = sorted(busiest, key=lambda agent: (agent_name_of(registry, agent), len(agent), agent))
     for agent in by_name:
         lanes.append(builder.build_lane(registry, agent))
         yield

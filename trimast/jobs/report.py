@@ -105,6 +105,6 @@ def _format_rate(per_second: float) -> str:
 
 
 def _name_agent(row: AgentCount | Straggler) -> str:
-    if row["hostname"]:
-        return f"agent {row['agent_id']} at {row['hostname']}"
+    if name := row.get("agent_name", row["hostname"]):
+        return f"agent {row['agent_id']} at {name}"
     return f"agent {row['agent_id']}"

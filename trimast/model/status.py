@@ -162,16 +162,18 @@ class MissingAgent:
 
     Attributes:
         id: The id of the agent.
-        hostname: The host name of the agent.
+        hostname: The address of the agent.
         state: `disconnected` at first, and `unreachable` after the agent timeout. A connected
             agent is `stalled` or `short_of_space`. One that has announced its exit is `stopped`.
         stall: Why a stalled agent cannot start tasks, or "".
+        name: The host name of its machine if that is known, and otherwise `hostname`.
     """
 
     id: str
     hostname: str
     state: str
     stall: str = ""
+    name: str = ""
 
 
 @dataclass(frozen=True, slots=True)

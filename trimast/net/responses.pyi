@@ -30,6 +30,7 @@ class Addresses(TypedDict):
 class AgentCount(TypedDict):
     agent_id: str
     hostname: str
+    agent_name: NotRequired[str]
     count: int
 
 # trimast.master.api.agent_routes.AgentDetails
@@ -102,6 +103,7 @@ class AttemptRow(TypedDict):
     last_error_line: str
     is_stored: bool
     hostname: str
+    agent_name: NotRequired[str]
     is_failure: bool
 
 # trimast.master.api.access_routes.AuditCheck
@@ -303,6 +305,7 @@ class InstanceOutput(TypedDict):
     attempt: int
     state: str
     hostname: str
+    agent_name: NotRequired[str]
     stream: str
     lines: list[LogLine]
     omitted_lines: int
@@ -323,6 +326,7 @@ class InstanceRow(TypedDict):
     restart_reason: str
     last_error_line: str
     hostname: str
+    agent_name: NotRequired[str]
     item: str
     started_at_ms: int | None
     ended_at_ms: int | None
@@ -463,6 +467,7 @@ class KnownToken(TypedDict):
 class Lane(TypedDict):
     agent_id: str
     hostname: str
+    agent_name: NotRequired[str]
     slots: int
     bars: list[Bar]
     load: list[float]
@@ -576,6 +581,7 @@ class MissingAgent(TypedDict):
     hostname: str
     state: str
     stall: NotRequired[str]
+    name: NotRequired[str]
 
 # trimast.master.api.file_routes.MissingFiles
 class MissingFiles(TypedDict):
@@ -706,6 +712,7 @@ class Straggler(TypedDict):
     attempt: int
     agent_id: str
     hostname: str
+    agent_name: NotRequired[str]
     run_ms: int
     is_running: bool
 
@@ -727,6 +734,7 @@ class TargetGroup(TypedDict):
 class TaskDetails(TypedDict):
     task: TaskRow | None
     hostname: str
+    agent_name: NotRequired[str]
     command: str
     events: list[TaskEvent]
     attempt: AttemptRow | None

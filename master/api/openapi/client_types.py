@@ -20,19 +20,25 @@ STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"accounts"},
+    "AgentCount": {"agent_name"},
     "AgentRow": {"key", "name", "no_limits_reason", "stall", "usage"},
     "AgentSummary": {"copies", "successors", "without_limits"},
+    "AttemptRow": {"agent_name"},
     "ClusterSummary": {"lost_results", "master_identities", "master_tokens"},
-    "InstanceRow": {"agent_key"},
+    "InstanceOutput": {"agent_name"},
+    "InstanceRow": {"agent_key", "agent_name"},
     "JobRow": {"lost_results"},
     "JobSummary": {"set_aside"},
     "KnownName": {"expires_at_ms"},
     "KnownToken": {"author", "digest", "login_ms"},
+    "Lane": {"agent_name"},
     "MasterStatus": {"can_commit", "impairment"},
     "MemberHealth": {"impairment"},
-    "MissingAgent": {"stall"},
+    "MissingAgent": {"name", "stall"},
     "OutputLocation": {"agent_key", "is_interrupted"},
+    "Straggler": {"agent_name"},
     "Submission": {"notes"},
+    "TaskDetails": {"agent_name"},
 }
 """The keys that masters of release 1.0.0 do not send, by class. They become `NotRequired`."""
 

@@ -421,7 +421,7 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
 
 
 def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
-    name = f"agent {agent.id} ({agent.hostname})"
+    name = f"agent {agent.id} ({agent.name or agent.hostname})"
     if agent.state == "stalled":
         return Problem(
             f"{name} is stalled: {agent.stall}",

@@ -69,7 +69,7 @@ export function attempt(state, actions) {
       facts([
         ["job", link(name, "job", name)],
         ["instance", instance.item ? `${number} (${instance.item})` : number],
-        ["agent", agent_id && link(agentName({ agent_id, hostname: (record ?? running).hostname }), "agent", agent_id)],
+        ["agent", agent_id && link(agentName({ ...(record ?? running), agent_id }), "agent", agent_id)],
         ["started", started_ms && new Date(started_ms).toLocaleString("en-GB")],
         [record ? "took" : "has run", started_ms && duration(Math.max(0, (record?.ended_at_ms ?? state.now) - started_ms))],
         ["exit code", record?.exit_code],

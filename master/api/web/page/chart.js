@@ -70,6 +70,6 @@ export function duration(ms) {
 }
 
 /** Names an agent by its host and the end of its id, since one host may have several agents. */
-export function agentName({ agent_id, hostname }) {
-  return hostname ? `${hostname} (${agent_id.split("-").at(-1)})` : agent_id;
+export function agentName({ agent_id, hostname, agent_name = hostname }) {
+  return agent_name ? `${agent_name} (${agent_id.split("-").at(-1)})` : agent_id;
 }

@@ -144,10 +144,10 @@ function jobOutputs({ outputs, examined, earlier, remaining, waiting, next }, { 
 }
 
 function instanceOutput(job, output, search) {
-  const { number: instance, attempt, stream, state, hostname, error } = output;
+  const { number: instance, attempt, stream, state, hostname, agent_name = hostname, error } = output;
   const place = (at) => hashOf("attempt", `${job}.${instance}.${attempt}`, { file: stream, find: search, at });
   return h("div", { class: "instance", key: `${instance} ${stream}` },
-    h("p", { class: "source" }, h("a", { href: place("") }, `${job}.${instance}`), h("strong", {}, stream), badge(state), h("span", { class: "quiet" }, hostname),
+    h("p", { class: "source" }, h("a", { href: place("") }, `${job}.${instance}`), h("strong", {}, stream), badge(state), h("span", { class: "quiet" }, agent_name),
       h("span", { class: "quiet" }, describeGaps(output, search))),
     error ? h("p", { class: "error" }, `Not read: ${error}`) : lineList(output, search, place));
 }

@@ -77,7 +77,7 @@ function sourceOf(state) {
   };
 }
 
-function describe({ task: row, hostname, command: line, attempt }, state) {
+function describe({ task: row, hostname, agent_name = hostname, command: line, attempt }, state) {
   const { job } = sourceOf(state);
   const requested = amountsIn(row.resources);
   const beside = (name, used) => `${used}${requested[name] ? ` of ${amount(name, requested[name])} requested` : ""}`;
@@ -85,7 +85,7 @@ function describe({ task: row, hostname, command: line, attempt }, state) {
   return facts([
     ["command", line && h("code", {}, line), true],
     job ? ["job", link(job, "job", job)] : ["framework", link(short(row.framework_id), "framework", row.framework_id)],
-    ["agent", link(hostname ? `${hostname} (${short(row.agent_id)})` : short(row.agent_id), "agent", row.agent_id)],
+    ["agent", link(agent_name ? `${agent_name} (${short(row.agent_id)})` : short(row.agent_id), "agent", row.agent_id)],
     ["started", `${clock(row.launched_at_ms)}, ${ago(row.launched_at_ms, state.now)}`],
     attempt && ["ran for", duration(run_ms)],
     ["exit code", row.exit_code],
