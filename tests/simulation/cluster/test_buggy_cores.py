@@ -3,6 +3,8 @@
 SEEDS=500 runs more seeds than usual; SEED=7 repeats that one.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from random import Random
 
 import pytest
@@ -17,7 +19,7 @@ from tests.simulation.cluster.verdicts import (
     assert_one_result_each,
     seeds,
 )
-from tests.simulation.seeds import with_long
+from tests.simulation.seeds import seeds_from, with_long
 from trimast.master.server import registry_log
 
 SHARE = 0.03
@@ -29,22 +31,30 @@ def _no_tracebacks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_log, "log", structlog.wrap_logger(structlog.ReturnLogger(), []))
 
 
-def with_bugs(seed: int, patch: pytest.MonkeyPatch) -> Bugs:
+@contextmanager
+def inject_bugs(seed: int) -> Iterator[Bugs]:
     bugs = Bugs(Random(seed), SHARE)
-    bugs.install(patch)
-    return bugs
+    with pytest.MonkeyPatch.context() as patch:
+        bugs.install(patch)
+        yield bugs
 
 
-@pytest.mark.parametrize("seed", with_long(seeds(), short=1))
-def test_every_launch_finishes_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    story = Story(seed, with_bugs(seed, monkeypatch)).tell()
-    assert story.bugs.found
-    assert_all_finished(story)
+@pytest.mark.parametrize("first_seed", with_long(seeds(), short=1))
+def test_every_launch_finishes_once(first_seed: int) -> None:
+    for seed in seeds_from(first_seed, until="a bug"):
+        with inject_bugs(seed) as bugs:
+            story = Story(seed, bugs).tell()
+        assert_all_finished(story)
+        if bugs.found:
+            break
 
 
-@pytest.mark.parametrize("seed", with_long(seeds()[: SEEDS // 2], short=2))
-def test_every_instance_has_one_result(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    story = JobStory(seed, with_bugs(seed, monkeypatch))
-    story.tell()
-    assert story.bugs.found
-    assert_one_result_each(story)
+@pytest.mark.parametrize("first_seed", with_long(seeds()[: SEEDS // 2], short=2))
+def test_every_instance_has_one_result(first_seed: int) -> None:
+    for seed in seeds_from(first_seed, until="a bug"):
+        with inject_bugs(seed) as bugs:
+            story = JobStory(seed, bugs)
+            story.tell()
+        assert_one_result_each(story)
+        if bugs.found:
+            break

@@ -12,7 +12,7 @@ from hashlib import blake2b
 import pytest
 
 from tests.simulation.cluster.story import Story
-from tests.simulation.seeds import with_long
+from tests.simulation.seeds import seeds_from, with_long
 from trimast.master.server.registry_log import RegistryLog
 
 SEEDS = range(8)
@@ -38,17 +38,24 @@ def from_snapshot_of(log: RegistryLog, index: int) -> RegistryLog:
     return copy
 
 
-@pytest.mark.parametrize("seed", with_long(SEEDS, short=2))
-def test_a_copy_from_snapshots_stays_equal_to_the_byte(seed: int) -> None:
+def check_copy_from_snapshots(commands: list[bytes]) -> None:
     straight, copy = RegistryLog(), RegistryLog()
-    for index, command in enumerate(committed(seed), 1):
+    for index, command in enumerate(commands, 1):
         assert straight.apply(index, command) == copy.apply(index, command)
         if index % COMPARED_EVERY == 0:
             assert state_bytes(copy) == state_bytes(straight)
         if index % RESTORED_EVERY == 0:
             copy = from_snapshot_of(copy, index)
     assert state_bytes(copy) == state_bytes(straight)
-    assert len(committed(seed)) > 100
+
+
+@pytest.mark.parametrize("first_seed", with_long(SEEDS, short=2))
+def test_a_copy_from_snapshots_stays_equal_to_the_byte(first_seed: int) -> None:
+    for seed in seeds_from(first_seed, until="more than 100 commands"):
+        commands = committed(seed)
+        check_copy_from_snapshots(commands)
+        if len(commands) > 100:
+            break
 
 
 def digest_of_all() -> str:

@@ -8,7 +8,7 @@ import pytest
 from tests.simulation.cluster.reserving_actor import ReservingActor
 from tests.simulation.cluster.stage import Stage
 from tests.simulation.cluster.story import Story
-from tests.simulation.seeds import with_long
+from tests.simulation.seeds import seeds_from, with_long
 from trimast.model.ids import FrameworkId, OperationId
 from trimast.model.operation import OperationState
 from trimast.model.resources import NOTHING, Resources, total_of
@@ -38,18 +38,19 @@ def reserved_in_registry(story: Story) -> Resources:
 FIXED_SEEDS = range(12)
 
 
-@pytest.mark.parametrize("seed", with_long(FIXED_SEEDS, short=1))
-def test_20_operation_update_during_failover(seed: int) -> None:
+@pytest.mark.parametrize("first_seed", with_long(FIXED_SEEDS, short=1))
+def test_20_operation_update_during_failover(first_seed: int) -> None:
     """An operation that finishes during a failover counts once, and the framework learns of it."""
-    story = ReservingStory(seed).tell()
-    framework = framework_of(story)
-    assert framework.is_done, f"seed {seed}: {framework.pending} never ended"
-    for operation_id, outcomes in framework.outcomes.items():
-        assert len(outcomes) == 1, f"seed {seed}: {operation_id} ended as {outcomes}"
-    assert reserved_in_registry(story) == framework.has_reserved, f"seed {seed}"
-    assert story.masters.registry_log.state.operations == {}
-    if seed in FIXED_SEEDS:  # A random seed of the soak may have no failover.
-        assert story.elections >= 1
+    for seed in seeds_from(first_seed, until="a failover"):
+        story = ReservingStory(seed).tell()
+        framework = framework_of(story)
+        assert framework.is_done, f"seed {seed}: {framework.pending} never ended"
+        for operation_id, outcomes in framework.outcomes.items():
+            assert len(outcomes) == 1, f"seed {seed}: {operation_id} ended as {outcomes}"
+        assert reserved_in_registry(story) == framework.has_reserved, f"seed {seed}"
+        assert story.masters.registry_log.state.operations == {}
+        if story.elections:
+            break
 
 
 @pytest.mark.long
