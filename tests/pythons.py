@@ -5,7 +5,6 @@ use them.
 """
 
 import shutil
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,6 +12,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from tests.harness.foreground import run_to_completion
+from tests.harness.wheel import copy_sources
 
 ROOT: Final = Path(__file__).parent.parent
 VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14", "3.15")
@@ -26,10 +26,6 @@ COMPILED: Final = "aiohttp,cryptography,grpcio,protobuf,psutil"
 """Dependencies that would take an hour to build if there is no wheel."""
 
 
-class NotThere(Exception):
-    """There is no such Python, or no wheel of a dependency for it."""
-
-
 def main(versions: Sequence[str]) -> int:
     if shutil.which("micromamba") is None:
         print("SKIPPED: micromamba is missing, which installs Python from conda-forge")
@@ -40,11 +36,9 @@ def main(versions: Sequence[str]) -> int:
 def _try(version: str) -> int:
     with TemporaryDirectory(prefix="trimast-python-") as directory:
         programs = Path(directory) / "env" / "bin"
-        try:
-            _install(version, programs)
-        except NotThere as error:
-            print(f"SKIPPED: Python {version} cannot be installed: {error}", flush=True)
-            return 0
+        if not _install(version, programs):
+            print(f"{version}  installation: FAILED", flush=True)
+            return 1
         demo = _run(programs / "trimast", "demo")
         quick = ("-m", "not long and not containers")
         tests = _run(programs / "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", *quick, *TESTS)
@@ -52,19 +46,18 @@ def _try(version: str) -> int:
     return int(bool(demo or tests))
 
 
-def _install(version: str, programs: Path) -> None:
-    """Raises NotThere."""
-    create = ("micromamba", "create", "-y", "-p", programs.parent, "-c", "conda-forge")
-    pip = (programs / "python", "-m", "pip", "install", "-q", "--only-binary", COMPILED)
-    for command in ((*create, f"python={version}", "pip"), (*pip, ROOT, *TOOLS)):
-        done = subprocess.run(
-            command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
-        )
-        if done.returncode:
-            raise NotThere(" ".join(done.stdout.split("\n")[-3:]).strip())
+def _install(version: str, programs: Path) -> bool:
+    """Create an environment with this Python and Trimast, and return whether that succeeded."""
+    create = ("create", "-qy", "-p", str(programs.parent), "-c", "conda-forge")
+    if _run("micromamba", *create, f"python={version}", "pip") != 0:
+        return False
+    install = ("-m", "pip", "install", "-q", "--only-binary", COMPILED)
+    with TemporaryDirectory(prefix="trimast-source-") as source:
+        copy_sources(Path(source))
+        return _run(programs / "python", *install, source, *TOOLS) == 0
 
 
-def _run(program: Path, *arguments: str) -> int:
+def _run(program: str | Path, *arguments: str) -> int:
     return run_to_completion([str(program), *arguments], cwd=ROOT)
 
 

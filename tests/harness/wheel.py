@@ -21,6 +21,15 @@ _ROOT: Final = Path(__file__).parents[2]
 _BUILD: Final = "import setuptools.build_meta, sys; setuptools.build_meta.build_wheel(sys.argv[1])"
 
 
+def copy_sources(directory: Path) -> None:
+    """Copy what a build needs, because setuptools writes into the source tree."""
+    for name in ("agent", "master", "protos", "replication", "trimast"):
+        caches = shutil.ignore_patterns("__pycache__")
+        shutil.copytree(_ROOT / name, directory / name, symlinks=True, ignore=caches)
+    for name in ("LICENSE", "README.md", "pyproject.toml", "setup.py"):
+        shutil.copy(_ROOT / name, directory)
+
+
 def build_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the wheel, which is built once per session and shared by all xdist workers."""
     base = tmp_path_factory.getbasetemp()
@@ -29,13 +38,8 @@ def build_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     with (directory / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not any(directory.glob("*.whl")):
-            # setuptools writes into the source tree, so it gets a copy.
             source = tmp_path_factory.mktemp("source")
-            for name in ("agent", "master", "protos", "replication", "trimast"):
-                caches = shutil.ignore_patterns("__pycache__")
-                shutil.copytree(_ROOT / name, source / name, symlinks=True, ignore=caches)
-            for name in ("LICENSE", "README.md", "pyproject.toml", "setup.py"):
-                shutil.copy(_ROOT / name, source)
+            copy_sources(source)
             command = [sys.executable, "-P", "-c", _BUILD, str(directory)]
             subprocess.run(command, cwd=source, stdout=subprocess.DEVNULL, check=True)
             shutil.rmtree(source)
