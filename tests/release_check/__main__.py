@@ -56,7 +56,7 @@ def _is_due(checkout: Path, history: History, *, is_named: bool) -> bool:
     last_run = history.read_last()
     if last_run is None or last_run.result is not Result.PASSED:
         return True
-    return is_named and not last_run.revision.has_same_files(read_revision(checkout))
+    return is_named and last_run.revision != read_revision(checkout)
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ class Result(StrEnum):
     FAILED = "FAILED"
     SKIPPED = "SKIPPED"
     PARTLY_SKIPPED = "PARTLY SKIPPED"
+    DIRTY = "DIRTY"
     UNFINISHED = "unfinished"
 
 
@@ -25,10 +26,6 @@ class Result(StrEnum):
 class Revision:
     commit: str
     is_dirty: bool
-
-    def has_same_files(self, other: "Revision") -> bool:
-        """Return False for dirty trees, whose files are unknown."""
-        return self == other and not self.is_dirty
 
     def __str__(self) -> str:
         return f"{self.commit}-dirty" if self.is_dirty else self.commit
@@ -54,6 +51,8 @@ class Run:
             return Result.FAILED
         if findings.skipped or findings.skip_reasons:
             return Result.PARTLY_SKIPPED if findings.passed else Result.SKIPPED
+        if self.revision.is_dirty:
+            return Result.DIRTY  # The run has tested files that no commit has.
         return Result.PASSED
 
 

@@ -35,7 +35,7 @@ def print_report(checkout: Path, parts: Sequence[Part]) -> bool:
     _print_table(rows)
     print("", *notes, sep="\n")
     head = read_revision(checkout)
-    current = sum(run.revision.has_same_files(head) for run in passed_runs)
+    current = sum(run.revision == head for run in passed_runs)
     print(f"{len(passed_runs)} of {len(parts)} parts have passed, {current} of them at {head}.")
     return len(passed_runs) == len(parts)
 

@@ -101,12 +101,17 @@ def test_results_of_earlier_commits_stay_until_their_part_is_named(
     assert read_table(capsys, "runs") == ["3", "2"]
 
 
-def test_changes_before_and_during_a_run_are_marked(
+def test_a_run_does_not_count_if_files_changed_before_or_during_it(
     checkout: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     head = read_revision(checkout).commit
-    main(checkout, [FIRST, Part("untidy", "untidy"), SECOND], [])
-    assert read_table(capsys, "commit") == [head, f"{head}-dirty", f"{head}-dirty"]
+    parts = [FIRST, Part("untidy", "untidy"), SECOND]
+    assert main(checkout, parts, []) == 1
+    dirty = f"DIRTY {head}-dirty"
+    assert read_table(capsys, "result", "commit") == [f"passed {head}", dirty, dirty]
+    commit(checkout)
+    assert main(checkout, parts, []) == 0
+    assert read_table(capsys, "runs") == ["1", "2", "2"]
 
 
 def test_a_result_does_not_count_for_another_command(checkout: Path) -> None:
