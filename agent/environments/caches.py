@@ -66,6 +66,7 @@ class UserCache:
         self._links = path / "sandboxes"
         self._is_marked_dirty = False
         self._reserved: set[str] = set()
+        self._released_s: dict[str, float] = {}
         self._build_count = 0
         # No launch can begin to use what is being evicted. The event loop never takes this lock.
         self._lock = threading.Lock()
@@ -93,6 +94,9 @@ class UserCache:
     def release(self, launch: LaunchId) -> None:
         self.used_s = time.time()
         self.change_count += 1
+        if digest := self.holders.get(launch):
+            # The event loop must not wait for the disk, so `_record_releases` writes this later.
+            self._released_s[digest] = self.used_s
         self.holders.pop(launch, None)
 
     def link_to(self, sandbox: Path) -> Path:
@@ -149,7 +153,9 @@ class UserCache:
         paths = [self.environments / name for name in self._list_environments()]
         with suppress(FileNotFoundError):
             paths += self.home.iterdir()
-        return [path for path in paths if not self._is_needed(path)]
+        unused = [path for path in paths if not self._is_needed(path)]
+        self._record_releases()  # A task may have finished since the last sweep.
+        return unused
 
     def evict(self, path: Path, *, only_if_idle: bool) -> bool:
         """Move a path from `list_unused` to the trash. Return False if it is needed by now.
@@ -172,6 +178,7 @@ class UserCache:
 
     def sweep(self) -> None:
         """Delete the trash, and what tasks, builds and power cuts have left. Raises OSError."""
+        self._record_releases()
         with self._lock:
             self._discard_unsynced_cache()
             for name in self._list_environments():
@@ -202,6 +209,14 @@ class UserCache:
             if cleans_cache and self.change_count == change_count:
                 self._is_marked_dirty = False
                 self._dirty.unlink(missing_ok=True)
+
+    def _record_releases(self) -> None:
+        """Set the mtime of released environments, which eviction takes for their last use."""
+        with self._lock:
+            while self._released_s:
+                digest, released_s = self._released_s.popitem()
+                with suppress(FileNotFoundError):  # Its build has failed.
+                    os.utime(self.environments / digest, (released_s, released_s))
 
     def _is_needed(self, path: Path) -> bool:
         if path.parent == self.environments:

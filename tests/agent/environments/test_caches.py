@@ -202,3 +202,10 @@ def test_an_idle_cache_gives_up_only_as_much_as_the_headroom_needs(rig: Rig) -> 
     asyncio.run(collector.review(rig.cache))
     asyncio.run(collector.restore_headroom())
     assert rig.list_kept() == {"model"}
+
+
+def test_the_environment_of_a_long_task_is_recent_when_the_task_finishes(rig: Rig) -> None:
+    os.utime(rig.build("used"), (0, 0))
+    rig.caches.release(LAUNCH)
+    asyncio.run(rig.create_collector(100).reclaim(UNIT, is_urgent=False))
+    assert rig.list_kept() == {"used"}
