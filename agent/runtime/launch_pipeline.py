@@ -163,7 +163,7 @@ class LaunchPreparerPool:
             return start_failed(run, report_internal_error(order.key, order.fence, error))
 
 
-CANCELLED = "it was killed while its URIs were being fetched"
+CANCELLED = "it was killed while its files or its environment were being prepared"
 
 
 class LaunchFetcher:

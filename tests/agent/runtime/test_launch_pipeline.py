@@ -176,7 +176,7 @@ def test_a_task_killed_while_fetching_never_starts(tmp_path: Path) -> None:
         node.processes.cancel_start(KEY, 7)
         failed = await node.event()
         assert isinstance(failed, StartFailed)
-        assert "killed while its URIs were being fetched" in failed.reason
+        assert "killed while its files or its environment were being prepared" in failed.reason
 
     tell(tmp_path, story)
 

@@ -256,7 +256,12 @@ def test_a_task_is_revoked_only_if_it_has_not_started(is_recorded: bool) -> None
     cancelled = of_type(said(agent, orders), fx.CancelStart, fx.TerminateProcess)
     assert cancelled == ([fx.CancelStart(OTHER, 8)] if is_recorded else [])
     if is_recorded:
-        agent.handle(ev.StartFailed(OTHER, 8, "it was killed while its URIs were being fetched"), 0)
+        agent.handle(
+            ev.StartFailed(
+                OTHER, 8, "it was killed while its files or its environment were being prepared"
+            ),
+            0,
+        )
     assert agent.state.tasks[OTHER].state is TaskState.DROPPED
     assert agent.state.tasks[KEY].state is TaskState.RUNNING
 
