@@ -202,10 +202,10 @@ class V2Groups:
             return Memory(None, 0, 0)
         limit = read(self._root, f"{name}/memory.max").strip()
         usage = int(read(self._root, f"{name}/memory.current"))
-        events = read_counters(self._root, f"{name}/memory.events")
         try:
             peak = int(read(self._root, f"{name}/memory.peak"))
         except FileNotFoundError:  # Before Linux 5.19.
+            events = read_counters(self._root, f"{name}/memory.events")
             if events.get("oom") and limit != b"max":
                 peak = int(limit)
             else:
