@@ -12,7 +12,7 @@ from trimast.jobs import packs
 from trimast.jobs.description import BadDescription, as_list
 from trimast.jobs.environments.layout import find_base
 from trimast.jobs.packs import Entry, count_bytes
-from trimast.jobs.progress import ProgressBar
+from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
     ProjectWalk,
     find_fullest,
@@ -76,12 +76,12 @@ def _upload_packs(
     api: ApiClient, entries: Sequence[Entry], *, may_recall: bool
 ) -> list[dict[str, Any]]:
     _check_size(api, entries)
-    with ProgressBar("reading files", count_bytes(entries)) as bar:
+    with TransferBar("reading files", count_bytes(entries)) as bar:
         uploads = [
             packs.prepare_pack(pack, bar.advance, may_recall=may_recall)
             for pack in packs.divide(entries)
         ]
-    with ProgressBar("uploading", sum(upload.size for upload in uploads)) as bar:
+    with TransferBar("uploading", sum(upload.size for upload in uploads)) as bar:
         api.upload_all(uploads, bar.move_to)
     return [
         _describe_uri(upload.uri, f"files-{number}.tar") for number, upload in enumerate(uploads)

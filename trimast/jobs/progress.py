@@ -10,7 +10,7 @@ _WIDTH: Final = 24
 _CLEAR_LINE: Final = "\r\033[K"
 
 
-class ProgressBar:
+class TransferBar:
     """A line on stderr that appears after `DELAY_S`, and is erased at the end of the block."""
 
     def __init__(self, label: str, total_bytes: int) -> None:
