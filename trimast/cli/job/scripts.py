@@ -64,10 +64,11 @@ def prepare_job(
             # Only a program that the command starts may read the index. These variables alone
             # make no library believe that it runs under Slurm.
             job["env"] = describe_array(job) | job.get("env", {})
-        # A Python script with a project or an environment is sent together with those.
-        is_sent = choose_for_command(job, is_local=is_local).script_position is not None
-        if fields["command"] and not is_sent:
-            job = with_script(job, is_local=is_local)
+        if fields["command"] and read_script(command[0]):
+            # A Python script with a project or an environment is sent together with those.
+            is_sent = choose_for_command(job, is_local=is_local).script_position is not None
+            if not is_sent:
+                job = with_script(job, is_local=is_local)
         return PreparedJob(job, request.warnings, job.get("output", ""))
     batch = BatchJob(script, terms, fields, is_local=is_local)
     if script.is_for_sbatch and not is_interactive:
