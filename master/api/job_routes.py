@@ -19,6 +19,7 @@ from trimast.master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, 
 from trimast.master.api.stored_files import ObtainFile, check_retry, check_revival
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.leader.jobs.replacements import can_move
+from trimast.master.registry.jobs.dependencies import MissingDependency
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
@@ -529,8 +530,8 @@ async def commit_job(call: Call, command: SubmitJob) -> Submission:
         response = await call.commit(command)
     except ApiError as error:
         # The registry knows that a dependency is missing, but not what the caller may have meant.
-        _, is_missing, name = str(error).partition(": there is no job ")
-        if is_missing and (advice := _suggest_name(call, name)):
+        refusal = error.refusal
+        if isinstance(refusal, MissingDependency) and (advice := _suggest_name(call, refusal.name)):
             raise ApiError(error.status, f"{error}; {advice}") from None
         raise
     log.info("job_submitted", job=job.name, instances=job.count)

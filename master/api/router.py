@@ -76,11 +76,14 @@ class ApiError(Exception):
         self.retry_after_s = retry_after_s
         self.status = status
         self.code = code
+        self.refusal: Refused | None = None
 
     @classmethod
-    def from_refusal(cls, reason: RefusalReason, message: str) -> "ApiError":
-        code = ErrorCode.OVERLOADED if reason is RefusalReason.OVERLOADED else None
-        return cls(http_status_of(reason), message, code)
+    def from_refusal(cls, refusal: Refused) -> "ApiError":
+        code = ErrorCode.OVERLOADED if refusal.reason is RefusalReason.OVERLOADED else None
+        error = cls(http_status_of(refusal.reason), refusal.detail, code)
+        error.refusal = refusal
+        return error
 
 
 class NotLeader(Exception):
@@ -231,7 +234,7 @@ class Call:
         response = await self._requests.execute(self.leader, event)
         outcome = response.outcome
         if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
-            raise ApiError.from_refusal(outcome.reason, outcome.detail)
+            raise ApiError.from_refusal(outcome)
         return response
 
     async def audit(self, action: str) -> None:

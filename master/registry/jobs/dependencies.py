@@ -8,6 +8,7 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import INPUT_INSTANCES_MAX, InputSource, JobInput
+from trimast.model.refusal import RefusalReason, Refused
 
 _FORGOTTEN: Final = "the masters no longer know its attempts; submit it again"
 _OUTCOMES: Final = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}
@@ -30,6 +31,23 @@ def validate_dependencies(jobs: JobsState, job: JobRecord) -> str | None:
     return None
 
 
+class MissingDependency(Refused):
+    """The refusal of a job that depends on an unknown job."""
+
+    name: JobName
+
+
+def find_missing_dependency(jobs: JobsState, info: JobInfo) -> MissingDependency | None:
+    """Return the refusal for the first unknown job in `input_from` or `after`, or None."""
+    after = tuple(dependency.job for dependency in info.policy.after)
+    for field, names in (("input_from", info.policy.input_from), ("after", after)):
+        for name in names:
+            if jobs.find(name) is None:
+                detail = f"{field}: there is no job {name}"
+                return MissingDependency(RefusalReason.INVALID, detail, name)
+    return None
+
+
 def validate_inputs(
     jobs: JobsState, info: JobInfo, owner: str, *, needs_store: bool = False
 ) -> str | None:
@@ -37,8 +55,7 @@ def validate_inputs(
     instances = 0
     for name in info.policy.input_from:
         other = jobs.find(name)
-        if other is None:
-            return f"there is no job {name}"
+        assert other is not None  # See `find_missing_dependency`.
         if other.owner != owner:
             return f"{name} belongs to another user"
         if other.info.policy.is_service or other.schedule is not None:

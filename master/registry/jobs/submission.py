@@ -10,6 +10,7 @@ from trimast.master.registry.jobs.attempt_numbers import choose_first_attempt
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.dependencies import (
     dependents_of,
+    find_missing_dependency,
     validate_dependencies,
     validate_inputs,
 )
@@ -122,6 +123,8 @@ class SubmitJob(JobCommand):
         if evicted is not None and is_needed(state, evicted, commit.at_ms):
             detail = f"the results of an earlier job {name} are still needed; choose another name"
             return refused(RefusalReason.JOB_EXISTS, detail)
+        if missing := find_missing_dependency(state.jobs, self.info):
+            return missing
         needs_store = not state.has_rules_of_1_1
         if error := validate_inputs(state.jobs, self.info, commit.by, needs_store=needs_store):
             return refused(RefusalReason.INVALID, f"input_from: {error}")
@@ -130,10 +133,7 @@ class SubmitJob(JobCommand):
             other = state.jobs.records.get(dependency.job)
             if other is None:
                 # The result of an evicted job can still satisfy the dependency.
-                past = state.jobs.past.get(dependency.job)
-                if past is None:
-                    detail = f"after: there is no job {dependency.job}"
-                    return refused(RefusalReason.INVALID, detail)
+                past = state.jobs.past[dependency.job]
                 if not dependency.may_fail and state.jobs.state_of(past) is not JobState.DONE:
                     detail = f"after: {dependency.job} did not succeed; submit it again first"
                     return refused(RefusalReason.INVALID, detail)
