@@ -53,7 +53,7 @@ from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
-from trimast.model.status_update import WAITING_TO_UPLOAD
+from trimast.model.status_update import ExitStage
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 
 COMPLETED_TASKS_MAX: Final = 10_000
@@ -568,5 +568,5 @@ class RegistryState:
 def _is_postponed(task: TaskRecord) -> bool:
     """Return whether the task of a job waits out a transient error, before or after its run."""
     if task.state is TaskState.RUNNING and task.latest is not None:
-        return task.latest.message.startswith(WAITING_TO_UPLOAD)
+        return task.latest.exit_stage == ExitStage.UPLOAD_DELAYED
     return task.state is TaskState.STARTING

@@ -17,6 +17,11 @@ IMAGE_DIGEST_LABEL: Final = "trimast.image_digest"
 
 For an image that comes from no registry, the value is the id of the image.
 """
+EXITED_LABEL: Final = "trimast.exited"
+"""The label of an instance that is still RUNNING after its exit. Its value is an `ExitStage`.
+
+Unlike a new field, a label survives masters of release 1.0.
+"""
 WAITING_TO_START: Final = "waiting to start"
 """The prefix of the message of an instance that a transient error keeps from starting."""
 WAITING_TO_UPLOAD: Final = "waiting to upload its results"
@@ -86,6 +91,13 @@ class Upload(StrEnum):
     """The job has no result store."""
     STORED = "stored"
     FAILED = "failed"
+
+
+class ExitStage(StrEnum):
+    """What delays the terminal update of an instance that has exited."""
+
+    CLEANUP = "cleanup"
+    UPLOAD_DELAYED = "upload_delayed"
 
 
 class CallCounts(Value):
@@ -164,6 +176,14 @@ class StatusUpdate(Value):
     container: ContainerStatus | None = None
     unreachable_ms: int = 0
     summary: RunSummary | None = None
+
+    @property
+    def exit_stage(self) -> str | None:
+        """The value of `EXITED_LABEL`, or None without that label."""
+        for name, value in self.labels:
+            if name == EXITED_LABEL:
+                return value
+        return None
 
 
 def is_ready_status(

@@ -24,8 +24,10 @@ from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
     EXITED,
+    EXITED_LABEL,
     IMAGE_DIGEST_LABEL,
     NO_SUMMARY,
+    ExitStage,
     RunSummary,
     StatusReason,
     StatusSource,
@@ -48,13 +50,16 @@ def make_report(
     signal: int | None = None,
     limitation: Resources | None = None,
     summary: RunSummary = NO_SUMMARY,
+    exit_stage: ExitStage | None = None,
 ) -> StatusReported:
     """Create the next report about `task`. The caller must record it before it is sent."""
     assert state.agent_id is not None
     if task_state.is_terminal:
         drop_superseded(state, task)
-    elif task.is_exit_announced and not message:
-        message = EXITED  # The late result of a check must not make the task look alive again.
+    elif task.is_exit_announced:
+        # The late result of a check must not make the task look alive again.
+        exit_stage = exit_stage or ExitStage.CLEANUP
+        message = message or EXITED
     has_summary = task_state.is_terminal and task.key.framework_id == JOBS and bool(task.pid)
     update = StatusUpdate(
         framework_id=task.key.framework_id,
@@ -76,7 +81,7 @@ def make_report(
         limitation=limitation,
         is_paused=task.is_paused and task_state is TaskState.RUNNING,
         container=status_of_task(state, task),
-        labels=_labels_of(task),
+        labels=_labels_of(task, exit_stage),
         summary=summary if has_summary else None,
     )
     task.stream.add(update)
@@ -85,10 +90,12 @@ def make_report(
     return StatusReported(update)
 
 
-def _labels_of(task: Task) -> tuple[tuple[str, str], ...]:
+def _labels_of(task: Task, exit_stage: ExitStage | None) -> tuple[tuple[str, str], ...]:
     labels = gpu_labels(task.metadata.gpus)
     if task.image_digest:
-        return (*labels, (IMAGE_DIGEST_LABEL, task.image_digest))
+        labels = (*labels, (IMAGE_DIGEST_LABEL, task.image_digest))
+    if exit_stage is not None:
+        labels = (*labels, (EXITED_LABEL, exit_stage.value))
     return labels
 
 
@@ -327,7 +334,7 @@ def announce_exit(state: AgentState, stamps: Stamps, task: Task) -> list[AgentEf
     if task.healthy is False or task.kill is not None:
         return []  # It is down or stopping already, and this report would hide the reason.
     task.is_exit_announced = True
-    report = make_report(state, stamps, task, TaskState.RUNNING, message=EXITED)
+    report = make_report(state, stamps, task, TaskState.RUNNING)
     return write_report(state, task, report)
 
 

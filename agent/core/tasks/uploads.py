@@ -21,7 +21,7 @@ from trimast.agent.core.tasks.reports import (
 from trimast.agent.core.tasks.task import Exit, Phase, Task
 from trimast.model.ids import JOBS
 from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
-from trimast.model.status_update import WAITING_TO_UPLOAD, StatusReason, Upload
+from trimast.model.status_update import WAITING_TO_UPLOAD, ExitStage, StatusReason, Upload
 from trimast.model.task_lifecycle import TaskState
 
 HELD_ROUNDS: Final = 25
@@ -68,7 +68,9 @@ def on_upload_delayed(state: AgentState, event: UploadDelayed, stamps: Stamps) -
     if task.state is TaskState.KILLING:
         return []
     message = f"{WAITING_TO_UPLOAD}: {event.reason}"
-    report = make_report(state, stamps, task, TaskState.RUNNING, message=message)
+    report = make_report(
+        state, stamps, task, TaskState.RUNNING, message=message, exit_stage=ExitStage.UPLOAD_DELAYED
+    )
     return write_report(state, task, report)
 
 

@@ -2,7 +2,7 @@
 
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.model.status_update import EXITED, WAITING_TO_UPLOAD, is_ready_status
+from trimast.model.status_update import is_ready_status
 
 
 def is_ready(registry: RegistryState, task: TaskRecord) -> bool:
@@ -11,7 +11,7 @@ def is_ready(registry: RegistryState, task: TaskRecord) -> bool:
     if agent is None or not agent.rules.is_discoverable or task.kill is not None:
         return False
     latest = task.latest
-    if latest is not None and latest.message.startswith((EXITED, WAITING_TO_UPLOAD)):
+    if latest is not None and latest.exit_stage is not None:
         return False  # It is RUNNING only because it still holds its resources.
     return is_ready_status(
         task.state,

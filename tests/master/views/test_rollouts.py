@@ -11,7 +11,7 @@ from tests.harness.leader.service_addresses import WEB, report
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.records import Instance, Outgoing, StopReason
 from trimast.master.views.rollouts import describe_rollout
-from trimast.model.status_update import EXITED, WAITING_TO_UPLOAD
+from trimast.model.status_update import EXITED_LABEL, ExitStage
 
 HEALTHY_MS = 10_000
 UPDATE = {"min_healthy_time": "10s"}
@@ -47,12 +47,13 @@ def test_a_slow_start_does_not_count_as_healthy_time() -> None:
     assert describe_rollout(cluster.registry, cluster.job(WEB), now_ms).state == "progressing"
 
 
-@pytest.mark.parametrize("message", [EXITED, f"{WAITING_TO_UPLOAD}: timed out"])
+@pytest.mark.parametrize("stage", ExitStage)
 def test_an_instance_that_has_exited_completes_no_rollout(
-    cluster: JobCluster, message: str
+    cluster: JobCluster, stage: ExitStage
 ) -> None:
     [task] = cluster.registry.tasks.values()
-    cluster.report_from(task.agent_id, replace(cluster.running_report(task), message=message))
+    labels = ((EXITED_LABEL, stage.value),)
+    cluster.report_from(task.agent_id, replace(cluster.running_report(task), labels=labels))
     assert state_after(cluster, HEALTHY_MS) == "progressing"
 
 

@@ -34,7 +34,7 @@ from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
 from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
 from trimast.model.jobs.results import ResultPlan
-from trimast.model.status_update import EXITED, Upload
+from trimast.model.status_update import EXITED, ExitStage, Upload
 from trimast.model.task_lifecycle import TaskState
 
 KEY = TaskKey(JOBS, TaskId("j.0.0"))
@@ -166,3 +166,4 @@ def test_the_exit_of_a_service_is_announced_before_its_terminal_report(
         agent.handle(step, 0)
         report = last_report(agent, KEY)
         assert (report.state, report.message) == (TaskState.RUNNING, message)
+        assert (report.exit_stage == ExitStage.CLEANUP) is is_service
