@@ -40,7 +40,7 @@ from trimast.master.server.operator_requests import LeadershipLost, OperatorRequ
 from trimast.model.access import Verb
 from trimast.model.encodable import is_encodable
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.net.errors import ADDRESSEE_HEADER, INDEX_HEADER, ErrorCode
+from trimast.net.errors import ADDRESSEE_HEADER, INDEX_HEADER, ErrorCode, MasterOutdated
 from trimast.net.http_server import BODIES, BodyRefused, json_error
 from trimast.net.large_input import read_input
 from trimast.process.fair_slots import FairSlots
@@ -84,6 +84,13 @@ class ApiError(Exception):
         error = cls(http_status_of(refusal.reason), refusal.detail, code)
         error.refusal = refusal
         return error
+
+    @property
+    def reason(self) -> str:
+        """The `reason` of the error response, or "" if it has none."""
+        if self.refusal is not None and self.refusal.reason is RefusalReason.MASTER_OUTDATED:
+            return MasterOutdated.reason
+        return ""
 
 
 class NotLeader(Exception):
@@ -275,7 +282,7 @@ class Router:
             except NotLeader:
                 return await self._forwarder.respond(request, data, is_read=declared.is_read)
             except ApiError as error:
-                response = json_error(error.status, str(error), error.code)
+                response = json_error(error.status, str(error), error.code, reason=error.reason)
                 if error.retry_after_s:
                     response.headers["Retry-After"] = str(error.retry_after_s)
                 return response

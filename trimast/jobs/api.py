@@ -25,7 +25,7 @@ from trimast.net.api_client import (
     Document,
     quote_name,
 )
-from trimast.net.errors import ClusterError, InvalidRequest, NoLeader, NotFound
+from trimast.net.errors import InvalidRequest, MasterOutdated, NoLeader, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import (
     Address,
@@ -47,9 +47,6 @@ from trimast.net.responses import (
 
 ROLLOUT_POLL_MS: Final = 500
 """A rollout can become complete by the passing of time alone."""
-_REFUSALS_OF_OLD_MASTERS: Final = ("unknown field 'environment'", "not support it; ")
-"""Parts of the errors of a leader of release 1.0, and of a later leader with such a follower."""
-_UPGRADE_MASTERS: Final = "environments need release 1.1 on all masters"
 
 
 class JobApi:
@@ -82,14 +79,13 @@ class JobApi:
         body = attach_sources(self.api, fields, sources, is_local=self.is_local)
         try:
             return self._submit_once(body)
-        except ClusterError as error:
-            is_too_old = any(text in str(error) for text in _REFUSALS_OF_OLD_MASTERS)
-            if not (is_too_old and body.get("environment")):
+        except MasterOutdated as error:
+            if not body.get("environment"):
                 raise
             if not is_environment_optional(fields):
-                raise InvalidRequest(f"requirements: {_UPGRADE_MASTERS} ({error})") from None
+                raise InvalidRequest(f"requirements: {error}") from None
+            note = f"its packages are not installed ({error})"
         submission = self._submit_once(detach_environment(body))
-        note = f"its packages are not installed, because {_UPGRADE_MASTERS}"
         submission["notes"] = [*submission.get("notes", ()), note]
         return submission
 
@@ -107,9 +103,15 @@ class JobApi:
                 outcome["version"] = rollout["newest_version"]
             return outcome
 
-        submission: Submission = self.api.write(
-            "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id
-        )
+        try:
+            submission: Submission = self.api.write(
+                "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id
+            )
+        except InvalidRequest as error:
+            # A leader of release 1.0 reports this only in its message.
+            if body.get("environment") and "unknown field 'environment'" in str(error):
+                raise MasterOutdated("environments need release 1.1 on all masters") from None
+            raise
         return submission
 
     def show(self, name: str, number: int | None = None) -> JobDetails:

@@ -129,12 +129,21 @@ class OutcomeUnknown(ClusterError):
     code = ErrorCode.OUTCOME_UNKNOWN
 
 
+class MasterOutdated(ClusterError):
+    """A master does not support the request, or is unreachable and has not said that it does."""
+
+    reason: Final = "master_outdated"
+    """Not an `ErrorCode`, because clients of release 1.0 print raw JSON for an unknown code."""
+
+
 def error_from_response(status: int, body: bytes) -> ClusterError:
     """Return the exception for an error response."""
     try:
         document = json.loads(body)
         message = str(document["error"])
         code = ErrorCode(document["code"])
+        if document.get("reason") == MasterOutdated.reason:
+            return MasterOutdated(message)
     except (ValueError, KeyError, TypeError):
         message = body.decode(errors="replace").strip()[:1_000] or f"HTTP status {status}"
         code = ErrorCode.for_status(status)

@@ -181,8 +181,12 @@ def abort_connection(request: web.Request) -> None:
         request.transport.abort()
 
 
-def json_error(status: int, message: str, code: ErrorCode | None = None) -> web.Response:
+def json_error(
+    status: int, message: str, code: ErrorCode | None = None, *, reason: str = ""
+) -> web.Response:
     document = {"error": message, "code": code or ErrorCode.for_status(status)}
+    if reason:
+        document["reason"] = reason
     return web.json_response(document, status=status)
 
 

@@ -29,6 +29,7 @@ _ERROR: Final = {
     "properties": {
         "error": {"type": "string", "description": "The problem and its remedy, for people."},
         "code": {"enum": list(ErrorCode), "description": "The kind of error, for programs."},
+        "reason": {"type": "string", "description": "A more specific cause, for programs."},
     },
 }
 _REDIRECT: Final = {

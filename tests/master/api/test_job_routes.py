@@ -1,6 +1,7 @@
 """The routes for jobs, on a real router."""
 
 import asyncio
+import json
 from typing import Any
 from urllib.parse import quote
 
@@ -9,9 +10,12 @@ from msgspec.structs import replace
 
 from tests.harness.master.job_api import JobEdge
 from tests.harness.master.job_requests import Send, served
+from trimast.master.leader.effects import RespondToOperator
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
+from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
+from trimast.net.errors import MasterOutdated, error_from_response
 
 JOB = {"name": "job", "command": ["true"], "count": 3}
 
@@ -266,3 +270,14 @@ async def test_a_retry_is_refused_if_files_were_deleted(edge: JobEdge, send: Sen
     assert "no master has it" in extended["error"]
     await send("POST /v1/jobs/second/forget")
     assert (await send("POST /v1/jobs/first/retry"))["is_changed"]
+
+
+@served
+async def test_a_client_recognizes_an_outdated_master(edge: JobEdge, send: Send) -> None:
+    response = RespondToOperator(1, Refused(RefusalReason.MASTER_OUTDATED, "why"), index=0)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(edge.cluster, "feed", lambda _event: [response])
+        patch.setattr(edge.cluster, "wait", lambda _ms: None)
+        document = await send("POST /v1/jobs", JOB)
+    assert document["code"] == "unavailable"
+    assert isinstance(error_from_response(503, json.dumps(document).encode()), MasterOutdated)

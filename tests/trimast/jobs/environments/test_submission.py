@@ -21,22 +21,25 @@ from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG, ENVIRONMENT_ARCH
 from trimast.model.jobs.launch_rules import check_launch
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.api_client import ApiClient
+from trimast.net.errors import MasterOutdated
+
+REFUSAL_OF_1_0 = jobs.InvalidRequest("unknown field 'environment'; did you mean 'env'?")
 
 
 class AcceptingApi(ApiClient):
     """Validates jobs as a master does, and keeps the last one."""
 
-    def __init__(self, *, is_old: bool = False) -> None:
+    def __init__(self, *, refusal: Exception | None = None) -> None:
         super().__init__([], 1)
         self.job: dict[str, Any] = {}
-        self._is_old = is_old
+        self._refusal = refusal
 
     def upload_all(self, *_: Any, **__: Any) -> None:
         pass
 
     def write(self, method: str, path: str, body: Any = None, /, **_: Any) -> Any:
-        if self._is_old and "environment" in body:
-            raise jobs.InvalidRequest("unknown field 'environment'; did you mean 'env'?")
+        if self._refusal is not None and "environment" in body:
+            raise self._refusal
         order = order_for(a_job(**body))
         check_launch(order.task, order.options)
         self.job = body
@@ -77,7 +80,7 @@ def test_exclude_needs_something_to_upload() -> None:
 
 
 def test_masters_of_release_1_0_still_take_what_they_took() -> None:
-    api = AcceptingApi(is_old=True)
+    api = AcceptingApi(refusal=REFUSAL_OF_1_0)
     assert "not installed" in JobApi(api).submit({"command": ["inline.py"]})["notes"][0]
     assert ENVIRONMENT_ARCHIVE not in str(api.job)
     with pytest.raises(jobs.InvalidRequest, match="on all masters"):
@@ -173,3 +176,9 @@ def test_a_failed_job_shows_the_log_of_its_build_once(served: ServedCluster) -> 
     with pytest.raises(jobs.JobFailed) as caught:
         jobs.Job("job").wait()
     assert str(caught.value).count("gcc is missing") == 1
+
+
+def test_an_unreachable_master_is_not_called_an_old_one() -> None:
+    client = JobApi(AcceptingApi(refusal=MasterOutdated("master m2 is unreachable")))
+    notes = client.submit({"command": ["inline.py"]})["notes"]
+    assert notes == ["its packages are not installed (master m2 is unreachable)"]
