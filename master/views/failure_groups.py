@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, JobAttempts
-from trimast.master.registry.jobs.end_reasons import was_stopped_before_start
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
@@ -80,7 +79,8 @@ def cause_of(attempt: Attempt) -> Hashable:
     if attempt.reason in (EndReason.EXITED, EndReason.SIGNALLED):
         line = _VARIABLE.sub("0", attempt.last_error_line)
         return attempt.reason, attempt.exit_code, attempt.signal, line
-    return attempt.reason, attempt.reason in _BY_MESSAGE and _VARIABLE.sub("0", attempt.message)
+    message = attempt.reason in _BY_MESSAGE and _VARIABLE.sub("0", attempt.message)
+    return attempt.reason, attempt.is_stopped_before_start, message
 
 
 @dataclass(slots=True)
@@ -116,9 +116,8 @@ class FailureCounter:
             self._by_ending[ending] = tally
             if not tally.count:
                 tally.example = attempt
-        if is_deciding or (
-            tally.example.is_failure and not was_stopped_before_start(tally.example)
-        ):
+        has_failed = tally.example.is_failure and not tally.example.is_stopped_before_start
+        if is_deciding or has_failed:
             tally.agents[agent_id] += 1
             if is_deciding:
                 tally.count += 1

@@ -101,6 +101,8 @@ class Attempt(Value):
         last_error_line: The last line of its stderr, unless it has succeeded.
         is_stored: Whether its results are in the job's result store.
         is_lost: Whether its agent has found its results damaged or missing.
+        is_stopped_before_start: Whether it was stopped on purpose while it waited, as for its
+            environment. The rules of release 1.0 do not record this.
     """
 
     number: int
@@ -117,6 +119,7 @@ class Attempt(Value):
     last_error_line: str = ""
     is_stored: bool = False
     is_lost: bool = False
+    is_stopped_before_start: bool = False
 
     @property
     def is_success(self) -> bool:
@@ -155,6 +158,7 @@ _HAS_EXITED: Final = 1
 _IS_SIGNALLED: Final = 2
 _IS_STORED: Final = 4
 _IS_LOST: Final = 8
+_IS_STOPPED_BEFORE_START: Final = 16
 
 
 class Whereabouts(NamedTuple):
@@ -378,6 +382,8 @@ class AttemptTable:
             flags |= _IS_STORED
         if attempt.is_lost:
             flags |= _IS_LOST
+        if attempt.is_stopped_before_start:
+            flags |= _IS_STOPPED_BEFORE_START
         status = 0
         if attempt.signal is not None:
             flags |= _IS_SIGNALLED
@@ -437,4 +443,5 @@ def _unpack(number: int, row: bytes, agents: Sequence[AgentId], texts: Sequence[
         last_error_line=_text_at(texts, line_position),
         is_stored=bool(flags & _IS_STORED),
         is_lost=bool(flags & _IS_LOST),
+        is_stopped_before_start=bool(flags & _IS_STOPPED_BEFORE_START),
     )

@@ -29,9 +29,6 @@ _STOPS: Final = {
     StopReason.GANG: (EndReason.GANG, "another instance of its gang had to restart"),
     StopReason.DONE: (EndReason.SUPERSEDED, "an earlier attempt has succeeded"),
 }
-_REQUEST_MESSAGES: Final = frozenset(
-    message for reason, message in _STOPS.values() if BLAME[reason] is Blame.REQUEST
-)
 _FAILURES: Final = {
     StatusReason.CONTAINER_LIMITATION_MEMORY: EndReason.OUT_OF_MEMORY,
     StatusReason.CONTAINER_LIMITATION_DISK: EndReason.OUT_OF_DISK,
@@ -47,6 +44,8 @@ def describe_attempt(
     outcome: AttemptOutcome,
     stopping: StopReason | None,
     at_ms: int,
+    *,
+    has_rules_of_1_1: bool,
 ) -> Attempt:
     """Return the record of an attempt.
 
@@ -58,10 +57,13 @@ def describe_attempt(
     is_success = outcome is AttemptOutcome.SUCCEEDED
     reason = _find_reason(update, outcome)
     message = update.message or str(update.state)
+    is_stopped_before_start = False
     if stopping is not None and not is_success:
         stop_reason, message = _STOPS[stopping]
         if outcome not in NEVER_STARTED:
             reason = stop_reason
+        elif has_rules_of_1_1:
+            is_stopped_before_start = BLAME[stop_reason] is Blame.REQUEST
     elif update.state is TaskState.KILLED:
         message = f"a user killed it: {message}"
     ended_at_ms = min(at_ms, max(task.launched_at_ms, update.timestamp_ms))
@@ -82,12 +84,8 @@ def describe_attempt(
         message=message[:MESSAGE_CHARS_MAX],
         last_error_line=summary.last_error_line[:LINE_CHARS_MAX],
         is_stored=summary.upload is Upload.STORED,
+        is_stopped_before_start=is_stopped_before_start,
     )
-
-
-def was_stopped_before_start(attempt: Attempt) -> bool:
-    """Return whether an attempt was stopped on purpose while it waited, as for its environment."""
-    return attempt.reason is EndReason.NEVER_STARTED and attempt.message in _REQUEST_MESSAGES
 
 
 def explain_loss(update: StatusUpdate, *, is_inherited: bool) -> EndReason:

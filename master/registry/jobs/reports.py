@@ -1,5 +1,6 @@
 """Commands that finish attempts: status reports from agents, and stops ordered by the leader."""
 
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -161,10 +162,11 @@ def _finish_attempt(
     instance = state.jobs.instance(name, number)
     if job is None or task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
+    describe = partial(describe_attempt, task, update, has_rules_of_1_1=state.has_rules_of_1_1)
     if instance is None:  # Another attempt has produced the result.
         latest = state.jobs.attempts.latest(name, number)
         if latest is not None and latest.attempt < attempt:
-            record = describe_attempt(task, update, AttemptOutcome.KILLED, StopReason.DONE, at_ms)
+            record = describe(AttemptOutcome.KILLED, StopReason.DONE, at_ms)
             state.jobs.attempts.add_earlier(name, record)
         return []
     outcome = outcome_of(
@@ -173,12 +175,12 @@ def _finish_attempt(
     finished = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     if instance.outgoing is not None and instance.outgoing.attempt == attempt:
         reason = None if task.kill is None else instance.outgoing.reason
-        record = describe_attempt(task, update, outcome, reason, at_ms)
+        record = describe(outcome, reason, at_ms)
         state.jobs.attempts.add_earlier(name, record)
         state.jobs.put(note_attempt(state, job, instance.outgoing.version, record), at_ms)
         state.jobs.set_instance(name, number, instance.without_outgoing())
         return []
-    record = describe_attempt(task, update, outcome, instance.stopping, at_ms)
+    record = describe(outcome, instance.stopping, at_ms)
     # A failure without a known cause uses up a retry, since it might otherwise repeat forever.
     is_loss = outcome is AttemptOutcome.LOST or update.reason is StatusReason.EXECUTOR_TERMINATED
     if is_loss and state.has_rules_of_1_1:

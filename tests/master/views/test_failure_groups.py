@@ -31,9 +31,10 @@ def test_the_example_is_the_first_instance_that_is_not_retried() -> None:
     assert (group.number, group.count, group.retried) == (0, 0, 3)
 
 
-@pytest.mark.parametrize(("message", "count"), [("its job was cancelled", 0), ("no index", 1)])
-def test_a_cancellation_before_the_start_is_no_failure(message: str, count: int) -> None:
-    registry, job = a_job_with(an_attempt(reason=EndReason.NEVER_STARTED, message=message))
+@pytest.mark.parametrize(("is_stopped", "count"), [(True, 0), (False, 1)])
+def test_a_cancellation_before_the_start_is_no_failure(is_stopped: bool, count: int) -> None:
+    attempt = an_attempt(reason=EndReason.NEVER_STARTED, is_stopped_before_start=is_stopped)
+    registry, job = a_job_with(attempt)
     assert len(groups_of(registry, replace(job, failed=0, again=0b1))) == count
 
 
