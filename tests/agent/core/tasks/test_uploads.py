@@ -25,6 +25,7 @@ from trimast.agent.core.events import (
     ProcessExited,
     RunTasks,
     StopRequested,
+    UploadDelayed,
     UploadEnded,
 )
 from trimast.agent.core.recovery import recover
@@ -167,3 +168,10 @@ def test_the_exit_of_a_service_is_announced_before_its_terminal_report(
         report = last_report(agent, KEY)
         assert (report.state, report.message) == (TaskState.RUNNING, message)
         assert (report.exit_stage == ExitStage.CLEANUP) is is_service
+
+
+def test_a_delayed_upload_is_reported() -> None:
+    agent = running()
+    agent.handle(ProcessExited(KEY, 7, 0, None), 0)
+    agent.handle(UploadDelayed(KEY, 7, "timed out"), 0)
+    assert last_report(agent, KEY).exit_stage == ExitStage.UPLOAD_DELAYED
