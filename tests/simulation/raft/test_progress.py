@@ -66,7 +66,12 @@ def test_a_healthy_majority_goes_on(names: str, victim_names: str, fault_name: s
         writes = write_for(world, RECOVERY_S)
         check_progress(world, victims, fault)
         assert longest_gap_s(writes) <= fault.gap_max_s * len(victims)
-        assert count_elections(world) == ("a" in victim_names)
+        if (victim_names, fault_name) == ("ab", "no_files"):
+            # One health check finds this fault. If a's check comes first, a cannot know of b's
+            # fault, and may choose b, which then gives way too.
+            assert list(world.ledger.leaders.values())[:-1] in (["a"], ["a", "b"])
+        else:
+            assert count_elections(world) == ("a" in victim_names)
 
 
 @pytest.mark.parametrize(
