@@ -46,6 +46,19 @@ def private_image(agent: SharedAgent) -> Iterator[str]:
     subprocess.run(["podman", "rmi", "--force", image_id], capture_output=True, check=False)
 
 
+@pytest.fixture
+def login() -> Iterator[pwd.struct_passwd]:
+    """Yield a login account, which is temporary if the machine has none."""
+    logins = [entry for entry in pwd.getpwall() if is_login_account(entry.pw_name, entry.pw_uid)]
+    if logins:
+        yield logins[0]
+        return
+    name = "trimast-test"
+    subprocess.run(["useradd", "--no-create-home", "--no-log-init", name], check=True)
+    yield pwd.getpwnam(name)
+    subprocess.run(["userdel", "--force", name], check=True)
+
+
 def begin_slow_job(agent: SharedAgent, name: str, command: str, **fields: object) -> Path:
     """Return the sandbox of a job of user-b, which starts when the web server is released."""
     agent.submit(USER_B, name, command, uris=[f"http://{agent.web.address}/slow"], **fields)
@@ -104,11 +117,9 @@ def test_ssh_works_in_a_task(agent: SharedAgent) -> None:
     assert f" {USER_A}@" in public_key
 
 
-def test_a_mapped_user_runs_as_the_existing_account(agent: SharedAgent) -> None:
-    logins = [entry for entry in pwd.getpwall() if is_login_account(entry.pw_name, entry.pw_uid)]
-    if not logins:
-        pytest.skip("this machine has no login account")
-    login = logins[0]
+def test_a_mapped_user_runs_as_the_existing_account(
+    agent: SharedAgent, login: pwd.struct_passwd
+) -> None:
     agent.cluster.run("account", USER_B, login.pw_name)
     output = agent.run(USER_B, "existing", "whoami; id -u; id -g")
     agent.cluster.run("account", USER_B, "--assigned")
