@@ -102,8 +102,8 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 	-micromamba create -qy -p $@ -c conda-forge traefik
 
 # What tests use where it is there: faults of the disk, wrong clocks, containers, Prometheus, and a browser. On Debian, as root.
-TEST_TOOLS := cc strace podman runc busybox prometheus mmdebstrap iptables catatonit chromium rpm haproxy nginx tinyproxy dig ip jq /usr/lib/cni/portmap
-TEST_PACKAGES := gcc libc6-dev strace podman runc busybox-static prometheus mmdebstrap iptables catatonit netavark aardvark-dns chromium rpm haproxy nginx tinyproxy-bin bind9-dnsutils iproute2 jq containernetworking-plugins
+TEST_TOOLS := cc strace podman runc busybox prometheus mmdebstrap iptables catatonit chromium rpm haproxy nginx tinyproxy dig ip jq curl systemd-analyze /usr/lib/cni/portmap
+TEST_PACKAGES := gcc libc6-dev strace podman runc busybox-static prometheus mmdebstrap iptables catatonit netavark aardvark-dns chromium rpm haproxy nginx tinyproxy-bin bind9-dnsutils iproute2 jq curl systemd containernetworking-plugins
 # Installs the Debian packages $(2) if one of the programs $(1) is missing.
 install_tools = for tool in $(1); do command -v $$tool >/dev/null || missing=1; done; \
 	if [ -n "$$missing" ] && [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
@@ -153,7 +153,7 @@ compiled-tests: setup
 
 # As root, run the tests that depend on privileges as an ordinary user, too.
 test-unprivileged: compiled-tests
-	$(BIN)/python -m tests.unprivileged -q -n 3 -rfE -m "not long and not containers"
+	$(BIN)/python -m tests.unprivileged -q -n 3 -m "not long and not containers"
 
 long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready .venv/stores/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh,iproute2 prometheus-alertmanager victoria-metrics openssh-client)
@@ -208,7 +208,7 @@ test-cgroups-v2: setup test-tools
 	$(BIN)/python -m tests.with_cgroups_v2
 
 # Each in an environment of its own, which micromamba creates.
-test-pythons: setup
+test-pythons: setup test-tools
 	$(BIN)/python -m tests.pythons $(ONLY)
 
 # micromamba and packages of Debian 12 make a real Mesos, in .venv/mesos. Skipped where they are missing.

@@ -47,6 +47,7 @@ ConsoleRenderer.get_active().exception_formatter = plain_traceback
 
 _OF_PROCESSES = ("tests/conformance/", "tests/incident/", "tests/integration/")
 """Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
+_NEEDS_PRIVILEGES = re.compile(r"Skipped: (only root|needs root|needs cgroups)")
 
 
 def _parse_without_collection(*arguments: Any, parse: Any = ast.parse, **options: Any) -> Any:
@@ -120,6 +121,11 @@ def pytest_configure() -> None:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--shard", help="run a share of the files, such as 2/10")
+    parser.addoption(
+        "--root-runs-too",
+        action="store_true",
+        help="count tests that need privileges as left to root, who runs them separately",
+    )
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -130,8 +136,18 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return None  # False would override `--ignore`.
 
 
+def pytest_report_teststatus(
+    report: pytest.TestReport, config: pytest.Config
+) -> tuple[str, str, str] | None:
+    """If root cannot run such a test either, root's own run reports the test as skipped."""
+    lacks_privileges = report.skipped and _NEEDS_PRIVILEGES.search(str(report.longrepr))
+    if lacks_privileges and config.getoption("--root-runs-too"):
+        return "left to root", "r", "LEFT TO ROOT"
+    return None
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    if os.geteuid() == 0:
+    if os.geteuid() == 0 or terminalreporter.config.getoption("--root-runs-too"):
         return
     reasons = [
         found[1]

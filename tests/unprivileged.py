@@ -108,7 +108,7 @@ def run_pytest(directory: Path, arguments: list[str]) -> int:
     python = directory / "venv" / "bin" / "python"
     try:
         return subprocess.call(
-            [python, "-m", "pytest", *arguments, *select_tests(ROOT)],
+            [python, "-m", "pytest", "--root-runs-too", *arguments, *select_tests(ROOT)],
             cwd=directory / "checkout",
             env={
                 "HOME": str(directory),

@@ -61,6 +61,7 @@ def read_table(capsys: pytest.CaptureFixture[str], *columns: str) -> list[str]:
         ("== 2 passed, 1 warning in 75.10s (0:01:15) ==", Result.PASSED),
         ("2 passed, 1 skipped in 0.10s\r\n5 passed in 0.20s", Result.PARTLY_SKIPPED),
         ("SKIPPED: no ordinary user\n5 passed in 0.20s", Result.PARTLY_SKIPPED),
+        ("2 passed, 1 left to root in 0.10s\n5 passed in 0.20s", Result.PASSED),
         ("1 skipped, 4 deselected in 0.10s", Result.SKIPPED),
         ("SKIPPED: micromamba is missing", Result.SKIPPED),
         ("2 passed, 1 error in 0.10s", Result.FAILED),
@@ -72,6 +73,19 @@ def test_an_exit_code_of_zero_is_not_enough(output: str, result: Result) -> None
     revision = Revision("abc", is_dirty=False)
     run = Run(1, ["make"], revision, exit_code=0, findings=parse_output(output))
     assert run.result is result
+
+
+@pytest.mark.long
+def test_only_a_lack_of_privileges_leaves_a_test_to_root(tmp_path: Path) -> None:
+    tests = tmp_path / "test_skips.py"
+    tests.write_text(
+        "import pytest\n"
+        "def test_mount(): pytest.skip('only root can mount')\n"
+        "def test_proxy(): pytest.skip('needs nginx')\n"
+    )
+    command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "--root-runs-too"]
+    output = subprocess.check_output([*command, tests], cwd=ROOT, text=True)
+    assert "1 skipped, 1 left to root" in output
 
 
 def test_a_failure_stops_no_other_part_and_is_retried(
