@@ -19,6 +19,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 import grpc
 import grpc.aio
 import structlog
+from google.protobuf.message import DecodeError
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from trimast.auth.access_log import record_refused
@@ -46,6 +47,10 @@ FIRST_MESSAGE_MAX_S: Final = 1.0
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 _Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+
+
+class _MalformedRequest(Exception):
+    """A client's message cannot be parsed. Any other DecodeError in a handler is a bug."""
 
 
 class Caller(StrEnum):
@@ -155,16 +160,18 @@ class CallLimits(grpc.aio.ServerInterceptor):
         handler = await continuation(handler_call_details)
         if handler is None:
             return None  # gRPC responds that the method does not exist.
-        limited = self._wrap(method, _behavior_of(handler))
+        limited = self._wrap(method, handler)
         self._handlers[method] = _with_behavior(handler, limited)
         return self._handlers[method]
 
-    def _wrap(self, method: str, behavior: Callable[..., Any]) -> Callable[..., Any]:
-        """Wrap `behavior` so that calls are counted, and refused beyond the limit."""
+    def _wrap(self, method: str, handler: _Handler) -> Callable[..., Any]:
+        """Wrap the handler's behavior so that calls are counted, and refused beyond the limit."""
         caller = caller_of(method)
+        behavior = _behavior_of(handler)
 
         async def stream(request: Any, context: _Context) -> AsyncIterator[Any]:
             with self._counts.counting(method, context, is_timed=False):
+                request = await _parse_request(handler, request, context)
                 await self._check_principal(method, context, request)
                 async with (
                     self._admit(method, context, request),
@@ -173,6 +180,8 @@ class CallLimits(grpc.aio.ServerInterceptor):
                     try:
                         async for reply in replies:
                             yield reply
+                    except _MalformedRequest as error:
+                        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
                     except asyncio.CancelledError as cancelled:
                         # gRPC sends no status for a cancelled task, so its client would wait on.
                         if cancelled.args and isinstance(reason := cancelled.args[0], Unidentified):
@@ -181,9 +190,13 @@ class CallLimits(grpc.aio.ServerInterceptor):
 
         async def unary(request: Any, context: _Context) -> Any:
             with self._counts.counting(method, context, is_timed=caller is not Caller.WATCHER):
+                request = await _parse_request(handler, request, context)
                 await self._check_principal(method, context, request)
                 async with self._admit(method, context, request):
-                    return await behavior(request, context)
+                    try:
+                        return await behavior(request, context)
+                    except _MalformedRequest as error:
+                        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
         if inspect.isasyncgenfunction(behavior):
             return stream
@@ -288,11 +301,29 @@ def end_call(task: asyncio.Task[Any], reason: str) -> None:
 async def _refuse(context: _Context, request: Any, code: grpc.StatusCode, error: str) -> NoReturn:
     if isinstance(request, AsyncIterator):
         # If its first write fails, a gRPC client reports an internal error instead of our status.
-        with suppress(TimeoutError):
+        with suppress(TimeoutError, _MalformedRequest):
             async with asyncio.timeout(FIRST_MESSAGE_MAX_S):
                 await anext(request, None)
     await abort(context, code, error)
     raise AssertionError("abort raises")
+
+
+async def _parse_request(handler: _Handler, request: Any, context: _Context) -> Any:
+    """Parse a single request, or refuse the call. A stream is parsed while it is read."""
+    if handler.request_streaming:
+        return request
+    try:
+        return _parse_message(handler, request)
+    except _MalformedRequest as error:
+        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
+
+
+def _parse_message(handler: _Handler, data: bytes) -> Any:
+    assert handler.request_deserializer is not None
+    try:
+        return handler.request_deserializer(data)
+    except DecodeError as error:
+        raise _MalformedRequest(f"malformed request: {error}") from error
 
 
 def caller_of(method: str) -> Caller:
@@ -321,7 +352,9 @@ def _with_behavior(handler: _Handler, behavior: Callable[..., Any]) -> _Handler:
         (True, False): grpc.stream_unary_rpc_method_handler,
         (True, True): grpc.stream_stream_rpc_method_handler,
     }[bool(handler.request_streaming), bool(handler.response_streaming)]
-    return make(behavior, handler.request_deserializer, handler.response_serializer)
+    # gRPC would parse a single request before it calls us, and log a traceback if that fails.
+    deserializer = partial(_parse_message, handler) if handler.request_streaming else None
+    return make(behavior, deserializer, handler.response_serializer)
 
 
 PACKAGE: Final = "/trimast.v1."

@@ -23,8 +23,6 @@ _LATE: Final = "no answer"
 _DISCONNECTED: Final = "disconnected"
 _OWN_ERROR: Final = "Internal error from Core"
 """gRPC reports this for a message to a stream that the server has closed."""
-_UNREADABLE: Final = "google.protobuf.message.DecodeError"
-"""gRPC refuses such messages before our code sees them, with the status UNKNOWN."""
 TEXT_TOO_LONG: Final = "the text of the refusal is too long"
 _TOO_LONG: Final = "received metadata size exceeds"
 """gRPC reports this, with a status that means something else."""
@@ -139,8 +137,6 @@ def _response_from_error(error: grpc.aio.AioRpcError) -> Response:
     details = error.details() or ""
     if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
         return Response(_LATE, details)
-    if _UNREADABLE in details:
-        return Response("INVALID_ARGUMENT", details)
     if _TOO_LONG in details:
         return Response(TEXT_TOO_LONG, details)
     status = _DISCONNECTED if details == _OWN_ERROR else error.code().name

@@ -98,6 +98,7 @@ class _Operators(cluster_pb2_grpc.ClusterServicer):
 
 class _Client:
     def __init__(self, channel: grpc.aio.Channel) -> None:
+        self.channel = channel
         self.agents = agent_link_pb2_grpc.AgentLinkStub(channel)
         self.frameworks = scheduler_link_pb2_grpc.SchedulerLinkStub(channel)
         self.operators = cluster_pb2_grpc.ClusterStub(channel)
@@ -163,6 +164,31 @@ def test_finished_calls_are_counted_by_method_and_status() -> None:
             assert registry.get_sample_value(timed, {"method": "AgentLink/Connect"}) is None
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("method", "agents_max", "code"),
+    [
+        ("Cluster/GetLeader", 1, "INVALID_ARGUMENT"),
+        ("Cluster/Backup", 1, "INVALID_ARGUMENT"),
+        ("AgentLink/Connect", 1, "INVALID_ARGUMENT"),
+        ("AgentLink/Connect", 0, "RESOURCE_EXHAUSTED"),
+    ],
+)
+def test_a_malformed_message_is_refused_without_a_traceback(
+    caplog: pytest.LogCaptureFixture, method: str, agents_max: int, code: str
+) -> None:
+    async def main() -> None:
+        registry = CollectorRegistry()
+        async with _limited(registry, waiting=_WaitingForHello(), agents_max=agents_max) as client:
+            call: Any = client.channel.unary_unary(f"/trimast.v1.{method}")
+            with pytest.raises(grpc.aio.AioRpcError) as refused:
+                await call(b"\xff")
+            assert refused.value.code().name == code
+        assert _ended(registry, method, code) == 1
+
+    asyncio.run(main())
+    assert caplog.records == []
 
 
 def test_idle_streams_are_displaced_by_agents() -> None:
