@@ -127,6 +127,8 @@ class GuardedConnection(web.RequestHandler):
         message: str | None = None,
     ) -> web.StreamResponse:
         """Refuse a request that cannot be parsed, and so reaches no middleware, with JSON too."""
+        if isinstance(exc, ConnectionError) and not is_client_connected(request):
+            raise exc  # aiohttp then treats it as a disconnect, and logs no traceback.
         if status != HTTPStatus.BAD_REQUEST:
             return super().handle_error(request, status, exc, message)
         # The mistake is the client's, and aiohttp's message may quote its credentials.
@@ -170,7 +172,7 @@ def add_recent_log_route(app: web.Application) -> None:
     app.router.add_get(RECENT_LOG_PATH, recent_log)
 
 
-def is_client_connected(request: web.Request) -> bool:
+def is_client_connected(request: web.BaseRequest) -> bool:
     """Return whether the connection is open. aiohttp does not tell a waiting handler of its end."""
     return request.transport is not None and not request.transport.is_closing()
 

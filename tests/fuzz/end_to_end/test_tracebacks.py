@@ -24,7 +24,8 @@ REFUSAL = """\
 
 
 def test_a_traceback_has_its_event_and_the_innermost_line_of_ours() -> None:
-    [found] = tracebacks_in(REFUSAL + LOG, "m1")
+    of_library, found = tracebacks_in(REFUSAL + LOG, "m1")
+    assert of_library.place.startswith("aiohttp.http_exceptions.LineTooLong")
     assert found.place == "master/server/leadership.py:243 in _propose"
     assert found.text.startswith("m1: 18:59:50.453Z critical core_failed")
     assert found.text.endswith("UnicodeEncodeError: surrogates not allowed")

@@ -84,6 +84,27 @@ def test_a_request_that_cannot_be_parsed_gets_json_and_logs_no_error(
     assert caplog.records == []
 
 
+@pytest.mark.parametrize("rest", [b"", b"no chunk\r\n"], ids=["truncated", "malformed"])
+def test_a_client_that_leaves_during_its_request_logs_no_error(
+    caplog: pytest.LogCaptureFixture, rest: bytes
+) -> None:
+    async def main() -> None:
+        async with serving() as server, asyncio.timeout(30):
+            reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
+            writer.write(b"POST /swallow HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n")
+            writer.write(b"Expect: 100-continue\r\n\r\n")
+            await reader.readuntil(b"Continue")
+            writer.write(rest)
+            writer.write_eof()
+            await reader.read()
+            writer.close()
+
+    with capture_logs() as logs:
+        asyncio.run(main())
+    assert caplog.records == []
+    assert [entry for entry in logs if entry["log_level"] != "debug"] == []
+
+
 def test_a_body_that_is_too_large_is_refused() -> None:
     async def main() -> None:
         async with serving(body_bytes_max=1000) as server:
