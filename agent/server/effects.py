@@ -43,8 +43,9 @@ _EXPECTED_REFUSALS = {
     OrderRefusal.ALREADY_HELD,
     OrderRefusal.ALREADY_ENDED,
     OrderRefusal.TASK_UNKNOWN,
+    OrderRefusal.STOPPING,
 }
-"""A new leader repeats orders after a failover, so these refusals are normal."""
+"""Orders are repeated after a failover and after an agent's restart, so these are normal."""
 
 _ProcessEffect = (
     fx.StartProcess

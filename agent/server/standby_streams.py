@@ -196,7 +196,8 @@ class StandbyStreams:
                     await asyncio.wait([link])
                     return master_id, not link.cancelled() and link.result()
         except grpc.aio.AioRpcError as error:
-            if error.code() is not grpc.StatusCode.UNAVAILABLE:
+            # A master that is stopping cancels the calls that it has not yet begun to serve.
+            if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED):
                 self._log_refusal(address, f"{error.code().name}: {error.details()}")
         finally:
             self._notice.remove(call)

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 from prometheus_client import CollectorRegistry
+from structlog.testing import capture_logs
 
 from tests.harness.agent.fake_containerizer import FakeContainerizer
 from tests.harness.agent.one_agent import (
@@ -99,6 +100,13 @@ def test_effects_are_counted(
     stage = Stage(tmp_path)
     stage.performer.perform(effect)
     assert stage.registry.get_sample_value(f"trimast_agent_{name}_total", labels) == count
+
+
+def test_a_launch_that_reaches_a_stopping_agent_causes_no_warning(tmp_path: Path) -> None:
+    stage = Stage(tmp_path)
+    with capture_logs() as logs:
+        stage.performer.perform(RefuseOrder(OrderRefusal.STOPPING, 1))
+    assert [entry for entry in logs if entry["log_level"] != "debug"] == []
 
 
 def test_registration_and_exit_call_their_callbacks(tmp_path: Path) -> None:

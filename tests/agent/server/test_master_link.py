@@ -6,8 +6,10 @@ from random import Random
 from typing import Any
 from unittest.mock import patch
 
+import grpc
 import pytest
 from google.protobuf.message import DecodeError
+from structlog.testing import capture_logs
 
 from tests.harness.agent.fake_master import FakeMaster
 from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, RUNNING, STARTING
@@ -182,6 +184,25 @@ def test_a_master_that_dies_is_noticed_at_once() -> None:
         await agent.until_closed(1)
 
     tell(story)
+
+
+def test_a_master_that_cancels_a_call_as_it_stops_is_not_reported_as_unusable(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    calls = asyncio.Semaphore(0)
+
+    async def cancel(_master: FakeMaster, _messages: object, context: Any) -> None:
+        calls.release()
+        await context.abort(grpc.StatusCode.CANCELLED)
+
+    async def story(_master: FakeMaster, _agent: Agent) -> None:
+        for _ in range(2):
+            await calls.acquire()
+
+    monkeypatch.setattr(FakeMaster, "Connect", cancel)
+    with capture_logs() as logs:
+        tell(story)
+    assert "master_unusable" not in [entry["event"] for entry in logs]
 
 
 def test_a_message_without_an_epoch_closes_the_link() -> None:
