@@ -11,7 +11,6 @@ masters always adopt new rules. Builds from before format 1 cannot be upgraded.
 
 import itertools
 import json
-import re
 import subprocess
 import sys
 import time
@@ -26,6 +25,7 @@ from urllib.request import urlopen
 from tests.harness.cluster.long_task import TASK_SCRIPT, read_ledger
 from tests.harness.conditions import eventually
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
+from tests.upgrade.logs import ClusterLogs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
 from trimast.local.processes import ProcessIdentity, is_alive, stop
@@ -43,11 +43,6 @@ COMPARED: Final = "state_digests_compared_total"
 SNAPSHOTS: Final = "snapshot_duration_seconds_count"
 READ_TRIES: Final = 100
 STOP_WITHIN_S: Final = 20.0
-PROBLEM: Final = re.compile(r"Z (warning|error|critical) |^ +\| ")
-EXPECTED: Final = re.compile(
-    r"Z warning +(link_lost|signal_received|agent_disconnected|order_refused reason=stopping) "
-    r"|Z warning +master_unusable .*CANCELLED"  # A master has stopped during a call.
-)
 
 
 @dataclass(slots=True)
@@ -62,6 +57,7 @@ class Update:
 
     directory: Path
     client: Build
+    logs: ClusterLogs
     upgraded: set[str] = field(default_factory=set)
     batches: list[str] = field(default_factory=list)
 
@@ -102,6 +98,7 @@ class Update:
 
     def replaces(self, member_id: str, build: Build) -> None:
         self.stops(member_id)
+        self.logs.mark_upgraded(member_id)
         build.trimast("revive", "--dir", self.directory)
         self.upgraded.add(member_id)
         say(f"{member_id} is replaced")
@@ -193,15 +190,6 @@ class Update:
         assert due == list(range(due[0], due[0] + len(due))), due
         say(f"the schedule started {len(due)} runs, each once")
 
-    def problems(self) -> list[str]:
-        """Unexpected lines in the logs."""
-        return [
-            f"{path.name}: {line}"
-            for path in sorted((self.directory / "logs").iterdir())
-            for line in path.read_text(encoding="utf-8").splitlines()
-            if PROBLEM.search(line) and not EXPECTED.search(line)
-        ]
-
 
 @contextmanager
 def frameworks(old: Build, directory: Path) -> Iterator[None]:
@@ -268,6 +256,8 @@ def restart(update: Update, new: Build) -> None:
     """Stop all processes with the client's build, and start their data with the new one."""
     jobs = update.jobs()
     update.client.trimast("down", "--dir", update.directory)
+    for member_id in (*MASTERS, *AGENTS):
+        update.logs.mark_upgraded(member_id)
     new.trimast("up", "--dir", update.directory)
     update.client = new
     update.works("all data was started again")
@@ -298,13 +288,14 @@ def main(commit: str) -> None:
 def cluster_of(build: Build, directory: Path) -> Iterator[Update]:
     size = ("--masters", str(len(MASTERS)), "--agents", str(len(AGENTS)))
     build.trimast("up", "--dir", directory, *size, "--agent-resources", RESOURCES)
-    update = Update(directory, build)
+    update = Update(directory, build, ClusterLogs(directory / "logs"))
     try:
         yield update
     finally:
         bring_down(directory)
-        say("\n".join(["unexpected lines in the logs:", *(update.problems() or ["none"])]))
-    assert update.problems() == []
+        problems = update.logs.find_problems()
+        say("\n".join(["unexpected lines in the logs:", *(problems or ["none"])]))
+    assert problems == []
 
 
 if __name__ == "__main__":
