@@ -16,7 +16,7 @@ _LIBRARY: Final = """
 import json, sys, time, warnings
 import trimast.jobs as library
 
-warnings.simplefilter("ignore")
+warnings.simplefilter("ignore", library.NeverStarts)
 library.submit("true").wait()
 began_s = time.perf_counter()
 # The jobs fit nowhere, so that running them does not compete with the client.
