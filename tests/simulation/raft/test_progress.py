@@ -67,8 +67,8 @@ def test_a_healthy_majority_goes_on(names: str, victim_names: str, fault_name: s
         check_progress(world, victims, fault)
         assert longest_gap_s(writes) <= fault.gap_max_s * len(victims)
         if (victim_names, fault_name) == ("ab", "no_files"):
-            # One health check finds this fault. If a's check comes first, a cannot know of b's
-            # fault, and may choose b, which then gives way too.
+            # Unlike a delay, this fault is not in the reports until it is confirmed. If a confirms
+            # it first, it may choose b, which then gives way too.
             assert list(world.ledger.leaders.values())[:-1] in (["a"], ["a", "b"])
         else:
             assert count_elections(world) == ("a" in victim_names)
