@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from google.protobuf.json_format import MessageToDict
 
-from tests.harness.clients.command import invoke
+from tests.harness.clients.command import invoke, trimast
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.protos.trimast.v1 import cluster_pb2
 
@@ -127,12 +127,12 @@ def test_wrong_usage_and_missing_masters_have_their_own_exit_codes(tmp_path: Pat
 def test_commands_for_data_directories_are_passed_on(tmp_path: Path) -> None:
     async def story() -> None:
         for command in ("inspect", "restore", "recover"):
-            assert (await invoke(command, "--help")).out.startswith(f"Usage: trimast {command}")
-        missing = await invoke("backup", "--check", str(tmp_path / "none"))
+            assert (await trimast(command, "--help")).out.startswith(f"Usage: trimast {command}")
+        missing = await trimast("backup", "--check", str(tmp_path / "none"))
         assert missing.code == 1
         assert "No such file" in missing.err
         absent = str(tmp_path / "none")
-        offline = await invoke("backup", "--data-dir", absent, "--out", absent)
+        offline = await trimast("backup", "--data-dir", absent, "--out", absent)
         assert offline.code == 1
         assert "does not exist" in offline.err
 
