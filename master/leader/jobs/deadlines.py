@@ -1,13 +1,23 @@
 """Decides when a rollout has gone too long without progress, and says what it was waiting for."""
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from trimast.master.leader.jobs.feasibility import Obstacle, Snapshot, assess, eligible_agents
+from trimast.master.leader.jobs.feasibility import (
+    Obstacle,
+    Snapshot,
+    assess,
+    candidate_agents,
+    count_placeable,
+)
 from trimast.master.leader.jobs.health import count_stoppable
 from trimast.master.leader.jobs.interfaces import Cluster
+from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.surges import outgoing_task
+from trimast.model.ids import AgentId
+from trimast.model.jobs.info import JobInfo
 from trimast.model.units import duration_text
 
 PROGRESS_DEADLINE_MS: Final = 600_000
@@ -68,11 +78,27 @@ def _find_cause(cluster: Cluster, job: JobRecord, awaited: Sequence[int]) -> str
         if instance.is_running or (instance.failures and not instance.target):
             return f"instance {number} has not become healthy"
     causes: list[str] = []
-    snapshot = Snapshot(cluster, info, eligible_agents(cluster, info))
-    if obstacle := assess(snapshot, info.min_started).obstacle:
+    if obstacle := _find_obstacle(cluster, info):
         causes.append(_OBSTACLES[obstacle])
     if info.name in jobs.surging:
         causes.append("a higher `update.max_unavailable` would let an old instance stop first")
     elif not (awaited or info.policy.is_gang) and count_stoppable(cluster, info) <= 0:
         causes.append(UNAVAILABLE)
     return ", and ".join(causes) or "a new instance could not be placed"
+
+
+def _find_obstacle(cluster: Cluster, job: JobInfo) -> Obstacle | None:
+    """Return why a job cannot start. Like placement, this examines only agents that have room."""
+    snapshot = Snapshot(cluster, job)
+    obstacle = assess(snapshot, job.min_started).obstacle
+    if obstacle is not Obstacle.BUSY:
+        return obstacle  # Free resources would not help.
+    update_agent_index(cluster)
+    placed = Counter[AgentId]()
+    for agent_id in candidate_agents(cluster, job):
+        fitting = count_placeable(job, snapshot.add(agent_id), job.min_started)
+        if fitting and (taken := snapshot.count_left(agent_id, placed, fitting)):
+            placed[agent_id] = taken
+            if placed.total() >= job.min_started:
+                return None
+    return Obstacle.BUSY

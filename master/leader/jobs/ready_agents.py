@@ -38,4 +38,5 @@ def update_agent_index(cluster: Cluster) -> None:
                     runs_release_1_0=link.runs_release_1_0,
                 )
                 cluster.jobs.agents.add(agent_id, capacity, agent.attributes)
+                cluster.jobs.backlog.reexamine([agent_id])
         changed.clear()

@@ -74,7 +74,8 @@ def on_instance_reports_decided(
         return []  # The log was overloaded. The agent repeats its reports.
     for agent_id, holder, freed in event.outcome.freed_on:
         state.ledger.release(agent_id, holder, freed)
-    state.offer_soon({agent_id for agent_id, _, _ in event.outcome.freed_on}, now_ms)
+    freed_agents = [agent_id for agent_id, _, _ in event.outcome.freed_on]
+    state.offer_soon(set(freed_agents), now_ms)
     ids = {update.task_id: InstanceId.parse(update.task_id) for update in command.updates}
     names = sorted({instance_id.job for instance_id in ids.values()})
     for update in event.outcome.reports:
@@ -84,15 +85,18 @@ def on_instance_reports_decided(
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
     if event.outcome.freed_on:
-        _on_services_exited(state, names, now_ms)
+        _on_services_exited(state, names, freed_agents, now_ms)
     effects = kill_tasks(state.agents, event.outcome.tasks)
     effects += prefetch_behind(state, event.outcome.began, now_ms)
     return effects + _confirm(state.agents, command.updates, reports)
 
 
-def _on_services_exited(state: QueueContext, names: Iterable[JobName], now_ms: int) -> None:
+def _on_services_exited(
+    state: QueueContext, names: Iterable[JobName], agent_ids: list[AgentId], now_ms: int
+) -> None:
     for job in filter(None, map(state.registry.jobs.records.get, names)):
         if job.info.policy.is_service:
+            state.jobs.backlog.reexamine(agent_ids)
             on_services_changed(state, now_ms)
             if state.jobs.is_down_in_update(job.info.name):
                 keep_room_for_replacements(state, job.info.name, now_ms)

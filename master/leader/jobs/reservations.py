@@ -5,7 +5,7 @@ that waits for its role's quota reserves only that quota. `backfill.py` chooses 
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Final
 
@@ -14,6 +14,8 @@ from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs import preemption
 from trimast.master.leader.jobs.backfill import (
+    COST_PER_AGENT,
+    FORECAST_MAX,
     Steps,
     count_by_agent,
     find_first_slots,
@@ -23,6 +25,7 @@ from trimast.master.leader.jobs.backfill import (
 )
 from trimast.master.leader.jobs.feasibility import (
     Obstacle,
+    Room,
     Snapshot,
     assess,
     assess_limits,
@@ -34,6 +37,7 @@ from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, QueueCon
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import missing_share
 from trimast.master.leader.jobs.queue_updates import first_in_line, update_jobs
+from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
@@ -42,7 +46,7 @@ from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.master.registry.records import Participant, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
-from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import NOTHING, Resources, total_of
 
 RESERVE_AFTER_MS: Final = 300_000
@@ -101,12 +105,12 @@ def _review(state: QueueContext, *, is_settling: bool) -> Steps[None]:
     # This walks over all running jobs, so it is computed only on demand, and only once.
     services = cache(lambda: _service_usage(state.registry))
     _drop_useless(state, services, now_ms, is_settling=is_settling)
-    _set_aside_hopeless(state, services, now_ms)
     for job, reservation in _list_holders(state):
         yield from review_reservation(state, job, reservation)
 
 
 def _search(state: QueueContext) -> Steps[None]:
+    yield from _set_aside_hopeless(state)
     for job, reservation in _list_holders(state):
         yield from move_if_better(state, job, reservation)
     yield from _reserve_for_starving(state, cache(lambda: _service_usage(state.registry)))
@@ -196,21 +200,72 @@ def _outranks(cluster: Cluster, job: JobInfo, rival: JobName) -> bool:
     return bool(reservation.starts_ms) and reservation.yields_to(job)
 
 
-def _set_aside_hopeless(state: QueueContext, services: _GetServices, now_ms: int) -> None:
+def _set_aside_hopeless(state: QueueContext) -> Steps[None]:
     """Dequeue jobs that services leave no room for, so that their role's guarantee can be lent."""
+    now_ms = state.jobs.reservations.now_ms
     names = _find_idle_claims(state, now_ms)
     if not names:
         return
-    # The job is compared with all agents, so each tick examines only one, in rotation.
+    # The job is compared with all agents, so each pass examines only one, in rotation.
     tick = now_ms // state.settings.tick_ms
     job = state.registry.jobs.records.get(names[tick % len(names)])
     if job is None or job.has_mixed_versions:
         return  # What an updating service needs changes with each instance.
     info = job.info
-    best_case = _once_batch_work_ends(state, info, eligible_agents(state, info), services())
+    is_blocked = yield from _is_blocked_by_services(state, info)
+    if not is_blocked:
+        return
+    # The agents have too little room, so this only looks for an obstacle that takes precedence.
+    best_case = _once_batch_work_ends(state, info, {})
+    _release_batch_quota(best_case, info.min_started, lambda: _service_usage(state.registry))
     if assess(best_case, info.min_started).obstacle is Obstacle.BUSY:
         state.jobs.waiting.blocked_by_services[info.name] = None
-        update_jobs(state, (info.name,), now_ms)
+        update_jobs(state, (info.name,), state.jobs.reservations.now_ms)
+
+
+def _is_blocked_by_services(state: PlanContext, job: JobInfo) -> Steps[bool]:
+    """Return whether services leave too little room for a job, or False if the job changes."""
+    backlog = state.jobs.backlog
+    since_ms = state.jobs.waiting.since_ms[job.name]
+    reassess_ms = backlog.reassess_ms
+    unexamined = dict.fromkeys(eligible_agents(state, job))
+    backlog.unexamined_agents = unexamined
+    placed = Counter[AgentId]()
+    is_outdated = False
+    while not is_outdated:
+        update_agent_index(state)  # This adds new and changed agents to `unexamined`.
+        _examine_batch(state, job, unexamined, placed)
+        if not unexamined or placed.total() >= job.min_started:
+            break
+        yield ()
+        record = state.registry.jobs.records.get(job.name)
+        has_changed = record is None or record.info != job
+        has_waited = state.jobs.waiting.since_ms.get(job.name) == since_ms
+        # A deleted volume or a larger disk quota may open every agent to a job with volumes.
+        may_have_other_pins = bool(job.run.claims) and backlog.reassess_ms != reassess_ms
+        is_outdated = has_changed or not has_waited or may_have_other_pins
+    backlog.unexamined_agents = None
+    return not is_outdated and placed.total() < job.min_started
+
+
+def _examine_batch(
+    cluster: Cluster, job: JobInfo, unexamined: dict[AgentId, None], placed: Counter[AgentId]
+) -> None:
+    """Remove a batch of agents, and record in `placed` how many instances fit beside services."""
+    registry = cluster.registry
+    snapshot = Snapshot(cluster, job)
+    cost = 0
+    while unexamined and cost < FORECAST_MAX:
+        agent_id, _ = unexamined.popitem()
+        placed.pop(agent_id, None)  # An agent that has changed is examined again.
+        cost += COST_PER_AGENT + sum(1 for _ in registry.tasks_of_agent(agent_id))
+        if agent_id not in registry.agents:
+            continue
+        room = snapshot.add(agent_id)
+        _keep_only(room, job, _list_services_on(registry, agent_id))
+        fitting = count_placeable(job, room, job.min_started)
+        if fitting and (taken := snapshot.count_left(agent_id, placed, fitting)):
+            placed[agent_id] = taken
 
 
 def _find_idle_claims(state: PlanContext, now_ms: int) -> list[JobName]:
@@ -275,7 +330,10 @@ def find_next_slots(cluster: Cluster, job: JobInfo, wanted: int) -> Counter[Agen
     Nobody knows which task finishes first, so these are more agents than the surge needs.
     """
     rooms = Snapshot(cluster, job, eligible_agents(cluster, job)).rooms
-    best_case = _once_batch_work_ends(cluster, job, rooms, _service_usage(cluster.registry))
+    usage = _service_usage(cluster.registry)
+    staying = {agent_id: usage.get(agent_id, []) for agent_id in rooms}
+    best_case = _once_batch_work_ends(cluster, job, staying)
+    _release_batch_quota(best_case, wanted, lambda: usage)
     best_case.stopped = 0  # The old instances keep running.
     if assess(best_case, wanted).instances < wanted:
         return Counter()
@@ -319,7 +377,10 @@ def _can_help(
     if reservation.purpose is Purpose.STARVATION or not reservation.agents:
         # `review_reservation` examines the agents.
         return _count_allowed_later(state, job, job.min_started, services) > 0
-    best_case = _once_batch_work_ends(state, job, reservation.agents, services())
+    registry = state.registry
+    staying = {agent_id: _list_services_on(registry, agent_id) for agent_id in reservation.agents}
+    best_case = _once_batch_work_ends(state, job, staying)
+    _release_batch_quota(best_case, job.min_started, services)
     return assess(best_case, job.min_started).instances > 0
 
 
@@ -327,35 +388,38 @@ def _count_allowed_later(
     cluster: Cluster, job: JobInfo, wanted: int, services: _GetServices
 ) -> int:
     """Return how many of `wanted` instances the limits allow once only services are left."""
-    if assess_limits(Snapshot(cluster, job), wanted).instances == wanted:
-        return wanted
-    return assess_limits(_once_batch_work_ends(cluster, job, (), services()), wanted).instances
+    best_case = _once_batch_work_ends(cluster, job, {})
+    _release_batch_quota(best_case, wanted, services)
+    return assess_limits(best_case, wanted).instances
 
 
-def _once_batch_work_ends(
-    cluster: Cluster, job: JobInfo, agent_ids: Iterable[AgentId], services: _ServiceUsage
-) -> Snapshot:
-    """Return a snapshot in which only services are left, which is the most that waiting achieves.
+def _once_batch_work_ends(cluster: Cluster, job: JobInfo, staying: _ServiceUsage) -> Snapshot:
+    """Return a snapshot of these agents with only their services, the most that waiting achieves.
 
     This is an approximation: it assumes that the tasks of frameworks finish too.
     """
-    snapshot = Snapshot(cluster, job, agent_ids)
+    snapshot = Snapshot(cluster, job, staying)
     for agent_id, room in snapshot.rooms.items():
-        staying = services.get(agent_id, ())
-        used = total_of(task.info.resources for task in staying)
-        room.free = room.total - room.total.common(used)
-        room.is_failing = False  # A backoff also passes with time.
-        room.running = sum(1 for task in staying if task.instance_id.job == job.name)
+        _keep_only(room, job, staying[agent_id])
     snapshot.stopped = cluster.jobs.number_running(job.name)
-    if cluster.allocator.order.has_quotas:
-        _release_batch_quota(snapshot, services)
     return snapshot
 
 
-def _release_batch_quota(snapshot: Snapshot, services: _ServiceUsage) -> None:
-    """Assume that nothing but services counts against quotas."""
+def _keep_only(room: Room, job: JobInfo, staying: Sequence[TaskRecord]) -> None:
+    """Assume that all other tasks of the agent have finished."""
+    used = total_of(task.info.resources for task in staying)
+    room.free = room.total - room.total.common(used)
+    room.is_failing = False  # A backoff also passes with time.
+    room.running = sum(1 for task in staying if task.instance_id.job == job.name)
+
+
+def _release_batch_quota(snapshot: Snapshot, wanted: int, services: _GetServices) -> None:
+    """Assume that nothing but services counts against quotas, if `wanted` instances need that."""
+    has_quotas = snapshot.cluster.allocator.order.has_quotas
+    if not has_quotas or assess_limits(snapshot, wanted).instances == wanted:
+        return  # This spares the walk over all instances of services.
     lasting: dict[Participant, Resources] = {}
-    for tasks in services.values():
+    for tasks in services().values():
         for task in tasks:
             holder = task.participant
             lasting[holder] = lasting.get(holder, NOTHING) + task.info.resources.amounts
@@ -370,13 +434,35 @@ def _service_usage(registry: RegistryState) -> _ServiceUsage:
     """Return the tasks of services that are meant to stay, which may be of an earlier version."""
     usage = _ServiceUsage()
     for name in registry.jobs.running:
-        job = registry.jobs.records.get(name)
-        if job is None or not job.info.policy.is_service or job.cancelled:
+        if not _is_active_service(registry, name):
             continue
-        for number, instance in registry.jobs.instances.get(name, {}).items():
-            if instance.is_running and instance.stopping is None:
-                task = registry.task_of_instance(name, number)
+        for number in registry.jobs.instances.get(name, ()):
+            if task := _find_staying_task(registry, name, number):
                 usage.setdefault(task.agent_id, []).append(task)
-            elif (outgoing := outgoing_task(registry, name, number)) and outgoing.kill is None:
-                usage.setdefault(outgoing.agent_id, []).append(outgoing)
     return usage
+
+
+def _list_services_on(registry: RegistryState, agent_id: AgentId) -> list[TaskRecord]:
+    """Return one agent's part of `_service_usage`, from the tasks of that agent alone."""
+    staying: list[TaskRecord] = []
+    for task in registry.tasks_of_agent(agent_id):
+        if task.framework_id != JOBS or not _is_active_service(registry, task.instance_id.job):
+            continue
+        if task is _find_staying_task(registry, task.instance_id.job, task.instance_id.number):
+            staying.append(task)
+    return staying
+
+
+def _is_active_service(registry: RegistryState, name: JobName) -> bool:
+    job = registry.jobs.records.get(name)
+    return job is not None and job.info.policy.is_service and not job.cancelled
+
+
+def _find_staying_task(registry: RegistryState, name: JobName, number: int) -> TaskRecord | None:
+    instance = registry.jobs.instance(name, number)
+    if instance is not None and instance.is_running and instance.stopping is None:
+        return registry.task_of_instance(name, number)
+    outgoing = outgoing_task(registry, name, number)
+    if outgoing is not None and outgoing.kill is None:
+        return outgoing
+    return None

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from trimast.master.leader.jobs.memory.batches import take_batch
-from trimast.model.ids import JobName
+from trimast.model.ids import AgentId, JobName
 
 
 @dataclass(slots=True)
@@ -81,15 +81,26 @@ class RequeueBacklog:
         doomed: The jobs to cancel, because a dependency has not succeeded.
         is_cluster_changed: Whether agents or quotas have changed since jobs were last reassessed.
         reassess_ms: The earliest time of the next reassessment, if there are many jobs.
+        unexamined_agents: The rest of the check whether services block a job, while one runs.
     """
 
     outdated: dict[JobName, None] = field(default_factory=dict)
     doomed: dict[JobName, None] = field(default_factory=dict)
     is_cluster_changed: bool = False
     reassess_ms: int = 0
+    unexamined_agents: dict[AgentId, None] | None = None
 
     def add(self, names: Iterable[JobName]) -> None:
         self.outdated.update(dict.fromkeys(names))
+
+    def reexamine(self, agent_ids: Iterable[AgentId]) -> None:
+        """Note that these agents may have gained room beside their services.
+
+        A running check may have passed them already. It would then set its job aside after the
+        only event that wakes the job.
+        """
+        if self.unexamined_agents is not None:
+            self.unexamined_agents.update(dict.fromkeys(agent_ids))
 
     def begin_reassessment(self, waiting: WaitingJobs, next_ms: int) -> None:
         """Mark all waiting jobs as outdated. A change may also make a queued job unschedulable."""
