@@ -279,6 +279,10 @@ class IdleStreams:
             async with deadline:
                 self._waiting[deadline] = None
                 first = await anext(messages, None)
+            if deadline not in self._waiting:
+                # An eviction cancels this task only in the next event loop iteration, and the
+                # message came first. Another stream has the slot, so this one exceeds the limit.
+                raise self._build_error(is_evicted=True)
         except TimeoutError:
             raise self._build_error(is_evicted=deadline not in self._waiting) from None
         finally:

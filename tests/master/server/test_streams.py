@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 import grpc
 import pytest
 
+from tests.harness.conditions import until
 from trimast.master.server.streams import (
     BATCH_MAX,
     MESSAGES_MAX,
@@ -181,6 +182,25 @@ def test_the_longest_idle_stream_is_displaced_first() -> None:
         assert not streams.evict_oldest()
         with pytest.raises(IdleStreamError):
             await second
+
+    asyncio.run(main())
+
+
+def test_a_stream_that_is_displaced_while_its_hello_arrives_is_closed() -> None:
+    async def main() -> None:
+        arrived = asyncio.Event()
+
+        async def late_hello() -> AsyncIterator[str]:
+            await arrived.wait()
+            yield "hello"
+
+        streams = IdleStreams("hello")
+        reader = asyncio.create_task(_all(streams.with_deadline(late_hello())))
+        await until(lambda: len(streams) == 1)
+        arrived.set()
+        assert streams.evict_oldest()
+        with pytest.raises(IdleStreamError, match="another client needed the connection"):
+            await reader
 
     asyncio.run(main())
 
