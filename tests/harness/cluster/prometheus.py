@@ -66,7 +66,9 @@ def serve(directory: Path, settings: str, *command: str) -> Iterator[str]:
 
 @contextmanager
 def prometheus(directory: Path, settings: str) -> Iterator[Prometheus]:
-    command = ("prometheus", "--config.file=settings.yml", "--web.listen-address")
+    # Debian's default is one database for the whole machine, with the series of earlier tests.
+    options = ("--config.file=settings.yml", "--storage.tsdb.path=data")
+    command = ("prometheus", *options, "--web.listen-address")
     with serve(directory, settings, *command) as address:
         assert eventually(lambda: bool(read_page(address, "/-/ready")))
         yield Prometheus(address)
