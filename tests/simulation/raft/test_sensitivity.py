@@ -38,6 +38,9 @@ BALLOTS = Profile(
 )
 """Repeated elections with power failures in between."""
 
+UNSYNCED_MAJORITY = Profile(("slow_disk",) * 4 + ("hold", "hold", "blackout"), strikes_per_s=6.0)
+"""Power failures of all replicas while an entry is often on the disk of only one follower."""
+
 
 def is_noticed(profile: Profile = PROFILES["mixed"], **settings: Any) -> bool:
     return is_noticed_in(SEEDS_MAX, profile, **settings)
@@ -114,8 +117,10 @@ def test_acknowledgements_before_the_sync_are_noticed(monkeypatch: pytest.Monkey
 def test_a_leader_that_counts_itself_before_its_sync_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """R7: about every second seed loses a committed entry."""
+    assert not is_noticed_in(10, UNSYNCED_MAJORITY), "a correct leader loses nothing"
     monkeypatch.setattr(Replicator, "_countable_index", lambda self: self._wal.last_index)
-    assert is_noticed()
+    assert is_noticed_in(10, UNSYNCED_MAJORITY)
 
 
 def test_truncation_on_match_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
