@@ -1,6 +1,7 @@
 """Every command obeys its --timeout, and says whether a write may have taken effect."""
 
 import asyncio
+import select
 import socket
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -21,7 +22,7 @@ from trimast.net.errors import NO_EFFECT, UNKNOWN_EFFECT
 pytestmark = pytest.mark.long
 
 DURATION_MAX_S = 9.0
-"""This allows for starting Python on a busy machine, and is below the default timeout."""
+"""This allows for a busy machine, and is below the default timeout."""
 PARALLEL_COMMANDS = 4
 MEMBER = "m4=127.0.0.1:1/127.0.0.1:2/127.0.0.1:3"
 ARGUMENTS = {
@@ -38,6 +39,7 @@ ARGUMENTS = {
     "secret set": "x --file input",
     "submit": "-- true",
     "token revoke": "token",
+    "volume delete": "x",
 }
 """The arguments of the commands for which "x" in place of each required argument is invalid."""
 LOCAL_ONLY = {"drill kill-agent"}
@@ -69,9 +71,30 @@ def list_commands() -> list[tuple[str, str]]:
     return commands
 
 
-async def run_in_time(name: str, arguments: str, master: str) -> CommandResult:
+def was_contacted(master: FakeMaster | socket.socket) -> bool:
+    if isinstance(master, FakeMaster):
+        return bool(master.api.received)
+    readable, _, _ = select.select([master], [], [], 0)
+    return bool(readable)
+
+
+async def run_in_time(
+    name: str, arguments: str, master: FakeMaster | socket.socket
+) -> CommandResult:
+    """Run a command, and check its duration without the start of Python."""
+    if isinstance(master, FakeMaster):
+        address = master.address
+    else:
+        address = f"127.0.0.1:{master.getsockname()[1]}"
+    words = f"{name} --master {address} --timeout 1 {arguments}".split()
+    command = asyncio.create_task(trimast(*words))
     began_s = time.monotonic()
-    result = await trimast(*f"{name} --master {master} --timeout 1 {arguments}".split())
+    while not command.done():
+        if was_contacted(master):
+            began_s = time.monotonic()
+            break
+        await asyncio.wait([command], timeout=0.05)
+    result = await command
     assert time.monotonic() - began_s < DURATION_MAX_S
     assert result.code != click.UsageError.exit_code, result.err
     assert "Traceback" not in result.err, result.err[-200:]
@@ -80,7 +103,7 @@ async def run_in_time(name: str, arguments: str, master: str) -> CommandResult:
 
 async def check_frozen_master(name: str, arguments: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as frozen:
-        result = await run_in_time(name, arguments, f"127.0.0.1:{frozen.getsockname()[1]}")
+        result = await run_in_time(name, arguments, frozen)
     assert result.code != 0
     assert UNKNOWN_EFFECT not in result.err
 
@@ -91,7 +114,7 @@ async def check_hung_reads(name: str, arguments: str) -> None:
     async with FakeMaster() as master:
         master.api.hung_methods = {"GET", "POST", "PUT", "PATCH", "DELETE"}
         master.cluster.is_backup_hung = True
-        await run_in_time(name, arguments, master.address)
+        await run_in_time(name, arguments, master)
 
 
 async def check_hung_writes(name: str, arguments: str) -> None:
@@ -103,7 +126,7 @@ async def check_hung_writes(name: str, arguments: str) -> None:
             a_row(TaskRow, id="x", framework_id="f", agent_id="x", fence=1, state="TASK_RUNNING")
         ]
         master.api.hung_methods = {"POST", "PUT", "PATCH", "DELETE"}
-        result = await run_in_time(name, arguments, master.address)
+        result = await run_in_time(name, arguments, master)
     reads = {"POST /v1/job-states", "POST /v1/backups"}
     routes = {request.route for request in master.api.received} - reads
     if routes == {"POST /v1/leader/confirm"}:
@@ -127,7 +150,7 @@ def test_the_requests_of_a_command_share_its_timeout() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             master.api.responses["POST /v1/jobs/x/cancel"] = cancel_slowly
-            result = await run_in_time("cancel", "x " * 40, master.address)
+            result = await run_in_time("cancel", "x " * 40, master)
         assert "the next request was not sent" in result.err
         assert result.err.count("is being cancelled") == len(master.api.received)
 
