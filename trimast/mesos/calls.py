@@ -11,6 +11,7 @@ from trimast.auth.principal import current_principal
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import json_pieces, message_to_json
 from trimast.model.access import Verb
+from trimast.model.strings import truncate_error
 from trimast.net.http_server import BODIES, BodyRefused
 from trimast.net.large_input import read_input
 from trimast.net.messages import BadMessage, check_text
@@ -32,7 +33,7 @@ class Refusal(Exception):
     """
 
     def __init__(self, status: int, text: str, methods: str = "") -> None:
-        super().__init__(text)
+        super().__init__(truncate_error(text))
         self.status = status
         self._methods = methods
 

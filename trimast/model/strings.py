@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
+_ERROR_CHARS_MAX: Final = 2_000
 _SHORT_WORD_CHARS: Final = 4
 _TYPO_SIMILARITY_MIN: Final = 0.75
 _LOG_ENTRIES_MAX: Final = 1_000_000_000
@@ -44,6 +45,17 @@ def correct_typo(word: str, known: Iterable[str]) -> str | None:
 def printable_lines(text: str) -> str:
     """Return the string with all control characters except line breaks escaped."""
     return "\n".join(map(printable, text.split("\n")))
+
+
+def truncate_error(error: str) -> str:
+    """Limit the length of an error message that may quote a client's input.
+
+    The middle is omitted, because the reason often follows the quoted value.
+    """
+    if len(error) <= _ERROR_CHARS_MAX:
+        return error
+    half = _ERROR_CHARS_MAX // 2
+    return f"{error[: half - len('...')]}...{error[-half:]}"
 
 
 def pluralize(number: int, noun: str) -> str:

@@ -1,7 +1,6 @@
 """Validates the tasks of an ACCEPT call, reserves their resources and proposes their launch."""
 
 from collections.abc import Iterator
-from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, SendUpdate, propose
 from trimast.master.leader.frameworks.status_updates import master_update
@@ -16,12 +15,11 @@ from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.resource_kind import volumes_in
 from trimast.model.resources import Resources, total_of
 from trimast.model.status_update import StatusReason
+from trimast.model.strings import truncate_error
 from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 Launch = TaskInfo | InvalidTask | TaskGroup | InvalidGroup
-REJECTION_CHARS_MAX: Final = 2_000
-"""A rejection may quote the call, and is repeated for each task of a group."""
 
 
 def propose_launch(
@@ -181,7 +179,8 @@ def reject_task(
     agent_id: AgentId | None = None,
     reason: StatusReason = StatusReason.INVALID_OFFERS,
 ) -> SendUpdate:
-    message = message[:REJECTION_CHARS_MAX]
+    # A rejection may quote the call, and is repeated for each task of a group.
+    message = truncate_error(message)
     update = master_update(
         state,
         now_ms,

@@ -16,6 +16,7 @@ from trimast.master.registry.reservations import AcknowledgeOperation
 from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.operation import Operation, OperationState, OperationUpdate
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.strings import truncate_error
 
 
 def send_operation_update(
@@ -87,7 +88,7 @@ def report_failed_operation(
     if stream is None or step.operation_id is None:
         return []
     update = OperationUpdate(
-        framework_id, step.operation_id, agent_id, OperationState.ERROR, reason
+        framework_id, step.operation_id, agent_id, OperationState.ERROR, truncate_error(reason)
     )
     return [SendOperationUpdate(stream.stream_id, update)]
 
