@@ -30,12 +30,13 @@ from trimast.mesos.calls import Refusal
 from trimast.mesos.codecs.resources import resources_from_proto, scalar_milli
 from trimast.model.addresses import address_in
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.ids import ID_CHARS_MAX, AgentId, FrameworkId
 from trimast.model.operation import Operation, OperationKind
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.resource_kind import is_plain, kinds_in
+from trimast.model.resource_kind import kinds_in, names_in
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
-from trimast.net.messages import BadMessage, check_resource_count
+from trimast.net.large_input import read_input, size_of
+from trimast.net.messages import BadMessage, check_resource_count, check_resource_names
 from trimast.process.clock import wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.maintenance import maintenance_pb2
@@ -203,9 +204,13 @@ def role_command(registry: RegistryState, call: _Call) -> SetRoles:
 
 def _update_quota(registry: RegistryState, call: _Call) -> SetRoles:
     """Replace quotas. A resource that a configuration omits loses its limit and guarantee."""
-    check_resource_count(call.update_quota.quota_configs)
+    configs = call.update_quota.quota_configs
+    check_resource_count(configs)
+    check_resource_names(
+        name for config in configs for name in (*config.limits, *config.guarantees)
+    )
     changes = []
-    for config in call.update_quota.quota_configs:
+    for config in configs:
         check_role(config.role)
         limit = _quantities(config.limits)
         guarantee = _quantities(config.guarantees)
@@ -224,11 +229,11 @@ def _set_quota(registry: RegistryState, call: _Call) -> SetRoles:
     check_resource_count(request.guarantee)
     if _has_quota(registry, request.role):
         raise Refusal(400, f"Cannot set quota for role '{request.role}' which already has quota")
-    amounts = resources_from_proto(request.guarantee)
     names = [resource.name for resource in request.guarantee]
-    is_reserved = any(resource.role not in {"", DEFAULT_ROLE} for resource in request.guarantee)
-    if is_reserved or not is_plain(amounts) or amounts.ranges or amounts.sets:
+    check_resource_names(names)
+    if not all(map(_is_unreserved_scalar, request.guarantee)):
         raise ValueError("a guarantee must have only numbers, and no reservations")
+    amounts = resources_from_proto(request.guarantee)
     if not names or len(set(names)) < len(names):
         raise ValueError("a guarantee must have some resources, and each of them once")
     quota = Quantities(tuple(Quantity(*scalar) for scalar in amounts.scalars))
@@ -238,6 +243,12 @@ def _set_quota(registry: RegistryState, call: _Call) -> SetRoles:
     if problem is not None:
         raise Refusal(409, f"Quota guarantees overcommit the cluster {_FORCE}: {problem}")
     return command
+
+
+def _is_unreserved_scalar(resource: mesos_pb2.Resource) -> bool:
+    if resource.reservations or resource.role not in {"", DEFAULT_ROLE}:
+        return False
+    return resource.type == mesos_pb2.Value.SCALAR
 
 
 def _remove_quota(registry: RegistryState, call: _Call) -> SetRoles:
@@ -324,7 +335,10 @@ class OperatorCommands:
             return await self._change(leader, agent_command(leader.state, call, wall_ms()))
         if call.type in MAINTENANCE_COMMANDS:
             return await self._maintain(leader, maintenance_command(call))
-        agent_id, operation = _operation(call)
+        agent_id, operation = await read_input(size_of(call), _operation, call)
+        principal = request_principal()
+        if operation.kind is OperationKind.RESERVE and principal is not None:
+            _check_principal(operation, principal)
         await self._submit(leader, lambda number: ConversionRequested(number, agent_id, operation))
         return web.Response(status=202)
 
@@ -348,6 +362,8 @@ class OperatorCommands:
 
     async def tear_down(self, leader: ActiveLeader, framework_id: str) -> None:
         """Remove a framework and kill its tasks. Raises `Refusal` if that fails."""
+        if len(framework_id) > ID_CHARS_MAX:  # Even a refused command is stored in the log.
+            raise Refusal(mesos_status_of(RefusalReason.FRAMEWORK_UNKNOWN), UNKNOWN_FRAMEWORK)
         command = RemoveFramework(FrameworkId(framework_id), None)
         await self._submit(leader, lambda number: CommandRequested(number, command))
 
@@ -370,11 +386,9 @@ def _operation(call: master_pb2.Call) -> tuple[AgentId, Operation]:
     try:
         check_resource_count(resources)
         operation = Operation(kind, resources_from_proto(resources))
+        check_resource_names(names_in(operation.resources))
     except BadMessage as error:
         raise Refusal(400, f"Invalid {kind.name} operation: {error}") from None
-    principal = request_principal()
-    if kind is OperationKind.RESERVE and principal is not None:
-        _check_principal(operation, principal)
     return AgentId(agent.value), operation
 
 

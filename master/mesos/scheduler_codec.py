@@ -1,7 +1,7 @@
 """Converts Mesos scheduler API messages to leader events and from effects, and limits sizes."""
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final, assert_never
 
 from google.protobuf.message import Message
@@ -38,10 +38,17 @@ from trimast.model.ids import (
     validate_id,
 )
 from trimast.model.operation import Operation
+from trimast.model.resource_kind import names_in
 from trimast.model.status_update import UUID_BYTES
 from trimast.model.task import ExecutorInfo, TaskInfo, validate_task_settings
 from trimast.net.large_input import size_of
-from trimast.net.messages import BadMessage, check_resource_count, missing_fields, reads_a_message
+from trimast.net.messages import (
+    BadMessage,
+    check_resource_count,
+    check_resource_names,
+    missing_fields,
+    reads_a_message,
+)
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import scheduler_link_pb2
@@ -273,11 +280,24 @@ def _accepted(stream_id: StreamId, accept: scheduler_pb2.Call.Accept) -> ev.Lead
             steps.append(decode_operation(operation))
             continue
         steps += [_launch(task) for task in operation.launch.task_infos]
+    check_resource_names(_resource_names(steps))
     offer_ids = _offer_ids(accept.offer_ids)
     refuse_ms = _refuse_ms(accept.filters)
     if not steps:
         return ev.OffersDeclined(stream_id, offer_ids, refuse_ms)
     return ev.OffersAccepted(stream_id, offer_ids, tuple(steps), refuse_ms)
+
+
+def _resource_names(steps: Iterable[Step]) -> Iterator[str]:
+    for step in steps:
+        if isinstance(step, TaskInfo):
+            yield from names_in(step.resources)
+            if step.executor is not None:
+                yield from names_in(step.executor.resources)
+        elif isinstance(step, TaskGroup):
+            yield from _resource_names(step.tasks)
+        elif isinstance(step, Operation):
+            yield from names_in(step.resources)
 
 
 def _check_step_count(accept: scheduler_pb2.Call.Accept) -> None:

@@ -125,9 +125,11 @@ def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
 
 def check_role(name: str) -> None:
     """Raise ValueError if `name` is not a valid role name."""
-    error = validate_role(name)
-    if error is None and len(name) > ROLE_CHARS_MAX:
+    error: str | None
+    if len(name) > ROLE_CHARS_MAX:
         error = f"has more than {ROLE_CHARS_MAX} characters"
+    else:
+        error = validate_role(name)
     if error is not None:
         raise ValueError(f"the name of the role, {name[:ROLE_CHARS_MAX]!r}, {error}")
 

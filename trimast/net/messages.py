@@ -1,5 +1,6 @@
 """Validates incoming protobuf messages, and groups outgoing ones into batches."""
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from contextlib import suppress
 from functools import cache, wraps
@@ -12,7 +13,12 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
+from trimast.model.strings import truncate_error
+
 RESOURCES_MAX: Final = 1_000
+RESOURCE_NAMES_CHARS_MAX: Final = 256 * 1024
+"""The limit for one call. It is about twice the longest `Kind.text` of a valid volume."""
+_SHORT_NAME_CHARS_MAX: Final = 256
 
 _Arguments = ParamSpec("_Arguments")
 _Value = TypeVar("_Value")
@@ -20,6 +26,9 @@ _Value = TypeVar("_Value")
 
 class BadMessage(ValueError):
     """An invalid message. The text names the problem and, if useful, the expected value."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(truncate_error(text))
 
 
 def reads_a_message(read: Callable[_Arguments, _Value]) -> Callable[_Arguments, _Value]:
@@ -47,6 +56,25 @@ def check_resource_count(messages: Sized) -> None:
         raise BadMessage(
             f"too many resources or attributes: {len(messages)}; at most {RESOURCES_MAX} "
             "are allowed"
+        )
+
+
+def check_resource_names(names: Iterable[str]) -> None:
+    """Raise BadMessage if the names of all resources in a call are too long together.
+
+    A name includes its reservation and volume, which the leader decodes and encodes character by
+    character. A short name counts only once, so that thousands of tasks can share a reservation.
+    """
+    chars = 0
+    for name, occurrences in Counter(names).items():
+        if len(name) <= _SHORT_NAME_CHARS_MAX:
+            chars += len(name)
+        else:
+            chars += len(name) * occurrences
+    if chars > RESOURCE_NAMES_CHARS_MAX:
+        raise BadMessage(
+            f"the names, reservations and volumes of the resources have {chars} characters when"
+            f" percent-encoded, and {RESOURCE_NAMES_CHARS_MAX} are allowed in one call"
         )
 
 

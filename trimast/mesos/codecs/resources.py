@@ -9,6 +9,8 @@ from typing import Final
 from trimast.mesos.codecs.labels import labels_from_proto, labels_to_proto
 from trimast.model.attributes import Attribute
 from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.ids import ID_CHARS_MAX
+from trimast.model.operation import PATH_CHARS_MAX
 from trimast.model.resource_kind import (
     RESERVATION_CHARS_MAX,
     RESERVATION_LABELS_MAX,
@@ -265,4 +267,9 @@ def _volume(message: mesos_pb2.Resource) -> VolumeName:
             raise BadMessage(f"Expecting 'disk.volume.{field.name}' to be unset")
     if disk.volume.mode != mesos_pb2.Volume.RW:
         raise BadMessage("Expecting 'disk.volume.mode' to be RW")
+    # `validate_operation` sees these strings only after they were encoded and decoded again.
+    if len(disk.persistence.id) > ID_CHARS_MAX:
+        raise BadMessage(f"'disk.persistence.id' has at most {ID_CHARS_MAX} characters")
+    if len(disk.volume.container_path) > PATH_CHARS_MAX:
+        raise BadMessage(f"'disk.volume.container_path' has at most {PATH_CHARS_MAX} characters")
     return VolumeName(disk.persistence.id, disk.volume.container_path)
