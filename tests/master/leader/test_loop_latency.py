@@ -11,6 +11,7 @@ from time import thread_time
 from typing import Final
 
 import pytest
+from msgspec.structs import replace
 
 from tests.bench.crowded import (
     agent_id_of,
@@ -19,6 +20,7 @@ from tests.bench.crowded import (
     framework_id_of,
     framework_info,
     held_by,
+    incarnation_of,
 )
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import (
@@ -202,9 +204,8 @@ def test_no_iteration_takes_long_with_agents_in_standby_or_new_rules() -> None:
     hellos = []
     for number in range(AGENTS):
         digest = inventory_digest(held_by(number, TASKS_AN_AGENT, FRAMEWORKS))
-        hellos.append(
-            agent_link.Hello(LinkId(number), agent_id_of(number), agent_info(number), digest, 0)
-        )
+        hello = agent_link.Hello(LinkId(number), agent_id_of(number), agent_info(number), digest, 0)
+        hellos.append(replace(hello, incarnation=incarnation_of(number)))
     for first in range(0, AGENTS, PRESENTED_MAX):
         cluster.feed(ev.AgentsStandingBy(tuple(hellos[first : first + PRESENTED_MAX])))
         cluster.wait(1)
