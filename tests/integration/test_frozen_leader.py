@@ -23,6 +23,11 @@ from trimast.local.failover import leader_of
 pytestmark = pytest.mark.long
 
 FREEZES = 5
+RARE_HEARTBEATS = (
+    "[master]\nheartbeat_ms = 60000\nagent_ping_ms = 60000\nagent_timeout_ms = 120000\n"
+)
+KEEPALIVE_S = 5.0
+"""After this silence, gRPC closes the connection of a framework."""
 
 
 class OneAfterTheOther(Scheduler):
@@ -78,7 +83,7 @@ async def seconds_without_work(cluster: ClusterFile, scheduler: OneAfterTheOther
 
 
 def test_tasks_start_again_long_before_a_heartbeat_is_late(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=3, agents=2)
+    cluster = start_cluster(masters=3, agents=2, settings=RARE_HEARTBEATS)
 
     async def story() -> list[float]:
         scheduler = OneAfterTheOther()
@@ -89,6 +94,5 @@ def test_tasks_start_again_long_before_a_heartbeat_is_late(start_cluster: StartC
             return [await seconds_without_work(cluster, scheduler) for _ in range(FREEZES)]
 
     took_s = sorted(asyncio.run(story()))
-    # 0.6 s to 0.8 s where no process waits for a CPU. Clients that wait for a late heartbeat need
-    # more than 2 s.
-    assert took_s[FREEZES // 2] <= 1.5, took_s
+    # No timeout of a client has expired by then, so the clients have heard of the election.
+    assert took_s[FREEZES // 2] < 0.8 * KEEPALIVE_S, took_s
