@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, find, settings, strategies
 from structlog.dev import ConsoleRenderer, plain_traceback
 from xdist import is_xdist_worker
 from xdist.remote import Producer
@@ -175,6 +175,9 @@ def _isolation() -> str:
 @pytest.hookimpl(wrapper=True)
 def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
     """Modules and tests live until the end, so searching them for garbage only causes pauses."""
+    # At its first use, Hypothesis checks that something refers to its random number generator.
+    # That check does not see frozen objects.
+    find(strategies.none(), lambda _: True)
     gc.disable()
     try:
         return (yield)
