@@ -85,7 +85,7 @@ def test_a_notebook_uses_a_local_cluster(tmp_path: Path, monkeypatch: pytest.Mon
     times = [f"{_seconds(cell):6.1f} s  {title}\n" for title, cell in cells.items()]
     sys.stdout.writelines(times)
     shown = {title: _output_of(cell) for title, cell in cells.items()}
-    assert "3 masters and 3 agents" in shown["start a cluster"]
+    assert "3 masters and 1 agent " in shown["start a cluster"]
     assert "300 of 300" in shown["map it over 300 parameters"]
     assert "has been killed" in shown["the same while the leader dies"]
     assert "std" in shown["make a table"]
