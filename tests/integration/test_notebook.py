@@ -87,7 +87,7 @@ def test_a_notebook_uses_a_local_cluster(tmp_path: Path, monkeypatch: pytest.Mon
     shown = {title: _output_of(cell) for title, cell in cells.items()}
     assert "3 masters and 1 agent " in shown["start a cluster"]
     assert "300 of 300" in shown["map it over 300 parameters"]
-    assert "has been killed" in shown["the same while the leader dies"]
+    assert "and was killed" in shown["the same while the leader dies"]
     assert "std" in shown["make a table"]
     assert "(0, b'0.1\\n')" in shown["run a program"]
     assert "ZeroDivisionError" in shown["read the error of a call"]
