@@ -253,7 +253,7 @@ class ControlJob(JobCommand):
         is_repetition = self.action is JobAction.RESTART or is_futile_retry or self.lost
         if job.info.policy.is_at_most_once and is_repetition:
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
-        if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
+        if _is_skipping_runs(state, job) and not _is_skipping_runs(state, changed):
             changed = _without_missed_runs(changed, commit.at_ms)
         if self.action is JobAction.FORGET:
             if job.ended_at_ms is None:
@@ -300,6 +300,16 @@ def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> tuple
             jobs.put(revived, at_ms)
             revived_names.append(job.info.name)
     return tuple(revived_names)
+
+
+def _is_skipping_runs(state: RegistryState, job: JobRecord) -> bool:
+    """Return whether the runs of a cron job that are due now must not start later, either."""
+    if job.cancelled:
+        return True
+    # The user still wants the runs of a job that a bug has stopped, as after an outage.
+    if job.is_set_aside and state.has_rules_of_1_1:
+        return False
+    return bool(job.held)
 
 
 def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:

@@ -14,7 +14,7 @@ from trimast.master.registry.jobs.cron import (
     is_past,
     run_name,
 )
-from trimast.master.registry.jobs.records import CronState, StopReason
+from trimast.master.registry.jobs.records import SET_ASIDE, CronState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
@@ -99,6 +99,27 @@ def test_runs_that_are_due_while_a_job_is_stopped_never_start(
     assert isinstance(told.decide(RunCronJob(JOB, MINUTE_MS)), Refused)
     told.decide(ControlJob(JOB, resume), at_ms=2 * MINUTE_MS)
     assert schedule_of(told).last_due_ms == 2 * MINUTE_MS
+
+
+@pytest.mark.parametrize(
+    ("rules_version", "actions", "is_started"),
+    [
+        (2, [JobAction.RELEASE], True),
+        (1, [JobAction.RELEASE], False),
+        (2, [JobAction.HOLD, JobAction.RELEASE], False),
+        (2, [JobAction.CANCEL, JobAction.RETRY, JobAction.RELEASE], False),
+    ],
+)
+def test_a_job_that_was_only_set_aside_starts_its_missed_run(
+    rules_version: int, actions: list[JobAction], is_started: bool
+) -> None:
+    told = story_with_runs("allow", 0)
+    told.state.rules_version = rules_version
+    told.decide(ControlJob(JOB, JobAction.HOLD, SET_ASIDE), at_ms=MINUTE_MS + 1)
+    for action in actions:
+        told.decide(ControlJob(JOB, action), at_ms=MINUTE_MS + 2)
+    told.decide(RunCronJob(JOB, MINUTE_MS), at_ms=MINUTE_MS + 3)
+    assert (run_name(JOB, MINUTE_MS) in told.state.jobs.records) == is_started
 
 
 def test_only_the_newest_finished_runs_are_kept() -> None:
