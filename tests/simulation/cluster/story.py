@@ -24,6 +24,8 @@ from trimast.protos.trimast.v1 import agent_link_pb2
 TOTAL = Resources.of({"cpus": 4_000, "mem": 4_096_000}, {"ports": [(1, 9)]})
 TROUBLE_MS = 25_000
 PEACE_MS = 60_000
+TRANSFER_AFTER_MS = 1_000
+"""The time after the last fault in which users release the jobs that were set aside."""
 MASTER_INFO = mesos_pb2.MasterInfo(id="m", ip=0, port=1)
 
 
@@ -62,6 +64,7 @@ class Story:
         self._trouble_until(end_ms)
         self.world.run_until(end_ms)
         self._make_peace()
+        self.world.after(TRANSFER_AFTER_MS, self._replace_stuck_leader)
         self.world.run_until(self.world.now_ms + PEACE_MS)
         return self
 
@@ -159,6 +162,15 @@ class Story:
         newest = self.masters.newest
         if not self.masters.electing and (newest is None or newest.is_over):
             self.masters.elect()
+
+    def _replace_stuck_leader(self) -> None:
+        """Transfer the leadership, as the runbook advises, if the leader still refuses a command.
+
+        No release helps if the command that raised has no job, or if the hold has raised too.
+        """
+        leader = self.masters.newest
+        if leader is not None and leader.leader.state.failures.refusals:
+            self.masters.end(leader)
 
     # Connections
 
