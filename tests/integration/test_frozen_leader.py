@@ -94,5 +94,5 @@ def test_tasks_start_again_long_before_a_heartbeat_is_late(start_cluster: StartC
             return [await seconds_without_work(cluster, scheduler) for _ in range(FREEZES)]
 
     took_s = sorted(asyncio.run(story()))
-    # No timeout of a client has expired by then, so the clients have heard of the election.
+    # No timeout of a client has expired by then, so the clients have learned of the election.
     assert took_s[FREEZES // 2] < 0.8 * KEEPALIVE_S, took_s
