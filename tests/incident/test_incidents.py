@@ -153,7 +153,7 @@ def test_the_disk_of_the_leader_fills_up(site: Site) -> None:
     site.alerts.allow("TrimastMasterDown", master=name)
     site.alerts.allow("TrimastDiskFillsUp", master=name)
     site.alerts.wait_for("TrimastMasterDiskNearlyFull", master=name)
-    site.wait_for_problems(f"disk of master {name} .* is nearly full")
+    site.wait_for_problems(f"master {name} .* its disk is nearly full")
     assert site.leader() is not master
     site.load.wait_for_progress()
     master.run("rm filler")
