@@ -4,14 +4,15 @@ import click
 
 from trimast.cli.auth.requests import change_access, grant_permissions, show_access
 from trimast.cli.auth.tokens import format_time_left
-from trimast.cli.connection import Target, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import InvalidUsage
 from trimast.cli.output import json_option, print_rows
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.api_client import quote_name
-from trimast.net.responses import KnownName, KnownToken, Permissions
+from trimast.net.errors import ClusterError
+from trimast.net.responses import Access, KnownName, KnownToken, Permissions
 
 COLUMNS = (
     *("kind", "id", "level", "roles", "users", "priority_max"),
@@ -74,6 +75,22 @@ def grant(
     else:
         limits = {"roles": _split_list(roles), "users": _split_list(users)}
         grant_permissions(masters, client, level, priority_max=priority_max, **limits)
+        _note_unknown_user(masters, client)
+
+
+def _note_unknown_user(masters: Masters, user: str) -> None:
+    """Point out a possible typo. It is not an error, because a grant may precede its token."""
+    try:
+        with masters.api() as api:
+            reply: Access = api.get("/v1/access")
+    except ClusterError:
+        return  # The grant is in effect, so the command must not fail.
+    if not reply["identities"]:
+        return  # The cluster has no authority of its own, so it does not know its users.
+    names = {identity["name"] for identity in reply["identities"]}
+    names |= {token["name"] for token in reply["tokens"]}
+    if user not in names:
+        click.echo(f"note: {user} has no login or token yet; see: trimast access", err=True)
 
 
 @click.command()

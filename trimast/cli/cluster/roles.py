@@ -11,8 +11,9 @@ from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.resource_syntax import NO_QUANTITIES
 from trimast.model.resources import NOTHING
 from trimast.model.units import duration_ms
-from trimast.net.api_client import quote_name
-from trimast.net.responses import Role, UsageRow
+from trimast.net.api_client import ApiClient, quote_name
+from trimast.net.errors import ClusterError
+from trimast.net.responses import Access, Role, UsageRow
 
 COLUMNS: Final = (
     *("name", "weight", "limit", "guarantee", "used", "offered", "reserved", "frameworks"),
@@ -89,6 +90,22 @@ def set_role(
     with open_api(target) as api:
         settings = {key: value for key, value in given.items() if value is not None}
         api.write("PUT", f"/v1/roles/{quote_name(name)}", settings)
+        _note_user_name(api, name)
+
+
+def _note_user_name(api: ApiClient, name: str) -> None:
+    """Point out that a role has the name of a user who is restricted to other roles."""
+    try:
+        access: Access = api.get("/v1/access")
+    except ClusterError:
+        return  # The settings are in effect, so the command must not fail.
+    grant = access["grants"].get(name)
+    if grant is None or not grant["roles"]:
+        return
+    top_level_roles = {granted.partition("/")[0] for granted in grant["roles"]}
+    if name not in top_level_roles:
+        roles = ", ".join(grant["roles"])
+        click.echo(f"note: this sets the role {name}, but the user {name} uses {roles}", err=True)
 
 
 @role.command()

@@ -36,8 +36,24 @@ def test_only_named_settings_are_changed() -> None:
             assert (await invoke("role", "remove", "eng", *where)).code == 0
         assert [each.body for each in master.api.received] == [
             {"limit": "cpus:3", "force": False},
+            None,  # The query for the grants, which this master fails.
             None,
         ]
+
+    run(story())
+
+
+def test_a_role_that_is_mistaken_for_a_user_gets_a_note() -> None:
+    async def story() -> None:
+        master = FakeMaster()
+        grants = {"bob": {"roles": ["eng/bob"]}, "ann": {"roles": ["ann/*"]}}
+        master.api.responses["GET /v1/access"] = {"grants": grants}
+        note = "note: this sets the role bob, but the user bob uses eng/bob\n"
+        async with master:
+            for name, expected in {"bob": note, "ann": "", "eng": ""}.items():
+                master.api.responses[f"PUT /v1/roles/{name}"] = {}
+                result = await invoke("role", "set", name, "--weight=2", "--master", master.address)
+                assert (result.code, result.err) == (0, expected)
 
     run(story())
 
