@@ -2,6 +2,7 @@
 
 import json
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -155,10 +156,14 @@ async def _write_certificate(
     if caller.identity.kind is IdentityKind.USER:
         enrolled = await renew(key, caller.authorities_pem, addresses)
     if enrolled is None or enrolled.level == Level.ADMIN:  # A master's owner is an administrator.
+        had_key = (directory / KEY_FILE).exists()
         key = load_or_create_key(directory)
-        try:
-            enrolled = await renew(key, caller.authorities_pem, addresses)
-        except EnrollmentRefused:  # The key is new, or was revoked.
+        enrolled = None
+        # A master would refuse to renew a new key, and log a warning about it.
+        if had_key:
+            with suppress(EnrollmentRefused):  # The key was revoked, or never enrolled.
+                enrolled = await renew(key, caller.authorities_pem, addresses)
+        if enrolled is None:
             enrolled = await join(_create_viewer(masters, user), key)
     if enrolled.level != Level.VIEWER:
         raise Failed(
