@@ -143,6 +143,7 @@ class Spawner:
             try:
                 os.execvpe(_find_program(order), order.arguments, order.environment)
             except FileNotFoundError as error:
+                error.filename = order.program  # It was the last path that the search has tried.
                 if not own_tmp or not order.program.startswith(_TMP):
                     raise
                 reason = "the task has a /tmp of its own, so keep the program in another directory"

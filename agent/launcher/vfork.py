@@ -215,6 +215,7 @@ class Vforker:
             if is_adjusted:
                 os.write(self._oom_score, b"%d" % self._own_oom_score)
         assert error is not None
+        error.filename = order.program  # It was the first path that the search has tried.
         raise error
 
 

@@ -10,11 +10,12 @@ from tests.harness.launcher.rig import Rig
 from trimast.agent.launcher import fork
 
 
-def test_a_failed_start_is_reported(rig: Rig) -> None:
-    rig.start("t", "", program="/no/such/program")
+@pytest.mark.parametrize("program", ["/no/such/program", "no-such-program"])
+def test_a_failed_start_is_reported(rig: Rig, program: str) -> None:
+    rig.start("t", "", program=program)
     failed = rig.next()
     assert (failed["phase"], failed["launch"]) == ("failed", "t")
-    assert "No such file or directory: '/no/such/program'" in failed["reason"]
+    assert f"No such file or directory: '{program}'" in failed["reason"]
 
 
 def test_a_task_has_default_limits_and_signals(rig: Rig) -> None:

@@ -103,8 +103,7 @@ def test_a_failed_start_is_reported_and_leaves_nothing(held: Rig) -> None:
     held.start("t", "", program="no-such-program", environment={"PATH": "/usr/bin:/bin"})
     failed = held.next()
     assert (failed["phase"], failed["launch"]) == ("failed", "t")
-    assert "No such file or directory" in failed["reason"]
-    assert "no-such-program" in failed["reason"]
+    assert "No such file or directory: 'no-such-program'" in failed["reason"]
     held.start("u", "true", stdout=str(held.boxes / "missing" / "stdout"))
     assert "missing/stdout" in held.next()["reason"]
     held.start("v", "true", directory=str(held.boxes / "nowhere"))
