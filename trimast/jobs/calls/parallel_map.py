@@ -125,13 +125,13 @@ def _call_all(
             with_output += sum(1 for _, _, _, _, has_output in outcomes if has_output)
             for outcome in outcomes:
                 index = outcome[0]
-                call = ""
+                call = f"item {index} of {name}"
                 if outcome[1] != RETURNED:
                     has_failed = True
                     call = f"item {index} ({reprlib.repr(items[index])}) of {name}"
                     if not return_exceptions:
                         reason = f"item {index} has failed"  # Other users can read this.
-                yield index, _unpack(outcome, call or f"item {index} of {name}", return_exceptions)
+                yield index, _unpack(outcome, call, name, return_exceptions)
     finally:
         if left:
             with suppress(ClusterError):
@@ -241,10 +241,14 @@ def _call_here(
         yield index, result
 
 
-def _unpack(outcome: Outcome, call: str, return_exceptions: bool) -> Any:
+def _unpack(outcome: Outcome, call: str, job_name: str, return_exceptions: bool) -> Any:
     try:
         return result_of(outcome, call)
     except Exception as error:
+        # An instance runs many calls, so the index of an item does not select an instance.
+        command = f"trimast logs [--stderr] {job_name}"
+        with suppress(AttributeError):  # The exception may be a frozen dataclass.
+            error.add_note(f"Any output of the call is marked [{outcome[0]}] in: {command}")
         if return_exceptions:
             return error
         raise
@@ -282,5 +286,5 @@ def results(
     outcomes.sort(key=lambda outcome: (outcome[0] in receiver.cancelled, outcome[0]))
     for outcome in outcomes:
         index = outcome[0]
-        found[index] = _unpack(outcome, f"item {index} of {job.name}", return_exceptions)
+        found[index] = _unpack(outcome, f"item {index} of {job.name}", job.name, return_exceptions)
     return found

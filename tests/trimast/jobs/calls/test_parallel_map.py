@@ -79,6 +79,10 @@ def test_results_returns_exceptions_if_the_map_did(served: ServedCluster) -> Non
     served.finish("job.0.0", TaskState.FAILED, **files({0: KeyError("a"), 1: "b"}))
     error, result = jobs.results("job")
     assert (type(error), result) == (KeyError, "b")
+    assert error.__notes__ == [
+        "Raised by item 0 of job.",
+        "Any output of the call is marked [0] in: trimast logs [--stderr] job",
+    ]
     with pytest.raises(KeyError):
         jobs.results("job", return_exceptions=False)
 
