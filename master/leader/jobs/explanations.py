@@ -158,8 +158,8 @@ def _explain_obstacles(
     elif retrying:
         # Nobody knows which of the instances that a lost agent had prefetched have started.
         yield (
-            f"  {pluralize(retrying, 'instance')} returned to the queue, after running or "
-            "while waiting on an agent"
+            f"  {pluralize(retrying, 'instance')} returned to the queue; this includes any that "
+            "only waited on a busy agent and never started"
         )
     if queue.reserved:
         yield (f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}")
