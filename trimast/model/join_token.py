@@ -60,7 +60,7 @@ def parse_token(text: str) -> JoinToken:
     head, at, where = text.strip().partition("@")
     parts = head.split("-")
     if not at or len(parts) != 3 or parts[0] != _VERSION or parts[1] not in _KINDS:
-        raise BadToken(f"malformed token; a token looks like {_VERSION}-a-…@10.0.0.1")
+        raise BadToken(f"malformed token; a token looks like {_VERSION}-…@10.0.0.1")
     try:
         data = base64.b32decode(parts[2].upper() + "=" * (-len(parts[2]) % 8))
     except binascii.Error:

@@ -24,7 +24,7 @@ def test_the_port_may_be_left_out() -> None:
 @pytest.mark.parametrize(
     ("text", "fault"),
     [
-        ("", "looks like"),
+        ("", "looks like trimast1-…@"),
         (str(TOKEN).replace("@", "-more@"), "looks like"),
         ("trimast2-a-x@h", "looks like"),
         (str(TOKEN).replace("-a-", "-x-"), "looks like"),
