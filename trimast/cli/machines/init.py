@@ -43,7 +43,7 @@ from trimast.cli.machines.directories import (
 from trimast.cli.machines.join import join_cluster
 from trimast.cli.machines.login import report_replaced_login
 from trimast.cli.machines.restore import print_next_steps, restore_master, restore_options
-from trimast.cli.machines.startup import start, start_command, stop
+from trimast.cli.machines.startup import is_running, start, start_command, stop
 from trimast.cli.machines.token_input import format_token_command
 from trimast.jobs.masters import LOCAL
 from trimast.model.access import Level
@@ -220,8 +220,9 @@ def _require_no_master(here: Machine) -> None:
     else:
         is_unused = not has_data
     if not is_unused:
+        advice = "it is running" if is_running(here) else f"start it: {start_command(here)}"
         raise InvalidUsage(
-            f"this machine has a master already; start it: {start_command(here)}. To let other "
+            f"this machine has a master already; {advice}. To let other "
             "machines join, see: trimast token. To change its address, run `trimast join "
             "--address ADDRESS` here with a token for masters. "
             "To create or restore another cluster here, first "
