@@ -339,7 +339,17 @@ def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
     running = current(registry, holding(registry), info)
     if info.policy.is_gang:
         return not running and len(due) == len(waiting)
+    if running and _is_in_first_pull(registry, job):
+        return False  # The other instances need the digest that this pull finds.
     return running < info.policy.max_parallel and bool(_has_unstarted(registry, job) or due)
+
+
+def _is_in_first_pull(registry: RegistryState, job: JobRecord) -> bool:
+    """Return whether a new job names its image by a tag, and none of its attempts has run yet."""
+    if job.newest_version > 1 or job.done or all(pin.has_run for pin in job.image_pins):
+        return False
+    reports = (task.latest for task in of_job(holding(registry), job.info))
+    return not any(report and report.state is TaskState.RUNNING for report in reports)
 
 
 def is_choosy(registry: RegistryState, job: JobRecord, before_ms: int, patience_ms: float) -> bool:

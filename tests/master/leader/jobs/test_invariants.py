@@ -22,9 +22,11 @@ from tests.harness.leader.faulty_schedulers import (
     restart_everything,
     stop_without_room,
 )
-from tests.harness.leader.invariants import require
+from tests.harness.leader.invariants import Violation, require
+from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.monitors import shorten_delays
 from tests.harness.leader.random_cluster import (
+    CheckedCluster,
     RandomRun,
     RandomServiceRun,
     RandomVolumeRun,
@@ -33,7 +35,7 @@ from tests.harness.leader.random_cluster import (
 from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY
 from tests.harness.leader.rollout_coverage import SITUATIONS, RolloutCoverage
 from tests.simulation.seeds import with_long
-from trimast.master.leader.jobs import feasibility, queue_updates, starts
+from trimast.master.leader.jobs import feasibility, queue_updates, scheduler, starts
 from trimast.master.leader.jobs.forecast import AgentForecast
 from trimast.master.leader.jobs.memory.reservations import Reservation
 from trimast.master.leader.state import LeaderState
@@ -69,6 +71,24 @@ def test_the_invariants_hold(seed: int) -> None:
         require(beside == history, "isolation", "unschedulable jobs have changed a start")
         is_same = place_beside_rivals(seed, rivals=0) == place_beside_rivals(seed, rivals=3)
         require(is_same, "strategy", "waiting jobs of other roles have changed a placement")
+
+
+def start_array_after_slow_pull() -> None:
+    cluster = CheckedCluster()
+    cluster.connect("a1", an_agent(cpus=4))
+    cluster.submit(image="debian", count=3)
+    cluster.wait(3_000)
+    (first,) = cluster.registry.tasks.values()
+    cluster.report_from(first.agent_id, cluster.running_report(first))
+    cluster.wait(3_000)
+    assert len(cluster.all_running) == 3
+
+
+def test_a_job_may_wait_for_its_first_pull_but_no_longer(monkeypatch: pytest.MonkeyPatch) -> None:
+    start_array_after_slow_pull()
+    monkeypatch.setattr(scheduler, "awaits_digest", lambda _: True)
+    with pytest.raises(Violation, match="progress"):
+        start_array_after_slow_pull()
 
 
 def count_drops_as_failures(patch: pytest.MonkeyPatch) -> None:
