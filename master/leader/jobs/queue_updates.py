@@ -99,8 +99,10 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
         if role is not None and not scheduler.queue.has_role(role):
             withdraw(state, role, now_ms)
     reservation = scheduler.reservations.by_job.get(name)
-    if reservation is None or reservation.awaits_agents:
+    if reservation is None:
         return
+    if reservation.awaits_agents and name in scheduler.waiting.unschedulable:
+        return  # The job may only lack the agents that have yet to connect to this leader.
     if not _needs_reservation(state.registry.jobs, scheduler, job):
         scheduler.reservations.drop(name)
 

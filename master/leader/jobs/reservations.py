@@ -125,12 +125,15 @@ def _list_holders(cluster: Cluster) -> Iterator[tuple[JobInfo, Reservation]]:
 
 
 def _drop_useless(
-    state: PlanContext, services: _GetServices, now_ms: int, *, is_settling: bool
+    state: QueueContext, services: _GetServices, now_ms: int, *, is_settling: bool
 ) -> None:
     reservations = state.jobs.reservations
     for name, reservation in list(reservations.by_job.items()):
         if reservation.awaits_agents:
-            reservation.awaits_agents = is_settling
+            if not is_settling:
+                reservation.awaits_agents = False
+                # This drops the reservation if the job is still unschedulable.
+                update_jobs(state, (name,), now_ms)
             continue
         job = state.registry.jobs.records.get(name)
         if job is not None:

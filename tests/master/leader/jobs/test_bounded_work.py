@@ -62,7 +62,8 @@ def test_a_change_between_batches_is_not_missed(change: str, examined: list[Agen
     # The check pauses, and the gang cannot start, while the change is committed.
     cluster.leader.state.due_ms.clear()
     cluster.leader.state.reschedule(PeriodicTask.SEND_HEARTBEATS, cluster.now_ms, is_more=False)
-    cluster.reserve(WEB, Purpose.PREEMPTION, *cluster.registry.agents).awaits_agents = True
+    holder = cluster.submit(name="holder", constraints=["rack=absent"])
+    cluster.reserve(holder, Purpose.PREEMPTION, *cluster.registry.agents).awaits_agents = True
     if change == "exit":
         task = next(task for task in cluster.registry.tasks.values() if task.agent_id in examined)
         cluster.end(task.info.task_id, state=TaskState.FAILED)

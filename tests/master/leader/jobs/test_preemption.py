@@ -10,6 +10,7 @@ from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.jobs import preemption
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS, preempt_instances
+from trimast.master.leader.jobs.reservations import maintain_reservations
 from trimast.master.registry.jobs.records import ReservedRoom
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import RecordReservation
@@ -190,6 +191,36 @@ def test_a_failover_during_a_preemption_does_not_restart_the_victims() -> None:
     cluster.end("low.1.0", state=TaskState.KILLED, wait_ms=3_000)
     assert cluster.all_running == ["job.0.0"]
     assert not cluster.job().reserved
+
+
+def with_stored_reservation() -> SteppedCluster:
+    cluster = with_agents(2, preempt=True)
+    cluster.submit(name="low", cpus=2)
+    cluster.submit(priority=50, cpus=2)
+    cluster.wait(PREEMPT_AFTER_MS + 4_000)
+    assert cluster.job().reserved
+    return cluster
+
+
+def test_a_new_leader_drops_a_stored_reservation_that_was_already_used() -> None:
+    cluster = with_stored_reservation()
+    cluster.end("low.0.0", state=TaskState.KILLED)
+    assert cluster.all_running == ["job.0.0"]
+    assert cluster.job().reserved
+    cluster.elect()
+    assert not cluster.scheduler.reservations.by_job
+    cluster.wait(3_000)
+    assert not cluster.job().reserved
+
+
+def test_an_unschedulable_job_loses_its_reservation_once_agents_had_time_to_return() -> None:
+    cluster = with_stored_reservation()
+    cluster.elect()
+    reservation = cluster.scheduler.reservations.by_job[JOB]
+    cluster.leader.state.agents.grace_until_ms = 0
+    maintain_reservations(cluster.leader.state, cluster.now_ms)
+    assert not reservation.awaits_agents
+    assert not cluster.scheduler.reservations.by_job
 
 
 @pytest.mark.parametrize(("rules_version", "is_stored"), [(1, False), (2, True)])
