@@ -255,7 +255,7 @@ def test_all_machines_lose_power(site: Site) -> None:
     in_parallel(Machine.power_on, machines)
     in_parallel(lambda each: each.run(remedy("TrimastNoLeader").command("start")), machines)
     site.alerts.wait_for("TrimastTasksLost")
-    assert re.search(r"web\..*reboot", site.take_first_look("TrimastTasksLost"))
+    assert re.search(r"web\..*agent restarted", site.take_first_look("TrimastTasksLost"))
     site.settle(restarts=INSTANCES, repeats_max=INSTANCES)
 
 
