@@ -23,7 +23,9 @@ world = MPI.COMM_WORLD
 world.barrier()
 sleep(3)
 in_sandbox = samefile(".", environ["MESOS_SANDBOX"])
-print(world.rank, environ["TRIMAST_TASK_NUMBER"], in_sandbox, world.allreduce(world.rank))
+number = environ["TRIMAST_TASK_NUMBER"]
+# Tasks have unbuffered output, and mpiexec interleaves the writes of all ranks.
+print(f"{world.rank} {number} {in_sandbox} {world.allreduce(world.rank)}\\n", end="")
 """
 
 pytestmark = [
