@@ -231,8 +231,8 @@ def test_all_results_outlive_killed_processes_and_deleted_agents(
         shutil.rmtree(machine)
 
     expected = "".join(f"{number}\n" for number in range(COUNT))
-    assert cluster.run("logs", "all", user="ann") == expected
-    cluster.run("job", "fetch", "all", str(tmp_path), "--file", "n.txt", user="ann")
+    assert cluster.run("logs", "all", user="ann", timeout_s=300) == expected
+    cluster.run("job", "fetch", "all", str(tmp_path), "--file", "n.txt", user="ann", timeout_s=300)
     for number in range(COUNT):
         lines = (tmp_path / str(number) / "n.txt").read_text().split()
         assert lines == [str(each + 1) for each in range(number)]

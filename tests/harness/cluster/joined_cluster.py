@@ -77,7 +77,12 @@ class JoinedCluster:
                 process.terminate()
 
     def run(
-        self, *arguments: str, user: str = "admin", code: int = 0, identity: Path | None = None
+        self,
+        *arguments: str,
+        user: str = "admin",
+        code: int = 0,
+        identity: Path | None = None,
+        timeout_s: float = WAIT_MAX_S,
     ) -> str:
         """Return the output of `trimast` for this user.
 
@@ -93,7 +98,7 @@ class JoinedCluster:
             env=self._environment(user) | chosen,
             capture_output=True,
             text=True,
-            timeout=WAIT_MAX_S,
+            timeout=timeout_s,
             check=False,
         )
         assert done.returncode == code, done.stdout + done.stderr
