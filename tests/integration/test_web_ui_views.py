@@ -164,7 +164,8 @@ def test_a_huge_log_is_read_in_parts(start_cluster: StartCluster) -> None:
     peak_mib = processes.peak_memory_mib()
     assert read_bytes == LOG_BYTES + len("the end\n")
     assert set(before_mib) == {"m1", "a1"}
-    assert all(peak_mib[name] - before_mib[name] < MEMORY_MIB_MAX for name in before_mib)
+    growth_mib = {name: peak_mib[name] - before_mib[name] for name in before_mib}
+    assert max(growth_mib.values()) < MEMORY_MIB_MAX, growth_mib
 
 
 @pytest.mark.long

@@ -56,7 +56,9 @@ class FairThreads(ThreadPoolExecutor):
         call.add_done_callback(self._calls.discard)
         # A future can be cancelled only before its function has started.
         call.add_done_callback(lambda _: result.cancel())
-        result.add_done_callback(lambda _: result.cancelled() and call.cancel())
+        # A future keeps its callbacks. If one referred to `result`, the cycle would keep each chunk
+        # of a large transfer in memory until the next garbage collection.
+        result.add_done_callback(lambda future: future.cancelled() and call.cancel())
         return result
 
     def cancel_submitted(self) -> None:

@@ -1,7 +1,9 @@
 """No user can occupy all threads of an event loop."""
 
 import asyncio
+import gc
 import threading
+import weakref
 from functools import partial
 
 import pytest
@@ -53,3 +55,23 @@ def test_one_user_cannot_occupy_the_default_threads() -> None:
             await calls
 
     asyncio.run(main())
+
+
+def test_a_result_is_freed_without_a_garbage_collection() -> None:
+    class Chunk:
+        pass
+
+    async def read_chunks() -> int:
+        loop = asyncio.get_running_loop()
+        chunks = weakref.WeakSet[Chunk]()
+        with FairThreads("test") as threads:
+            for _ in range(20):
+                chunks.add(await loop.run_in_executor(threads, Chunk))
+        return len(chunks)
+
+    gc.disable()
+    try:
+        # The two threads and the event loop may each still hold their last one.
+        assert asyncio.run(read_chunks()) <= 3
+    finally:
+        gc.enable()
