@@ -12,7 +12,7 @@ import pytest
 from tests.harness.launcher.cgroup_root import cgroup_root, find_cgroup_files
 from tests.harness.launcher.kept_rig import KeptRig, kept_rig
 from tests.harness.launcher.reports import output, report
-from tests.harness.launcher.rig import BOUNDS, Rig, await_that
+from tests.harness.launcher.rig import BOUNDS, Rig, await_that, is_alive
 
 UNTIL_GO = "until test -e go; do sleep 0.01; done"
 
@@ -93,8 +93,11 @@ def test_a_child_has_the_grace_period_although_its_shell_has_died(kept: KeptRig)
 
 def test_sigkill_ends_the_grace_period_of_a_child(kept: KeptRig) -> None:
     kept.start("job", "sh -c \"trap '' TERM; echo up; sleep 600\"; true")
+    shell_pid = report(kept, "job", "running")["pid"]
     await_that(lambda: output(kept, "job") == "up")
     kept.say(type="SignalTask", launch="job", number=signal.SIGTERM, mark="by_order")
+    # A shell blocks signals while it starts a child, so SIGKILL could overtake SIGTERM.
+    await_that(lambda: not is_alive(shell_pid))
     kept.start("other", "true")
     report(kept, "other")
     kept.say(type="SignalTask", launch="job", number=signal.SIGKILL, mark="")
