@@ -14,8 +14,8 @@ from trimast.master.api.attempt_results import LocatedAttempt, check_may_read, f
 from trimast.master.api.job_routes import find_with_attempts, refresh_job
 from trimast.master.api.router import ApiError, Call, Count, route
 from trimast.master.api.sandbox_routes import SandboxRoutes
+from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.attempts import InstanceStates, locate_attempt
-from trimast.master.views.failure_groups import agent_name_of, hostname_of
 from trimast.model.access import Verb
 from trimast.output.protocol import FileRange
 from trimast.process.fair_slots import FairSlots

@@ -14,6 +14,7 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import RequestKill
+from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.attempts import AttemptRow, attempt_row, deciding_attempt
 from trimast.master.views.events import LAUNCHED
 from trimast.master.views.finished_tasks import FinishedTask, find_finished_task, seek_tasks
@@ -245,15 +246,14 @@ class TaskRoutes:
             )
         else:
             raise ApiError(404, f"no task {task_id!r} is known; see: trimast tasks --completed")
-        agent = registry.agents.get(row.agent_id)
         may_read = may_read_output(owner)
         command_text = ""
         if may_read:  # The command may contain secrets, like the output.
             command_text = " ".join(command.arguments) or command.value
         return TaskDetails(
             task=redact_task(row, owner),
-            hostname="" if agent is None else agent.info.hostname,
-            agent_name="" if agent is None else agent.name,
+            hostname=hostname_of(registry, row.agent_id),
+            agent_name=agent_name_of(registry, row.agent_id),
             command=command_text,
             events=events,
             attempt=attempt,

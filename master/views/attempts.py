@@ -7,7 +7,7 @@ from typing import Final
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.failure_groups import agent_name_of, hostname_of
+from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.info import task_id_of
 

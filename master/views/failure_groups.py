@@ -9,6 +9,7 @@ from typing import Final
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, JobAttempts
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.model.ids import AgentId
 
 GROUPS_MAX: Final = 20
@@ -162,22 +163,6 @@ def item_of(job: JobRecord, number: int) -> str:
     if number < len(job.info.run.items):
         return job.info.run.items[number]
     return ""
-
-
-def hostname_of(registry: RegistryState, agent_id: AgentId) -> str:
-    """Return the address that an agent advertises, or "" if the agent was removed."""
-    agent = registry.agents.get(agent_id)
-    if agent is None:
-        return ""
-    return agent.info.hostname
-
-
-def agent_name_of(registry: RegistryState, agent_id: AgentId) -> str:
-    """Return the name to display for an agent, which need not resolve, or "" if it was removed."""
-    agent = registry.agents.get(agent_id)
-    if agent is None:
-        return ""
-    return agent.name
 
 
 def select_like(

@@ -17,13 +17,9 @@ from trimast.master.registry.jobs.attempts import EndReason, Span, span_of
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.attempts import InstanceStates
-from trimast.master.views.failure_groups import (
-    FailureCounter,
-    FailureGroup,
-    agent_name_of,
-    hostname_of,
-)
+from trimast.master.views.failure_groups import FailureCounter, FailureGroup
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status_update import CallCounts

@@ -10,6 +10,7 @@ from trimast.master.registry.jobs.attempts import Attempt
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.attempts import (
     INSTANCES_SHOWN,
     AttemptRow,
@@ -18,7 +19,7 @@ from trimast.master.views.attempts import (
     deciding_attempt,
     first_successes,
 )
-from trimast.master.views.failure_groups import agent_name_of, hostname_of, item_of
+from trimast.master.views.failure_groups import item_of
 from trimast.master.views.job_health import describe_wait, find_failure
 from trimast.master.views.job_report import started_at_ms
 from trimast.master.views.rollouts import Rollout, describe_rollout

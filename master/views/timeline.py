@@ -11,7 +11,7 @@ from trimast.master.registry.jobs.attempts import Attempt, JobAttempts, Span, sp
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.failure_groups import agent_name_of, hostname_of
+from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.history import ClusterHistory
 from trimast.master.views.job_report import started_at_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId
