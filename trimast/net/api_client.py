@@ -323,6 +323,7 @@ class ApiClient:
         # counts only once the leader has repeated it on a new connection.
         may_reconnect = self._locator.identity is not None
         has_searched = False
+        was_redirected = False
         while True:
             if link is None:
                 link = self._locator.search(deadline_s, accepts_follower=True)
@@ -337,9 +338,11 @@ class ApiClient:
                 elif time.monotonic() >= election_end_s:
                     self._bypass_leader(link, leader, method, given, deadline_s)
                     continue
-                if time.monotonic() > deadline_s + RESPONSE_MIN_S:
+                # One redirect shows no disagreement. A slow name server may have used up the time.
+                if was_redirected and time.monotonic() > deadline_s + RESPONSE_MIN_S:
                     link.connection.close()
                     raise NoLeader("the masters do not agree on a leader")
+                was_redirected = True
                 if reached is None or time.monotonic() - began_s > OVERDUE_S:
                     time.sleep(RETRY_S)
                 continue

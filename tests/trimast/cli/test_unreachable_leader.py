@@ -1,12 +1,15 @@
 """The leader cannot be reached from this machine, but from other masters."""
 
 import asyncio
+import socket
+import time
+from typing import Any
 
 import pytest
 
 from tests.harness.clients.command import invoke, trimast
 from tests.harness.clients.fake_master import FakeMaster, run
-from trimast.net.api_client import ApiClient
+from trimast.net.api_client import RESPONSE_MIN_S, ApiClient
 from trimast.net.errors import NO_EFFECT
 
 NOWHERE = "127.0.0.1:1"
@@ -63,5 +66,26 @@ def test_backups_and_drills_are_sent_to_a_follower() -> None:
             two.peers = [out_of_reach()]
             api = ApiClient([two.http], 0)
             assert await asyncio.to_thread(api.find_route_to_leader) == two.http
+
+    run(story())
+
+
+def test_a_leader_whose_name_resolves_late_is_still_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+    look_up = socket.getaddrinfo
+
+    async def story() -> None:
+        async with FakeMaster("m1") as one, FakeMaster("m2", leads=False) as two:
+
+            def look_up_slowly(host: bytes, port: int, *options: int) -> Any:
+                if one.http.endswith(f":{port}"):
+                    time.sleep(RESPONSE_MIN_S)
+                return look_up(host, port, *options)
+
+            two.peers = [one]
+            one.api.responses["GET /v1/frameworks"] = []
+            monkeypatch.setattr(socket, "getaddrinfo", look_up_slowly)
+            with ApiClient([two.http], 0) as api:
+                await asyncio.to_thread(api.get, "/v1/frameworks")
+            assert [request.route for request in one.api.received] == ["GET /v1/frameworks"]
 
     run(story())
