@@ -1,7 +1,7 @@
 """Stories in which a fault strikes agents and stays, with the invariants of progress.
 
 P1: if most agents are healthy, the jobs finish within `PROGRESS_MS`.
-P2: from `TRUTH_MS` after the fault, the leader lists the victim in a state that fits the fault.
+P2: after `detection_ms`, the leader lists the victim in a state that fits the fault.
 P3: nothing is offered of an agent that the leader knows to be stalled.
 """
 
@@ -268,3 +268,11 @@ TRUE_STATES: Final[dict[Fault, set[str]]] = {
     frozen_disk_and_flapping_link: {"stalled", *_ABSENT},
 }
 """Each fault, with the states in which its victim may be listed."""
+
+
+def detection_ms(fault: Fault) -> int:
+    """Return the time after a fault from which its victim must be listed in a true state."""
+    if fault is loses_orders:
+        # Its repeated reports show that it is alive, until its own timeout closes the link.
+        return LeaderSettings().agent_timeout_ms + 1_000
+    return TRUTH_MS

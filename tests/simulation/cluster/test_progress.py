@@ -16,6 +16,7 @@ from tests.simulation.cluster.lasting_faults import (
     TRUTH_MS,
     Fault,
     FaultStory,
+    detection_ms,
     flapping_link,
     frozen_disk,
     hung_launcher,
@@ -49,8 +50,9 @@ def test_work_goes_on_beside_a_faulty_agent(fault: Fault, seed: int) -> None:
         story.world.after(story.world.random.randint(200, TRUTH_MS - 5_000), story.fail_over)
     story.run_for(TRUTH_MS)
     story.submit(LATER, count=20)
-    for _ in range(TRUTH_MS, PROGRESS_MS, 1_000):
-        assert story.listed_state(victim) in TRUE_STATES[fault], "(P2)"
+    for elapsed_ms in range(TRUTH_MS, PROGRESS_MS, 1_000):
+        if elapsed_ms >= detection_ms(fault):
+            assert story.listed_state(victim) in TRUE_STATES[fault], "(P2)"
         assert {story.listed_state(agent) for agent in healthy} == {"active"}, "(P2)"
         story.run_for(1_000)
     assert story.is_done(ARRAY), "(P1)"
