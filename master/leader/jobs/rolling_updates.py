@@ -113,7 +113,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     keep_room_for_replacements(state, job.info.name, now_ms)
     if job.is_updating and job.progress is None and state.registry.has_rules_of_1_1:
         return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
-    # A new leader first hears from the agents, whose instances may have become healthy.
+    # After a failover or a partition, agents may report that their instances have become healthy.
     is_settling = state.listening_ms(now_ms) < state.agents.grace_until_ms
     is_late = not is_settling and is_overdue(job, state.wall_ms(now_ms))
     return _next_step(state, rollouts, job, now_ms, is_late=is_late)

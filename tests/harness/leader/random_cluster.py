@@ -291,6 +291,9 @@ class RandomServiceRun(RandomRun):
         for _ in range(200):
             if not invariants.list_rollouts(self.cluster.registry):
                 return
+            # A deadline does not expire while the leader suspects a partition.
+            if self.cluster.leader.state.agents.is_brake_reported:
+                self.cluster.feed(ev.BrakeReleased())
             self._settle(1_000)
         raise invariants.Violation(
             f"rollouts end: {invariants.list_rollouts(self.cluster.registry)}"
