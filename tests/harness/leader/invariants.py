@@ -381,14 +381,26 @@ def _volumes_of(registry: RegistryState, job: JobInfo, number: int) -> list[JobV
 def _agents_without_data(
     registry: RegistryState, job: JobInfo, numbers: Iterable[int]
 ) -> set[AgentId]:
-    """Return the agents on which none of these instances may run, since its data is elsewhere."""
+    """Return the agents that have neither the data of one of these instances, nor room for it."""
     barred = set(registry.agents)
+    has_new = False
     for number in numbers:
         volumes = _volumes_of(registry, job, number)
-        if not volumes:
-            return set()
-        barred.discard(volumes[0].agent_id)
+        if volumes:
+            barred.discard(volumes[0].agent_id)
+        else:
+            has_new = True
+    if has_new:
+        return {agent_id for agent_id in barred if not _fits_new_volumes(registry, job, agent_id)}
     return barred
+
+
+def _fits_new_volumes(registry: RegistryState, job: JobInfo, agent_id: AgentId) -> bool:
+    volumes = registry.job_volumes.values()
+    used_mib = sum(volume.size_mib for volume in volumes if volume.agent_id == agent_id)
+    needed_mib = sum(claim.size_mib for claim in job.run.claims)
+    total = dict(registry.agents[agent_id].info.resources.scalars)
+    return 1000 * (used_mib + needed_mib) <= total.get("disk", 0)
 
 
 def _barred_by_volumes(registry: RegistryState, job: JobRecord, before_ms: int) -> set[AgentId]:
