@@ -24,7 +24,8 @@ def find(package: str, *names: str) -> Any:
     pattern = re.compile(rf"^(?:class|def) ({'|'.join(names)})\b", re.MULTILINE)
     for path in sorted(Path(package).rglob("*.py")):
         if found := pattern.search(path.read_text(encoding="utf-8")):
-            module = importlib.import_module(PREFIX + ".".join(path.with_suffix("").parts))
+            module_name = ".".join(path.with_suffix("").parts)
+            module = importlib.import_module(PREFIX + module_name.removeprefix(PREFIX))
             return getattr(module, found[1])
     raise LookupError(f"{package} defines none of {names}")
 
