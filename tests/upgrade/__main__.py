@@ -22,6 +22,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.request import urlopen
 
+from tests.harness.cluster.adopted_rules import READ_TRIES, read_rules_version
 from tests.harness.cluster.long_task import TASK_SCRIPT, read_ledger
 from tests.harness.conditions import eventually
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
@@ -41,7 +42,6 @@ COUNT: Final = 20
 BEGAN_S: Final = time.monotonic()
 COMPARED: Final = "state_digests_compared_total"
 SNAPSHOTS: Final = "snapshot_duration_seconds_count"
-READ_TRIES: Final = 100
 STOP_WITHIN_S: Final = 20.0
 
 
@@ -153,13 +153,7 @@ class Update:
 
     def rules_version(self) -> int:
         """The version that applies according to the log of a master."""
-        for _ in range(READ_TRIES):
-            findings = inspect_directory(self.directory / "m1").findings
-            assert findings.log is not None
-            # The master may remove a snapshot while it is read.
-            with suppress(FileNotFoundError):
-                return registry_after(findings, findings.log.commit_index).rules_version
-        raise AssertionError("the registry of m1 cannot be read")
+        return read_rules_version(self.directory / "m1")
 
     def jobs(self) -> dict[str, Any]:
         rows = json.loads(self.runs("jobs", "--completed", "--json"))
