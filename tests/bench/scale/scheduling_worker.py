@@ -10,6 +10,8 @@ from typing import Any, Final
 
 ROLES: Final = 200
 ROUNDS: Final = 3
+IMAGE: Final = f"debian@sha256:{'0' * 64}"
+"""With a tag instead of a digest, the other instances would wait until the first one runs."""
 
 
 def main(agents: int, unschedulable: int) -> None:
@@ -47,7 +49,7 @@ def main(agents: int, unschedulable: int) -> None:
     cluster.connect("late", job_cluster.an_agent(cpus=4, mem_mib=4096))  # All are reassessed.
     cluster.wait(3_000)
     before = len(iterations_s)
-    cluster.submit(count=1_000_000, image="debian")  # Images are not prefetched.
+    cluster.submit(count=1_000_000, image=IMAGE)  # Images are not prefetched.
     cluster.wait(2_000)
     for _ in range(ROUNDS):
         for number, (agent_id, tasks) in enumerate(cluster.running.items()):
