@@ -117,7 +117,8 @@ class Rig:
         if self.connection is not None:
             self.connection.close()
         self.connection = socket.socket(socket.AF_UNIX)
-        self.connection.settimeout(10)
+        # On an emulated machine, a batch of several hundred starts takes more than ten seconds.
+        self.connection.settimeout(60)
         directory = os.open(self.directory, os.O_RDONLY)
         self.connection.connect(f"/proc/self/fd/{directory}/{SOCKET_NAME}")
         os.close(directory)
