@@ -77,11 +77,16 @@ def charged(registry: RegistryState, tasks: Iterable[TaskRecord]) -> list[tuple[
     return [(task.role, task.info.resources) for task in tasks if task.agent_id in reachable]
 
 
-def given_up_agents(registry: RegistryState) -> set[AgentId]:
-    """Return the absent agents with an abandoned attempt. Quotas need not count their tasks."""
+def given_up_agents(registry: RegistryState, missing: Collection[AgentId] = ()) -> set[AgentId]:
+    """Return the absent agents with an abandoned attempt. Quotas need not count their tasks.
+
+    Args:
+        missing: The agents that the leader misses. It stores their absence only a second later.
+    """
     agents: set[AgentId] = set()
     for task in holding(registry):
-        if task.framework_id != JOBS or registry.agents[task.agent_id].absence is None:
+        is_absent = task.agent_id in missing or registry.agents[task.agent_id].absence is not None
+        if task.framework_id != JOBS or not is_absent:
             continue
         job = registry.jobs.records.get(task.instance_id.job)
         if job is None or not current(registry, [task], job.info):

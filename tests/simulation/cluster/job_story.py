@@ -170,7 +170,9 @@ class JobStory(Story):
 
     def _check_limit(self, registry: RegistryState) -> None:
         """A returned agent may bring back tasks that did not count while it was lost."""
-        given_up = given_up_agents(registry)
+        newest = self.masters.newest
+        missing = {} if newest is None else newest.leader.state.jobs.lost.since_ms
+        given_up = given_up_agents(registry, missing)
         for agent_id, agent in registry.agents.items():
             if agent.state is AgentState.UNREACHABLE or agent_id in given_up:
                 self._lost_at[agent_id] = len(self.masters.committed)
