@@ -522,9 +522,19 @@ def find_unfinished(state: LeaderState, wall_ms: int) -> list[JobName]:
         name
         for name, job in registry.jobs.records.items()
         if is_due(registry, job, wall_ms) or (name in registry.jobs.waiting and not job.cancelled)
-        if can_start(state, job.info, [], offers=False)
+        if _fits_beside_its_data(state, job)
         if not _is_withheld(state, job.info, []) or _fits_beside_guarantees(state, job.info)
     ]
+
+
+def _fits_beside_its_data(state: LeaderState, job: JobRecord) -> bool:
+    """Return whether an open instance fits on an idle agent that its volumes allow."""
+    registry = state.registry
+    barred: set[AgentId] = set()
+    if job.info.run.claims:
+        numbers = (*registry.jobs.waiting.get(job.info.name, ()), *job.never_tried)
+        barred = _agents_without_data(registry, job.info, numbers)
+    return can_start(state, job.info, [], offers=False, barred=barred)
 
 
 def _fits_beside_guarantees(state: LeaderState, job: JobInfo) -> bool:
