@@ -404,8 +404,8 @@ def _fits_new_volumes(registry: RegistryState, job: JobInfo, agent_id: AgentId) 
     volumes = registry.job_volumes.values()
     used_mib = sum(volume.size_mib for volume in volumes if volume.agent_id == agent_id)
     needed_mib = sum(claim.size_mib for claim in job.run.claims)
-    total = dict(registry.agents[agent_id].info.resources.scalars)
-    return 1000 * (used_mib + needed_mib) <= total.get("disk", 0)
+    disk_milli = registry.agents[agent_id].info.resources.scalar_milli("disk")
+    return 1000 * (used_mib + needed_mib) <= disk_milli
 
 
 def _barred_by_volumes(registry: RegistryState, job: JobRecord, before_ms: int) -> set[AgentId]:
