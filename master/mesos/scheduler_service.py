@@ -34,18 +34,6 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 _Request = scheduler_pb2.Call | scheduler_link_pb2.StateCheck
 
 
-@dataclass(frozen=True, slots=True)
-class _Received:
-    """A request with its decoded event.
-
-    Attributes:
-        event: None for calls that have no effect.
-    """
-
-    request: _Request
-    event: LeaderEvent | None
-
-
 class SchedulerService(scheduler_link_pb2_grpc.SchedulerLinkServicer):
     def __init__(
         self,
@@ -91,7 +79,7 @@ class SchedulerService(scheduler_link_pb2_grpc.SchedulerLinkServicer):
             streams=self._streams,
             number=stream_id,
             leader=leader,
-            requests=self._idle_streams.with_deadline(_read_each(requests, stream_id)),
+            requests=self._idle_streams.with_deadline(requests),
             on_request=receiver.receive,
             context=context,
         )
@@ -114,17 +102,8 @@ async def _each_call(requests: AsyncIterator[scheduler_link_pb2.Calls]) -> Async
             yield check
 
 
-async def _read_each(
-    requests: AsyncIterator[_Request], stream_id: StreamId
-) -> AsyncIterator[_Received]:
-    """Yield each request with its event. Raise BadMessage for an invalid request."""
-    async for request in requests:
-        size_bytes = size_of(request)
-        yield _Received(request, await read_input(size_bytes, _event_of, request, stream_id))
-
-
 def _event_of(request: _Request, stream_id: StreamId) -> LeaderEvent | None:
-    """Validate a request and convert it to an event, or raise BadMessage."""
+    """Convert a request to an event, or None if it has no effect. Raise BadMessage if invalid."""
     if isinstance(request, scheduler_link_pb2.StateCheck):
         return event_from_check(stream_id, request)
     check_text(request)
@@ -166,9 +145,8 @@ class _Receiver:
         self._count = count
         self._has_subscribed = False
 
-    def receive(self, received: _Received) -> None:
-        call = received.request
-        event = received.event
+    async def receive(self, call: _Request) -> None:
+        event = await read_input(size_of(call), _event_of, call, self._stream_id)
         is_subscribe = isinstance(event, FrameworkSubscribed)
         if not is_subscribe and not self._has_subscribed:
             raise BadMessage("Framework is not subscribed: the first call is SUBSCRIBE")

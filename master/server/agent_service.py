@@ -60,6 +60,7 @@ from trimast.model.status_update import (
 )
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
+from trimast.net.large_input import read_input, size_of
 from trimast.net.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, cluster_pb2
@@ -157,19 +158,17 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
                 continue
             if not message.HasField("standby"):
                 return message
+            standby = message.standby
             try:
-                hello = self._decode_standby(message.standby, link_id, ip_address)
+                hello = await read_input(
+                    size_of(standby), _decode_standby, standby, link_id, ip_address
+                )
             except BadMessage:
                 self._admission.invite(link_id)  # The handshake tells the agent what is wrong.
             else:
-                self._admission.stand_by(hello, is_urgent=message.standby.is_urgent)
+                hello = self._deduplicate(hello)
+                self._admission.stand_by(hello, is_urgent=standby.is_urgent)
         return None
-
-    @reads_a_message
-    def _decode_standby(self, standby: pb.Standby, link_id: LinkId, ip_address: str) -> Hello:
-        hello = hello_from_proto(standby.hello, link_id, ip_address)
-        hello = _apply_certificate_id(hello, current_principal())
-        return self._deduplicate(hello)
 
     def _deduplicate(self, hello: Hello) -> Hello:
         """Return an equal hello that shares its objects with the registry."""
@@ -271,9 +270,11 @@ class _Receiver:
         self._inventory: list[HeldTask] = []
         self.version = 1
 
-    def receive(self, message: agent_link_pb2.AgentMessage) -> None:
+    async def receive(self, message: agent_link_pb2.AgentMessage) -> None:
         try:
-            event = event_from_message(self._link_id, message, self._ip_address)
+            event = await read_input(
+                size_of(message), event_from_message, self._link_id, message, self._ip_address
+            )
         except BadMessage as error:
             if not self._has_received_hello:
                 raise
@@ -297,6 +298,12 @@ class _Receiver:
             event = replace(event, tasks=tuple(self._inventory))
             self._inventory = []
         self._leader.submit(event)
+
+
+@reads_a_message
+def _decode_standby(standby: pb.Standby, link_id: LinkId, ip_address: str) -> Hello:
+    hello = hello_from_proto(standby.hello, link_id, ip_address)
+    return _apply_certificate_id(hello, current_principal())
 
 
 def _apply_certificate_id(hello: Hello, principal: Principal) -> Hello:

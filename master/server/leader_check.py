@@ -1,7 +1,7 @@
 """Confirms or transfers leadership, and redirects gRPC clients to the leader."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -69,7 +69,7 @@ class LeaderCheck:
         number: int,
         leader: ActiveLeader,
         requests: AsyncIterator[InT],
-        on_request: Callable[[InT], None],
+        on_request: Callable[[InT], Awaitable[None]],
         context: _Context,
     ) -> AsyncGenerator[list[OutT], None]:
         """Run `Streams.exchange`, and abort the call with a matching gRPC status on errors."""

@@ -2,7 +2,7 @@
 
 import asyncio
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import aclosing
 from typing import Final, Generic, TypeVar
 
@@ -165,12 +165,15 @@ class Streams(Generic[OutT]):
             del self._outboxes[number]
 
     async def exchange(
-        self, number: int, requests: AsyncIterator[InT], on_request: Callable[[InT], None]
+        self,
+        number: int,
+        requests: AsyncIterator[InT],
+        on_request: Callable[[InT], Awaitable[None]],
     ) -> AsyncGenerator[list[OutT], None]:
         """Handle incoming messages, and yield outgoing ones, until either side closes the stream.
 
         Args:
-            on_request: Called with each incoming message; may raise to end the stream.
+            on_request: Handles one incoming message at a time; may raise to end the stream.
 
         Raises:
             SlowReader: The client does not read.
@@ -192,13 +195,13 @@ class Streams(Generic[OutT]):
     async def _read(
         self,
         requests: AsyncIterator[InT],
-        on_request: Callable[[InT], None],
+        on_request: Callable[[InT], Awaitable[None]],
         outbox: Outbox[OutT],
     ) -> None:
         try:
             async for request in requests:
                 await self._throttle.acquire()
-                on_request(request)
+                await on_request(request)
         finally:
             outbox.close()
 

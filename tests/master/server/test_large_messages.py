@@ -1,13 +1,17 @@
-"""Inventories and access rules above gRPC's size limit travel in parts."""
+"""Large messages travel in parts, and are decoded outside the event loop."""
 
 import asyncio
+import threading
+from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.agent.one_agent import RUNNING
 from tests.harness.leader.led_cluster import FRAMEWORK, LINK
 from tests.harness.master.agent_service import HELLO, Master
 from trimast.agent.server.link_codec import OrderDecoder, message_to_protos
+from trimast.master.server import agent_service
 from trimast.master.server.agent_service import REPORTS_PER_BATCH_MAX, messages_from_orders
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import HeldTask
@@ -15,6 +19,8 @@ from trimast.model.agent_link import Inventory, LinkId, Ping, StatusReports
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskId
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
+from trimast.net.large_input import LARGE_BYTES
+from trimast.protos.trimast.v1.agent_link_pb2 import AgentMessage
 
 
 def test_a_large_inventory_reaches_the_leader_as_one() -> None:
@@ -57,3 +63,39 @@ def test_many_reports_reach_the_leader_in_batches(link_version: int) -> None:
     asyncio.run(master.talk(HELLO, *message_to_protos(reports, link_version)))
     sizes = [len(event.reports) for event in master.events if isinstance(event, StatusReports)]
     assert sizes == [REPORTS_PER_BATCH_MAX, 1]
+
+
+def record_threads(monkeypatch: pytest.MonkeyPatch, decoder: str) -> list[bool]:
+    """Return a list that says for each call of a decoder whether it blocked the event loop."""
+    decode = getattr(agent_service, decoder)
+    was_in_loop: list[bool] = []
+
+    def recording(*arguments: Any) -> Any:
+        was_in_loop.append(threading.current_thread() is threading.main_thread())
+        return decode(*arguments)
+
+    monkeypatch.setattr(agent_service, decoder, recording)
+    return was_in_loop
+
+
+def test_a_large_report_is_decoded_in_a_thread_and_in_order(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    was_in_loop = record_threads(monkeypatch, "report_from_proto")
+    [large] = message_to_protos(StatusReports(LINK, (replace(RUNNING, sequence=1),)))
+    large.updates.reports[0].message = "x" * LARGE_BYTES
+    [small] = message_to_protos(StatusReports(LINK, (replace(RUNNING, sequence=2),)))
+    master = Master()
+    asyncio.run(master.talk(HELLO, large, small))
+    assert was_in_loop == [False, True]
+    batches = [event.reports for event in master.events if isinstance(event, StatusReports)]
+    assert [report.sequence for [report] in batches] == [1, 2]
+
+
+def test_a_large_hello_in_standby_is_decoded_in_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    was_in_loop = record_threads(monkeypatch, "hello_from_proto")
+    large = AgentMessage()
+    large.standby.hello.CopyFrom(HELLO.hello)
+    large.standby.hello.boot_id = "x" * LARGE_BYTES
+    asyncio.run(Master().talk(large, HELLO))
+    assert was_in_loop == [False, True]

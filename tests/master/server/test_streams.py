@@ -25,6 +25,10 @@ async def never() -> AsyncIterator[str]:
     yield ""
 
 
+async def ignore(text: str) -> None:
+    pass
+
+
 async def these(*texts: str) -> AsyncIterator[str]:
     for text in texts:
         yield text
@@ -35,7 +39,7 @@ def test_queued_messages_are_sent_together_and_in_order() -> None:
         streams: Streams[str] = Streams()
         number = streams.new_number()
         batches: list[list[str]] = []
-        talk = streams.exchange(number, never(), lambda _: None)
+        talk = streams.exchange(number, never(), ignore)
         first = asyncio.ensure_future(anext(talk))
         await asyncio.sleep(0)
         streams.put(number, "a")
@@ -53,9 +57,12 @@ def test_queued_messages_are_sent_together_and_in_order() -> None:
 def test_a_stream_ends_when_the_client_closes_it() -> None:
     heard: list[str] = []
 
+    async def hear(text: str) -> None:
+        heard.append(text)
+
     async def story() -> None:
         streams: Streams[str] = Streams()
-        talk = streams.exchange(streams.new_number(), these("x", "y"), heard.append)
+        talk = streams.exchange(streams.new_number(), these("x", "y"), hear)
         assert [batch async for batch in talk] == []
 
     asyncio.run(story())
@@ -63,7 +70,7 @@ def test_a_stream_ends_when_the_client_closes_it() -> None:
 
 
 def test_an_invalid_message_closes_its_stream() -> None:
-    def refuse(text: str) -> None:
+    async def refuse(text: str) -> None:
         raise ValueError(text)
 
     async def story() -> None:
@@ -85,7 +92,7 @@ def test_slow_readers_are_disconnected() -> None:
 
         streams: Streams[int] = Streams()
         number = streams.new_number()
-        talk = streams.exchange(number, never(), lambda _: None)
+        talk = streams.exchange(number, never(), ignore)
         first = asyncio.ensure_future(anext(talk))
         await asyncio.sleep(0)
         for message in range(MESSAGES_MAX + 1):
