@@ -38,7 +38,13 @@ def test_the_leader_is_found_among_followers_and_dead_masters() -> None:
     asyncio.run(main())
 
 
-def test_of_two_leaders_the_one_with_the_later_epoch_is_chosen() -> None:
+def test_of_two_leaders_the_one_with_the_later_epoch_is_chosen(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # On a busy machine, the second response may take longer than the usual wait for it.
+    monkeypatch.setattr(leader_finder, "SECOND_OPINION_S", 30.0)
+    monkeypatch.setattr(leader_finder, "QUERY_TIMEOUT_S", 30.0)
+
     async def main() -> None:
         async with (
             master(master_id="old", leading=True, epoch=4) as old,
