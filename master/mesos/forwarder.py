@@ -26,6 +26,7 @@ from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
 from trimast.mesos.facts import STALE_STREAM_ERRORS, STREAM_ID
 from trimast.net.http_server import abort_connection
+from trimast.net.large_input import read_input
 from trimast.net.relay import whole_chunks
 from trimast.process.event_loop import Throttle, rest
 from trimast.process.fair_slots import FairSlots
@@ -199,21 +200,22 @@ class CallForwarder:
         except _Overloaded:
             raise
         except Refusal:
-            if self._is_routine(request, body):
+            if await self._is_routine(request, body):
                 return hang_up(request)
             raise
         text = (isinstance(response, web.Response) and response.text) or ""
         is_of_lost_stream = any(known in text for known in STALE_STREAM_ERRORS)
-        if is_of_lost_stream and self._is_routine(request, body):
+        if is_of_lost_stream and await self._is_routine(request, body):
             return hang_up(request)
         return response
 
-    def _is_routine(self, request: web.Request, body: bytes) -> bool:
+    async def _is_routine(self, request: web.Request, body: bytes) -> bool:
         """Parse the call and apply `is_routine`. Raises `Refusal` if it is invalid."""
+        if not self.knows(request):
+            return False
         content_type = request.headers.get("Content-Type", "")
-        return self.knows(request) and self.is_routine(
-            request, parse_call(body, content_type, Call)
-        )
+        call = await read_input(len(body), parse_call, body, content_type, Call)
+        return self.is_routine(request, call)
 
     def is_routine(self, request: web.Request, call: Call) -> bool:
         """Return whether clients send this call at any time, so that any failover may hit one.

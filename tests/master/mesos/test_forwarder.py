@@ -1,6 +1,7 @@
 """A follower forwards scheduler calls to the leader, once, and reports failures."""
 
 import asyncio
+import threading
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -22,7 +23,9 @@ from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
 from trimast.net.http_server import HttpServer, new_application
+from trimast.net.large_input import LARGE_BYTES
 from trimast.process.event_loop import Throttle
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.replication.membership import BLANK
 
 STREAM = {"Mesos-Stream-Id": "s", "Authorization": "Basic eA==", "Cookie": "secret=1"}
@@ -264,3 +267,20 @@ def test_a_client_loses_its_connection_when_another_master_leads() -> None:
             await response.read()
 
     asyncio.run(with_a_stream(story))
+
+
+def test_a_large_call_that_cannot_be_delivered_is_parsed_in_a_thread(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    threads: list[threading.Thread] = []
+
+    def parse_call(*_arguments: object) -> Call:
+        threads.append(threading.current_thread())
+        return Call(type=Call.TEARDOWN)
+
+    monkeypatch.setattr(subject, "parse_call", parse_call)
+    monkeypatch.setattr(ForwardedStreams, "knows", lambda _streams, _stream_id: True)
+    status, _, _ = asyncio.run(ask_follower("127.0.0.1:1", body="x" * LARGE_BYTES))
+    assert status == 503
+    [thread] = threads
+    assert thread is not threading.main_thread()
