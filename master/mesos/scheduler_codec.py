@@ -1,7 +1,7 @@
 """Converts Mesos scheduler API messages to leader events and from effects, and limits sizes."""
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, assert_never
 
 from google.protobuf.message import Message
@@ -59,6 +59,8 @@ are served in between.
 """
 GROUP_TASKS_MAX: Final = 1_000
 """The leader launches or rejects all tasks of a group in one event loop iteration."""
+NAMED_ROLES_MAX: Final = 20_000
+"""More roles than fit into the description of a framework."""
 RECONCILED_MAX: Final = 50_000
 
 _Call = scheduler_pb2.Call
@@ -96,9 +98,9 @@ def event_from_call(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.LeaderE
             offer_ids = _offer_ids(call.decline.offer_ids)
             return ev.OffersDeclined(stream_id, offer_ids, _refuse_ms(call.decline.filters))
         case _Call.REVIVE:
-            return ev.OffersRevived(stream_id, tuple(dict.fromkeys(call.revive.roles)))
+            return ev.OffersRevived(stream_id, _distinct_roles(call.revive.roles))
         case _Call.SUPPRESS:
-            return ev.OffersSuppressed(stream_id, tuple(dict.fromkeys(call.suppress.roles)))
+            return ev.OffersSuppressed(stream_id, _distinct_roles(call.suppress.roles))
         case _Call.KILL:
             return _kill(stream_id, call.kill)
         case _Call.RECONCILE:
@@ -257,10 +259,17 @@ def _updated(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.FrameworkUpdat
     return ev.FrameworkUpdateRequested(stream_id, info, suppressed)
 
 
-def _suppressed(info: FrameworkInfo, suppressed_roles: Iterable[str]) -> frozenset[str]:
+def _distinct_roles(roles: Sequence[str]) -> tuple[str, ...]:
+    # A thread does not help with a long list, since building the dictionary holds the GIL.
+    if len(roles) > NAMED_ROLES_MAX:
+        raise BadMessage(f"A call names at most {NAMED_ROLES_MAX} roles")
+    return tuple(dict.fromkeys(roles))
+
+
+def _suppressed(info: FrameworkInfo, suppressed_roles: Sequence[str]) -> frozenset[str]:
     if any(len(role) > ROLE_CHARS_MAX for role in info.roles):
         raise BadMessage(f"A role has at most {ROLE_CHARS_MAX} characters")
-    suppressed = frozenset(suppressed_roles)
+    suppressed = frozenset(_distinct_roles(suppressed_roles))
     if not suppressed <= set(info.roles):
         raise BadMessage("Suppressed roles must be contained in the framework's roles")
     return suppressed

@@ -23,6 +23,7 @@ from trimast.master.leader import events as ev
 from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
 from trimast.master.mesos.scheduler_codec import (
     FRAMEWORK_BYTES_MAX,
+    NAMED_ROLES_MAX,
     RECONCILED_MAX,
     STEPS_MAX,
     TASK_BYTES_MAX,
@@ -177,6 +178,19 @@ def test_very_large_calls_are_refused() -> None:
         reconcile.reconcile.tasks.add().task_id.value = "x"
     with pytest.raises(BadMessage, match="names at most 50000 tasks"):
         event_from_call(STREAM, reconcile)
+
+
+def test_a_call_with_too_many_roles_is_refused() -> None:
+    roles = ["*"] * (NAMED_ROLES_MAX + 1)
+    info = mesos_pb2.FrameworkInfo(user="alice", name="crawler")
+    subscribe = Call.Subscribe(framework_info=info, suppressed_roles=roles)
+    for call in (
+        Call(type=Call.SUBSCRIBE, subscribe=subscribe),
+        Call(type=Call.SUPPRESS, suppress=Call.Suppress(roles=roles)),
+        Call(type=Call.REVIVE, revive=Call.Revive(roles=roles)),
+    ):
+        with pytest.raises(BadMessage, match="names at most 20000 roles"):
+            event_from_call(STREAM, call)
 
 
 def test_missing_fields_are_named() -> None:
