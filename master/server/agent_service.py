@@ -70,7 +70,8 @@ log = structlog.get_logger()
 
 REPORTS_PER_BATCH_MAX: Final = 100
 GREETING_CACHED_MS: Final = 20
-INVENTORY_TASKS_MAX: Final = 1_000_000
+INVENTORY_TASKS_MAX: Final = 50_000
+"""The leader compares an inventory with the registry in one event loop iteration."""
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -454,7 +455,7 @@ def _split_order(orders: Iterable[Order]) -> Iterator[Order]:
 
 
 def _pong_from_proto(message: pb.Pong, link_id: agent_link.LinkId) -> agent_link.Pong:
-    samples = tuple(map(_sample_from_proto, message.samples))
+    samples = tuple(map(_sample_from_proto, message.samples[:INVENTORY_TASKS_MAX]))
     machine: agent_link.MachineReport | None = None
     if message.HasField("machine"):
         del message.machine.starved_jobs[agent_link.STARVED_JOBS_MAX :]

@@ -153,13 +153,13 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
     if link is None or link.stage is not LinkStage.AWAITING_INVENTORY:
         return []
     link.last_message_ms = now_ms
-    held = set(event.tasks)
+    held = dict.fromkeys(event.tasks)  # Unlike a set, it has a deterministic order.
     effects: list[LeaderEffect] = []
     tasks = _expected_tasks(state, link.agent_id)
     for task in tasks:
         expected = _held_task(task)
         if expected in held:
-            held.discard(expected)
+            del held[expected]
         elif task.state is TaskState.STAGING and not state.registry.is_inherited(task):
             # The launch is committed, but its order may have been lost with a link or a leader.
             # Only this incarnation can have received it, and its journal starts a launch once.
@@ -168,7 +168,7 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
             link.missing_tasks[task.key] = task.fence
         else:
             effects.append(report_task_gone(state, task, now_ms))
-    for extra in sorted(held):
+    for extra in held:
         key = TaskKey(extra.framework_id, extra.task_id)
         if _has_terminated(state, extra):
             continue

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from tests.harness.agent.one_agent import RUNNING
 from tests.harness.leader.led_cluster import FRAMEWORK, LINK
 from tests.harness.master.agent_service import HELLO, Master
+from tests.harness.master.fake_context import Aborted
 from trimast.agent.server.link_codec import OrderDecoder, message_to_protos
 from trimast.master.server import agent_service
 from trimast.master.server.agent_service import REPORTS_PER_BATCH_MAX, messages_from_orders
@@ -30,6 +31,12 @@ def test_a_large_inventory_reaches_the_leader_as_one() -> None:
     master = Master()
     asyncio.run(master.talk(HELLO, *parts, *message_to_protos(Inventory(LINK, ()))))
     assert [each.tasks for each in master.events if isinstance(each, Inventory)] == [tasks, ()]
+
+
+def test_an_inventory_that_would_stall_the_leader_is_refused() -> None:
+    tasks = (HeldTask(FRAMEWORK, TaskId("t"), 1),) * 50_001
+    with pytest.raises(Aborted, match="at most 50000 tasks"):
+        asyncio.run(Master().talk(HELLO, *message_to_protos(Inventory(LINK, tasks))))
 
 
 def test_large_access_rules_reach_the_agent_as_one() -> None:
