@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from trimast.master.api.pages import Listing
-from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.api.router import SETTINGS_BYTES_MAX, ApiError, Body, Call, route
 from trimast.master.registry.pool_records import MACHINE_ATTRIBUTE, POOL_ATTRIBUTE, PoolInfo
 from trimast.master.registry.pools import RemovePool, SetPool
 from trimast.master.server.hooks import BUILT_IN_HOOKS
@@ -97,7 +97,7 @@ class PoolRoutes:
             row=lambda pool: pool_row(pool, machines, call.state),
         )
 
-    @route("PUT", "/v1/pools/{name}", Verb.ADMIN)
+    @route("PUT", "/v1/pools/{name}", Verb.ADMIN, body_bytes_max=SETTINGS_BYTES_MAX)
     async def set_pool(self, call: Call, name: str, body: PoolSettings) -> PoolChange:
         """Create or change a pool. This also ends its backoff or pause.
 

@@ -6,7 +6,7 @@ from typing import Annotated
 import msgspec
 
 from trimast.master.api.pages import Listing
-from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.api.router import SETTINGS_BYTES_MAX, ApiError, Call, Count, route
 from trimast.master.registry.roles import RoleSpec, change_from_fields
 from trimast.master.views.role_warnings import validate_guarantees, validate_names
 from trimast.master.views.roles import RoleRow, role_rows
@@ -64,7 +64,7 @@ class RoleRoutes:
             matches=lambda row: not name or is_within_role(row.settings.name, name),
         )
 
-    @route("PUT", "/v1/roles/{name:.+}", Verb.ADMIN)
+    @route("PUT", "/v1/roles/{name:.+}", Verb.ADMIN, body_bytes_max=SETTINGS_BYTES_MAX)
     async def set_role(self, call: Call, name: str, body: Annotated[str, RoleSpec]) -> None:
         """Change the weight or quota of a role. Omitted settings stay unchanged.
 

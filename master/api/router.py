@@ -46,6 +46,8 @@ from trimast.net.large_input import read_input
 from trimast.process.fair_slots import FairSlots
 
 BODY_BYTES_MAX: Final = 1024 * 1024
+SETTINGS_BYTES_MAX: Final = 64 * 1024
+"""For bodies with resources that the event loop parses, which takes 0.6 s for each MiB."""
 WAIT_MAX_MS: Final = 60_000
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
@@ -124,6 +126,7 @@ class Route:
     is_read: bool
     content_type: str
     body_type: str
+    body_bytes_max: int
     handler: Callable[..., Awaitable[Any]]
 
     @cached_property
@@ -172,6 +175,7 @@ def route(
     is_read: bool = False,
     content_type: str = "",
     body_type: str = "",
+    body_bytes_max: int = BODY_BYTES_MAX,
 ) -> Callable[[HandlerT], HandlerT]:
     """Declare a route. The handler's docstring and its `Args` describe it in OpenAPI.
 
@@ -184,6 +188,7 @@ def route(
         is_read: The route changes nothing, although its method is not GET.
         content_type: The handler returns its own response, of this type.
         body_type: The handler reads the body itself, which has this content type.
+        body_bytes_max: A larger JSON body is refused.
     """
 
     assert is_local or not body_type, "a body that the handler reads cannot be forwarded"
@@ -198,6 +203,7 @@ def route(
             is_read=reads,
             content_type=content_type,
             body_type=body_type,
+            body_bytes_max=body_bytes_max,
             handler=handler,
         )
         vars(handler)["route"] = declared
@@ -277,7 +283,7 @@ class Router:
             data = b""
             try:
                 if "body" in declared.types:
-                    data = await _read_body(request)
+                    data = await _read_body(request, declared.body_bytes_max)
                 return await self._serve(owner, declared, request, data)
             except NotLeader:
                 return await self._forwarder.respond(request, data, is_read=declared.is_read)
@@ -397,10 +403,10 @@ def _pop_options(declared: Route, group: Any, arguments: dict[str, Any]) -> Any:
     return group(**{name: arguments.pop(name) for name in group.__slots__ if name in arguments})
 
 
-async def _read_body(request: web.Request) -> bytes:
+async def _read_body(request: web.Request, bytes_max: int) -> bytes:
     data = await request.app[BODIES].read(request)
-    if len(data) > BODY_BYTES_MAX:
-        raise ApiError(413, f"the body has more than {BODY_BYTES_MAX} bytes")
+    if len(data) > bytes_max:
+        raise ApiError(413, f"the body has more than {bytes_max} bytes")
     return data
 
 
