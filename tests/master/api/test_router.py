@@ -47,7 +47,7 @@ class ToyRoutes:
         self.listed.set()
         return Listing(list(self.names), str, Toy, lambda name: len(name) > longer_than)
 
-    @route("PUT", "/v1/toys/{name}", Verb.RUN)
+    @route("PUT", "/v1/toys/{name}", Verb.RUN, body_bytes_max=100)
     async def rename_toy(self, call: Call, name: str, body: Toy) -> None:
         """Rename a toy."""
         if name not in self.names:
@@ -56,9 +56,11 @@ class ToyRoutes:
 
 
 @asynccontextmanager
-async def served(toys: ToyRoutes, *, is_leader: bool = True) -> AsyncIterator[Any]:
+async def served(
+    toys: ToyRoutes, *, is_leader: bool = True, has_quorum: bool = True
+) -> AsyncIterator[Any]:
     async def is_confirmed() -> bool:
-        return is_leader
+        return is_leader and has_quorum
 
     status = SimpleNamespace(leader_id=None, applied_index=0)
     leader_check: Any = SimpleNamespace(
@@ -128,6 +130,24 @@ def test_a_follower_serves_only_stale_reads() -> None:
             assert (await send("GET", "/v1/toys"))[1]["code"] == "no_leader"
             assert (await send("PUT", "/v1/toys/a", {"name": "d"}))[1]["code"] == "no_leader"
             assert len((await send("GET", "/v1/toys?stale=true"))[1]["items"]) == 3
+
+    asyncio.run(scenario())
+
+
+def test_a_leader_without_a_quorum_serves_only_stale_reads() -> None:
+    async def scenario() -> None:
+        async with served(ToyRoutes(), has_quorum=False) as send:
+            assert (await send("GET", "/v1/toys"))[1]["code"] == "no_leader"
+            assert len((await send("GET", "/v1/toys?stale=true"))[1]["items"]) == 3
+
+    asyncio.run(scenario())
+
+
+def test_a_route_can_limit_the_size_of_its_body() -> None:
+    async def scenario() -> None:
+        async with served(ToyRoutes()) as send:
+            status, error, _ = await send("PUT", "/v1/toys/a", {"name": "x" * 100})
+            assert (status, error["error"]) == (413, "the body has more than 100 bytes")
 
     asyncio.run(scenario())
 
