@@ -21,7 +21,7 @@ from typing import Any, Final
 from trimast.agent.launcher.__main__ import main as launch
 from trimast.agent.launcher.cgroups.detection import leave_agent_unit
 from trimast.agent.launcher.json_codec import encode
-from trimast.agent.launcher.orphans import CHILDREN, ORPHANS, Orphan, OrphanExit
+from trimast.agent.launcher.orphans import CHILDREN, DRAFT_SUFFIX, ORPHANS, Orphan, OrphanExit
 from trimast.agent.launcher.proc_stat import (
     FLAGS,
     GONE,
@@ -152,7 +152,7 @@ def _write(directory: str, name: str, value: OrphanExit | list[Orphan]) -> None:
     path = os.path.join(orphans, name)
     try:
         os.makedirs(orphans, mode=0o700, exist_ok=True)
-        replace_file(path, encode(value), draft=f"{path}.new", sync=True, mode=0o600)
+        replace_file(path, encode(value), draft=path + DRAFT_SUFFIX, sync=True, mode=0o600)
     except OSError as error:
         # This task's exit status is lost, but the other tasks still need their parent.
         os.write(2, f"{path}: {error}\n".encode())

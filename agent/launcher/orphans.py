@@ -7,6 +7,7 @@ either exists or never will.
 import os
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 from trimast.agent.launcher.json_codec import DecodeError, Decoder
@@ -19,6 +20,8 @@ ORPHANS: Final = "orphans"
 """The subdirectory with a file for each task that exited while it had no launcher."""
 CHILDREN: Final = "children-of"
 """The prefix of the files that list the children of a launcher that died."""
+DRAFT_SUFFIX: Final = ".new"
+"""Ends the name of a file while the keeper writes it."""
 NEVER_SPAWNED: Final = (0, 0)
 REAPED_WITHIN_S: Final = 5.0
 """How long to wait for a process to be reaped. Without a keeper, it may never be."""
@@ -119,10 +122,14 @@ class Orphans:
 
     def remove_unknown(self, launches: Iterable[Launch]) -> None:
         """Remove files about processes that were not tasks, or that were forgotten."""
+        if not os.path.isdir(self._directory):
+            return
         kept = {self._path(launch) for launch in launches}
-        if os.path.isdir(self._directory):
-            for name in os.listdir(self._directory):
-                if (path := os.path.join(self._directory, name)) not in kept:
+        for name in os.listdir(self._directory):
+            path = os.path.join(self._directory, name)
+            # The keeper of an earlier launcher may be writing a draft, or renaming it, right now.
+            if path.removesuffix(DRAFT_SUFFIX) not in kept:
+                with suppress(FileNotFoundError):
                     os.unlink(path)
 
     def _path(self, launch: Launch) -> str:
