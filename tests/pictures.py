@@ -51,8 +51,7 @@ async def take_pictures() -> None:
             await asyncio.to_thread(connect(cluster.master_addresses).cancel, "sweep")
             await revive(directory)
             await _fail_over(cluster_in(directory))
-            for colours in ("light", "dark"):
-                await _take(browser, cluster, colours)
+            await _take_failover(browser, cluster)
             await browser.close()
     finally:
         await asyncio.to_thread(bring_down, directory)
@@ -109,17 +108,17 @@ async def _fail_over(cluster: ClusterFile) -> None:
     await asyncio.sleep(3)
 
 
-async def _take(browser: Browser, cluster: ClusterFile, colours: str) -> None:
+async def _take_failover(browser: Browser, cluster: ClusterFile) -> None:
     context = await browser.new_context(viewport={"width": WIDTH, "height": 900})
     page = await context.new_page()
-    await page.emulate_media(color_scheme="dark" if colours == "dark" else "light")
+    await page.emulate_media(color_scheme="light")
     await page.goto(f"http://{await _living_master(cluster)}/")
     strip = page.locator(".failover")
     await strip.wait_for()
-    await strip.screenshot(path=DIRECTORY / f"failover-{colours}.png")
+    await strip.screenshot(path=DIRECTORY / "failover-light.png")
     frames = await _replay(page, strip)
     frames[0].save(
-        DIRECTORY / f"failover-{colours}.gif",
+        DIRECTORY / "failover-light.gif",
         save_all=True,
         append_images=frames[1:],
         duration=[int(FRAME_S * 1000)] * (len(frames) - 1) + [LAST_FRAME_MS],
