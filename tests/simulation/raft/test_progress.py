@@ -94,6 +94,21 @@ def test_an_idle_cluster_replaces_its_leader_and_knows_why(
         assert last_cause(world) is cause
 
 
+@pytest.mark.parametrize(
+    ("fault_name", "documented_s"),
+    [("frozen_disk", 4), ("slow_disk", 7), ("throttled", 7), ("no_files", 4)],
+)
+def test_an_impairment_is_noticed_in_the_documented_time(
+    fault_name: str, documented_s: float
+) -> None:
+    """The times are those of docs/failover.md."""
+    fault = LASTING_FAULTS[fault_name]
+    with simulated(1) as world:
+        fault.inject(settle(world))
+        write_for(world, documented_s)
+        assert impairments(world) == {"a": fault.impairment}
+
+
 def test_a_slow_leader_that_cannot_transfer_stops_its_heartbeats(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
