@@ -131,3 +131,9 @@ def test_every_path_of_a_master_is_described_and_no_other(ask: Ask, tmp_path: Pa
     ours -= {"/", "/page/{file}", "/watch", "/ready", "/metrics", RECENT_LOG_PATH}
     ours.remove("/ui")  # The page of the web UI for links must exist, and is no part of the API.
     assert ours == set(ask("GET", "/openapi.json")["paths"])
+
+
+@pytest.mark.parametrize(("kind", "field"), [("roles", "limit"), ("pools", "resources")])
+def test_oversized_settings_are_refused(ask: Ask, kind: str, field: str) -> None:
+    response = ask("PUT", f"/v1/{kind}/large", f"/v1/{kind}/{{name}}", {field: "x" * 65_536})
+    assert response["error"] == "the body has more than 65536 bytes"

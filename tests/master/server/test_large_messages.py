@@ -16,7 +16,7 @@ from trimast.master.server import agent_service
 from trimast.master.server.agent_service import REPORTS_PER_BATCH_MAX, messages_from_orders
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import HeldTask
-from trimast.model.agent_link import Inventory, LinkId, Ping, StatusReports
+from trimast.model.agent_link import Inventory, LinkId, Ping, Pong, StatusReports
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskId
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
@@ -37,6 +37,16 @@ def test_an_inventory_that_would_stall_the_leader_is_refused() -> None:
     tasks = (HeldTask(FRAMEWORK, TaskId("t"), 1),) * 50_001
     with pytest.raises(Aborted, match="at most 50000 tasks"):
         asyncio.run(Master().talk(HELLO, *message_to_protos(Inventory(LINK, tasks))))
+
+
+def test_a_pong_has_no_more_samples_than_an_agent_has_tasks() -> None:
+    message = AgentMessage()
+    for _ in range(50_001):
+        message.pong.samples.add(task_id="t")
+    master = Master()
+    asyncio.run(master.talk(HELLO, message))
+    [pong] = [event for event in master.events if isinstance(event, Pong)]
+    assert len(pong.samples) == 50_000
 
 
 def test_large_access_rules_reach_the_agent_as_one() -> None:
