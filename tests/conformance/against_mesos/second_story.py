@@ -49,7 +49,9 @@ def tell(side: Side, directory: Path) -> None:
     ask_about_tasks(side, "busy")
     read_files(side, f"/frameworks/{careful.id}/executors/keeper/runs/latest")
     _ask_about_nobody(side, careful, offer)
-    for executor_id, states in (("keeper", {"keeper": "KILLED"}), ("group", {"first": "FAILED"})):
+    # Wait for every task, because an update that is still under way would go to the next stream.
+    endings = {"keeper": {"keeper": "KILLED"}, "group": {"first": "FAILED", "second": "FAILED"}}
+    for executor_id, states in endings.items():
         to = {"agent_id": offer["agent_id"], "executor_id": {"value": executor_id}}
         careful.call("SHUTDOWN", shutdown=to)
         careful.hear(**states)
