@@ -30,8 +30,6 @@ log = structlog.get_logger()
 REPORT_TTL_S: Final = 3.0
 AGENTS_MAX: Final = 20_000
 CHECK_EVERY_S: Final = 2.0
-CHECKS_MIN: Final = 1
-"""The number of consecutive checks that must find the same better-connected follower."""
 QUERY_TIMEOUT_S: Final = 0.5
 
 
@@ -89,35 +87,30 @@ def partitioned_agent(principal: Principal, named: str) -> str:
 async def transfer_when_partitioned(leader_check: LeaderCheck, admission: Admission) -> None:
     """Transfer leadership whenever more agents reach a follower. Run until cancelled.
 
-    Nothing happens on a follower, while all agents are connected, or while some wait their turn.
+    Two consecutive checks must find the same follower. Nothing happens on a follower, while all
+    agents are connected, or while some wait their turn.
     """
-    better = ""
-    checks = 0
+    candidate = ""
     reached = 0
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
         leader = leader_check.leadership.leader
         if leader is None or admission.backlog or not _has_missing_agents(leader):
-            checks = 0
+            candidate = ""
             continue
         before = reached
         reached = len(leader.state.agents.link_of)
         found = await _find_better_connected(leader_check, reached)
         # While agents are reconnecting, for example after a failover, nothing is wrong.
         are_agents_returning = reached > before
-        if found and found == better and not are_agents_returning:
-            checks += 1
-        else:
-            checks = 0
-        better = found
-        if checks >= CHECKS_MIN:
-            outcome = await transfer_leadership(
-                leader_check.replicated_log, to=better, cause=ElectionCause.CLIENTS_PARTITIONED
-            )
-            log.warning(
-                "agents_partitioned_from_leader", transferred_to=better, outcome=outcome.value
-            )
-            checks = 0
+        if not found or found != candidate or are_agents_returning:
+            candidate = found
+            continue
+        outcome = await transfer_leadership(
+            leader_check.replicated_log, to=found, cause=ElectionCause.CLIENTS_PARTITIONED
+        )
+        log.warning("agents_partitioned_from_leader", transferred_to=found, outcome=outcome.value)
+        candidate = ""
 
 
 def _has_missing_agents(leader: ActiveLeader) -> bool:

@@ -76,3 +76,49 @@ def test_other_masters_are_asked_with_the_certificate_of_this_one(
     leader_check: Any = SimpleNamespace(directory=directory)
     assert asyncio.run(partitioned_agents._find_better_connected(leader_check, 0)) == ""
     assert seen == [("127.0.0.1:2", "certificate")]
+
+
+@pytest.mark.parametrize(
+    ("checks", "transfers"),
+    [
+        (["m2", "m2"], ["m2"]),
+        (["m2", "m3", "m3"], ["m3"]),
+        (["m2", "", "m2"], []),
+        (["m2", None, "m2"], []),
+        (["m2", "m2", None, "m2"], ["m2"]),
+        (["m2", "m2", "m2"], ["m2"]),
+    ],
+)
+def test_each_transfer_needs_two_consecutive_checks_that_find_the_same_follower(
+    checks: list[str | None], transfers: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A check finds a better-connected follower, or none (""), or no agent is missing (None)."""
+    remaining = list(checks)
+    targets: list[str] = []
+
+    def has_missing_agents(leader: object) -> bool:
+        if not remaining:
+            raise asyncio.CancelledError
+        if remaining[0] is None:
+            remaining.pop(0)
+            return False
+        return True
+
+    async def find(leader_check: object, reached: int) -> str | None:
+        return remaining.pop(0)
+
+    async def transfer(replicated_log: object, to: str, cause: object) -> SimpleNamespace:
+        targets.append(to)
+        return SimpleNamespace(value="transferred")
+
+    monkeypatch.setattr(partitioned_agents, "CHECK_EVERY_S", 0)
+    monkeypatch.setattr(partitioned_agents, "_has_missing_agents", has_missing_agents)
+    monkeypatch.setattr(partitioned_agents, "_find_better_connected", find)
+    monkeypatch.setattr(partitioned_agents, "transfer_leadership", transfer)
+    leader = SimpleNamespace(state=SimpleNamespace(agents=SimpleNamespace(link_of={})))
+    leadership = SimpleNamespace(leader=leader)
+    leader_check: Any = SimpleNamespace(leadership=leadership, replicated_log=None)
+    admission: Any = SimpleNamespace(backlog=0)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(partitioned_agents.transfer_when_partitioned(leader_check, admission))
+    assert targets == transfers
