@@ -156,7 +156,8 @@ class LeaderFinder:
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._stubs: dict[str, cluster_pb2_grpc.ClusterStub] = {}
         self._responses: dict[str, MasterResponse] = {}
-        self._leader_unreachable_since_ms: int | None = None
+        self._unreachable_since_ms: dict[str, int] = {}
+        """The ids of leaders that other masters name, but that do not respond."""
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -192,6 +193,7 @@ class LeaderFinder:
     async def learn_from(self, reply: cluster_pb2.GetLeaderReply) -> None:
         """Learn the masters, and from a leader the authorities, without having asked."""
         if reply.leading:
+            self._unreachable_since_ms.clear()  # An invitation ends a search in mid-round.
             if self.identity is not None:
                 await self._sync_identity(self.identity, reply)
             self._forget_former_masters(reply)
@@ -377,10 +379,9 @@ class LeaderFinder:
 
     def _patience_s(self) -> float:
         """Return how long to wait for a leader that others keep naming. It may be overloaded."""
-        since_ms = self._leader_unreachable_since_ms
-        if since_ms is None or self.agent:  # Agents wait for an invitation instead.
+        if self.agent:  # Agents wait for an invitation instead.
             return 0.0
-        return min(PATIENCE_MAX_S, (monotonic_ms() - since_ms) / 2000)
+        return min(PATIENCE_MAX_S, self._leader_unreachable_for_ms() / 2000)
 
     def _wait_ms(self, rounds: int) -> int:
         eager = _has(ResponseKind.SERVES, self._responses) and rounds < EAGER_ROUNDS
@@ -441,10 +442,12 @@ class LeaderFinder:
         finally:
             for task in waiting:
                 task.cancel()
-        if named <= heard:
-            self._leader_unreachable_since_ms = None
-        elif self._leader_unreachable_since_ms is None:
-            self._leader_unreachable_since_ms = monotonic_ms()
+        # Once a leader has responded, it does not matter that a follower still names the last one.
+        unreachable = set[str]() if leaders else named - heard
+        self._unreachable_since_ms = {
+            leader_id: self._unreachable_since_ms.get(leader_id, monotonic_ms())
+            for leader_id in unreachable
+        }
         return max(leaders, key=lambda leader: leader.epoch, default=None)
 
     async def _query(self, address: str, timeout_s: float) -> cluster_pb2.GetLeaderReply | None:
@@ -453,8 +456,9 @@ class LeaderFinder:
             self._responses[address] = MasterResponse(ResponseKind.FAILS, reason)
             return None
         stub = self.stub(address)
+        is_partitioned = self._leader_unreachable_for_ms() >= PARTITIONED_AFTER_MS
         request = cluster_pb2.GetLeaderRequest(
-            partitioned_agent=self.agent if self._is_partitioned() else ""
+            partitioned_agent=self.agent if is_partitioned else ""
         )
         try:
             reply = await stub.GetLeader(request, timeout=timeout_s)
@@ -474,10 +478,10 @@ class LeaderFinder:
             return None
         return self._port_owners.validate_port_owner(address, is_connected=is_connected)
 
-    def _is_partitioned(self) -> bool:
-        """Return whether the leader that the masters name has been unreachable for a while."""
-        since_ms = self._leader_unreachable_since_ms
-        return since_ms is not None and monotonic_ms() - since_ms >= PARTITIONED_AFTER_MS
+    def _leader_unreachable_for_ms(self) -> int:
+        """Return for how long the leader that the masters name has not responded, or 0."""
+        now_ms = monotonic_ms()
+        return now_ms - min(self._unreachable_since_ms.values(), default=now_ms)
 
     def _forget_former_masters(self, leader: cluster_pb2.GetLeaderReply) -> None:
         """Make room for new masters, however often masters are replaced."""

@@ -14,6 +14,7 @@ from trimast.process.clock import monotonic_ms
 from trimast.protos.trimast.v1 import cluster_pb2
 
 NOBODY = "127.0.0.1:1"
+HOUR_MS = 3_600_000
 
 
 @asynccontextmanager
@@ -172,6 +173,51 @@ def test_an_agent_tells_masters_that_the_leader_they_name_does_not_respond_to_it
         assert await told_by("a-1", after_ms=100) == {"", "a-1"}
         assert await told_by("a-1", after_ms=60_000) == {""}, "the leader may only be busy"
         assert await told_by("", after_ms=100) == {""}, "frameworks follow the agents"
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("ending", ["invitation", "leader found", "another leader named"])
+def test_an_earlier_outage_does_not_count_against_the_next_leader(
+    ending: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    skipped_ms = 0
+    monkeypatch.setattr(leader_finder, "monotonic_ms", lambda: monotonic_ms() + skipped_ms)
+    monkeypatch.setattr(leader_finder, "PARTITIONED_AFTER_MS", HOUR_MS)
+    for name in ("SECOND_OPINION_S", "STRAGGLERS_S", "QUERY_TIMEOUT_S"):
+        monkeypatch.setattr(leader_finder, name, 30.0)  # Each round hears both masters.
+
+    async def main() -> None:
+        nonlocal skipped_ms
+        async with (
+            master(master_id="m-2", leader_id="m-1") as second,
+            master(master_id="m-3", leader_id="m-1") as third,
+            finder(second.address, third.address) as finding,
+        ):
+
+            async def search_in_vain() -> None:
+                asked = second.asked
+                search = asyncio.create_task(finding.find())
+                while second.asked < asked + 3:  # noqa: ASYNC110 - the fake only counts
+                    await asyncio.sleep(0.002)
+                search.cancel()
+                await asyncio.wait([search])
+
+            finding.agent = "first outage"
+            await search_in_vain()
+            skipped_ms = HOUR_MS
+            if ending == "invitation":
+                await finding.learn_from(cluster_pb2.GetLeaderReply(master_id="m-1", leading=True))
+            elif ending == "leader found":  # The other follower has not heard of it yet.
+                third.reply.leading = True
+                await finding.find()
+                third.reply.leading = False
+            else:
+                second.reply.leader_id = third.reply.leader_id = "m-4"
+                await search_in_vain()
+            finding.agent = "second outage"
+            await search_in_vain()
+            assert "second outage" not in second.partitioned
 
     asyncio.run(main())
 
