@@ -121,6 +121,25 @@ def test_the_tokens_of_a_revoked_administrator_are_void(cluster: JoinedCluster) 
     assert "token is unknown" in cluster.run("login", token, user="eve", code=1)
 
 
+def test_another_login_does_not_change_the_permissions_of_a_user(
+    cluster: JoinedCluster, tmp_path: Path
+) -> None:
+    def describe(user: str) -> list[tuple[object, ...]]:
+        rows = json.loads(cluster.run("access", "--json"))
+        return [(row["level"], row["roles"], row["users"]) for row in rows if row["id"] == user]
+
+    limits = ("--roles", "eng", "--users", "nobody")
+    cluster.run("grant", "limited", "developer", *limits)
+    cluster.log_in("limited", "developer")
+    for level in ("viewer", "admin"):
+        refusal = cluster.run("token", "user", "limited", "--level", level, code=1)
+        assert "limited already has the level developer" in refusal
+    assert describe("limited") == [("developer", "eng", "nobody")], "and no token is left"
+    cluster.run("grant", "scraper", "viewer", *limits)
+    cluster.run("prometheus", "--user", "scraper", "--output-dir", str(tmp_path))
+    assert describe("scraper") == [("viewer", "eng", "nobody")]
+
+
 def test_the_default_role_gives_no_secrets_of_other_roles(cluster: JoinedCluster) -> None:
     cluster.run("grant", "user-b", "developer", "--roles", "*,sales")
     refusal = cluster.run("secret", "delete", "KEY", "--role", "eng", user="user-b", code=1)

@@ -68,6 +68,8 @@ def grant(
     A viewer sees lists and metrics. A developer also runs jobs and controls their own. An operator
     controls all jobs and the masters. An admin also manages access and backups. `nothing` removes
     all permissions.
+
+    This replaces the user's earlier permissions, so repeat the limits that should stay.
     """
     masters = resolve_masters(target)
     if level == NOTHING:

@@ -5,6 +5,7 @@ import sys
 import time
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from trimast.auth.bootstrap import authority_digest
 from trimast.auth.identity_directory import masters_in
@@ -73,6 +74,29 @@ def new_token(
     addresses = tuple(master["http"] for master in masters_in(identity.directory).values())
     authority = authority_digest(identity.authorities_pem)
     return replace(token, authority=authority, addresses=addresses)
+
+
+def new_user_token(masters: Masters, user: str, level: str, **fields: Any) -> JoinToken:
+    """Create a login token, and grant `level` if the user has no permissions yet.
+
+    Existing permissions stay as they are, because a new grant would lift their limits.
+
+    Args:
+        fields: See `new_token`.
+
+    Raises:
+        Failed: The user has another level. No token is created.
+    """
+    grant = show_access(masters)["grants"].get(user)
+    if grant is not None and grant["level"] != level:
+        raise Failed(
+            f"{user} already has the level {grant['level']}, not {level}; choose another name, or"
+            " first change the level with: trimast grant"
+        )
+    token = new_token(masters, IdentityKind.USER, name=user, **fields)
+    if grant is None:  # Only now, because the leader refuses tokens for revoked names.
+        grant_permissions(masters, user, level)
+    return token
 
 
 def identity_of(masters: Masters) -> OwnIdentity:

@@ -10,8 +10,8 @@ import click
 
 from trimast.cli.auth.requests import (
     change_access,
-    grant_permissions,
     new_token,
+    new_user_token,
     read_secret,
     show_access,
 )
@@ -82,13 +82,20 @@ def _read_chosen_secret(secret_file: Path | None) -> bytes | None:
 
 
 def _create(
-    masters: Masters, kind: IdentityKind, valid: str, *, level: str | None = None, **more: Any
+    masters: Masters,
+    kind: IdentityKind,
+    valid: str,
+    *,
+    name: str = "",
+    level: str | None = None,
+    **more: Any,
 ) -> None:
-    """Create and print a token. If the token is accepted, also give its user this `level`."""
+    """Create and print a token. For the `level` of a user, see `new_user_token`."""
     valid_ms = _parse_duration("--for", valid)
-    created = new_token(masters, kind, valid_ms=valid_ms, **more)
-    if level is not None:
-        grant_permissions(masters, more["name"], level)
+    if level is None:
+        created = new_token(masters, kind, name=name, valid_ms=valid_ms, **more)
+    else:
+        created = new_user_token(masters, name, level, valid_ms=valid_ms, **more)
     click.echo(created)
     if sys.stdout.isatty():  # Scripts expect only the token.
         command = "login" if kind is IdentityKind.USER else "join"
@@ -152,7 +159,7 @@ def for_agents(
 @click.option(
     "--level",
     type=click.Choice([level.value for level in Level]),
-    help="Permissions, if the user has none yet; see trimast grant.",
+    help="Permissions, if the user has none yet. Only trimast grant changes them.",
 )
 @click.option(
     "--same-person",

@@ -20,13 +20,12 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.known_clusters import clusters_directory
 from trimast.auth.own_identity import OwnIdentity
-from trimast.cli.auth.requests import grant_permissions, new_token, show_access
+from trimast.cli.auth.requests import new_user_token
 from trimast.cli.cluster.status import examine
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.model.access import Level
 from trimast.model.identity import MEMBER_HOST, IdentityKind
-from trimast.model.join_token import JoinToken
 from trimast.model.status import TARGETS_PATH
 
 RULES: Final = Path(monitoring.__file__).with_name("alerts.yml").resolve()
@@ -164,7 +163,7 @@ async def _write_certificate(
             with suppress(EnrollmentRefused):  # The key was revoked, or never enrolled.
                 enrolled = await renew(key, caller.authorities_pem, addresses)
         if enrolled is None:
-            enrolled = await join(_create_viewer(masters, user), key)
+            enrolled = await join(new_user_token(masters, user, Level.VIEWER), key)
     if enrolled.level != Level.VIEWER:
         raise Failed(
             f"Prometheus needs a login of its own, with the level viewer. An "
@@ -183,16 +182,6 @@ async def _write_certificate(
         certificate_pem=enrolled.certificate_pem,
         key_pem=key_to_pem(key),
     )
-
-
-def _create_viewer(masters: Masters, user: str) -> JoinToken:
-    """Return a login token for a viewer, unless a user with more permissions has the name."""
-    grant = show_access(masters)["grants"].get(user)
-    if grant is not None and grant["level"] != Level.VIEWER:
-        raise Failed(f"{user} has the level {grant['level']}; choose another name with --user")
-    token = new_token(masters, IdentityKind.USER, name=user)
-    grant_permissions(masters, user, Level.VIEWER)
-    return token
 
 
 def _give_to_owner(directory: Path) -> None:

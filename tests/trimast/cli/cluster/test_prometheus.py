@@ -38,7 +38,7 @@ def test_only_a_revoked_key_is_refused(tmp_path: Path, monkeypatch: pytest.Monke
 
     monkeypatch.setattr(prometheus, "join", join)
     monkeypatch.setattr(prometheus, "renew", renew)
-    monkeypatch.setattr(prometheus, "_create_viewer", lambda *_: None)
+    monkeypatch.setattr(prometheus, "new_user_token", lambda *_: None)
     write_certificate()
     write_certificate()
     assert (len(known_keys), refused_keys) == (1, [])
