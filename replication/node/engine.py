@@ -253,6 +253,10 @@ class Engine:
         with self._fail_stop:
             self._health.forget(peer)
             self._participation.session_closed(peer, by_peer=by_peer)
+            if peer in self._instance.voters:
+                # Until they hear this, followers take a dead member for a fault of their own link.
+                self._health.mark_unreachable(peer)
+                self._send_health_report()
             self._wake()
 
     def received(self, peer: str, frame: bytes) -> None:
@@ -400,13 +404,16 @@ class Engine:
             can_commit=not instance.core.is_leader or instance.can_commit,
         )
         instance.resignation.health_checked()
+        self._send_health_report()
+        if self._health.is_disk_idle and not is_short_of_space:
+            self._wal.add_small_write("probe", partial(probe_disk, self._files))
+        self._wake()
+
+    def _send_health_report(self) -> None:
         frame = wire.encode_health_report(self._health.report)
         for peer, info in self._participation.peer_infos.items():
             if info.reads_health_reports:
                 self._links.send(peer, frame)
-        if self._health.is_disk_idle and not is_short_of_space:
-            self._wal.add_small_write("probe", partial(probe_disk, self._files))
-        self._wake()
 
     def _step(self) -> None:
         self._instance.run_timers()

@@ -8,7 +8,7 @@ majority. Every other component reads that one verdict. Safety never depends on 
 
 from collections import deque
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import fmean, median_low
 from typing import Final
 
@@ -182,6 +182,15 @@ class HealthMonitor:
 
     def forget(self, peer: str) -> None:
         self._peers.pop(peer, None)
+
+    def mark_unreachable(self, voter: str) -> None:
+        """Amend `report` between two checks, so that it can be sent again."""
+        self.report = replace(
+            self.report,
+            unreachable=tuple(sorted({*self.report.unreachable, voter})),
+            sent_s=self._real_s(),
+            echoes=self._echoes(),
+        )
 
     def report_of(self, peer: str | None) -> HealthReport | None:
         """Return the peer's current report, or None. Release 1.0 sends no reports."""

@@ -179,6 +179,23 @@ def test_all_know_when_no_write_can_commit_and_recover_by_themselves(
         assert count_elections(world) == 0
 
 
+@pytest.mark.parametrize("victim", "ab")
+@pytest.mark.parametrize("seed", range(3))
+def test_the_survivors_tell_each_other_at_once_that_a_replica_has_died(
+    victim: str, seed: int
+) -> None:
+    """Until then, a follower would blame its own link, and would not be ready."""
+    with simulated(seed) as world:
+        settle(world)
+        world.run(2.0)  # The first reports list the peers that had not reported yet.
+        world.replicas[victim].crash(power=False)
+        world.run(0.05)
+        [other] = set("ab") - {victim}
+        report = world.replicas["c"].engine.peer_status(other).health
+        assert report is not None
+        assert report.unreachable == (victim,)
+
+
 def test_a_broken_link_between_followers_costs_one_member() -> None:
     with simulated(1) as world:
         settle(world)
