@@ -3,11 +3,17 @@
 import json
 import socket
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
+from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from trimast.auth.enrollment import LeaderUnknown, is_key_known
+from trimast.cli.machines import join
+from trimast.model.join_token import JoinToken
 
 pytestmark = pytest.mark.long
 
@@ -76,6 +82,32 @@ def test_a_master_that_the_quorum_needs_returns_at_another_address(cluster: Join
     cluster.kill(lost)
     cluster.kill(moved)
     cluster.run("join", for_masters, "--dir", str(moved), "--address", f"{cluster.network}.99")
+    rows = json.loads(cluster.run("master", "list", "--json"))
+    assert {row["id"]: row["raft"] for row in rows}["m3"] == f"{cluster.network}.99:5053"
+
+
+def test_a_master_returns_while_the_leader_has_not_noticed_the_loss_of_its_quorum(
+    cluster: JoinedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for_masters, _ = TOKEN.findall(cluster.set_up("init"))
+    for _ in range(2):
+        cluster.set_up("join", for_masters)
+    _, lost, moved = cluster.machines
+    cluster.kill(moved)
+
+    async def ask_and_lose_quorum(token: JoinToken, key: EllipticCurvePrivateKey) -> bool:
+        is_known = await is_key_known(token, key)
+        monkeypatch.undo()
+        cluster.kill(lost)
+        with suppress(LeaderUnknown):  # Wait until the leader has stepped down.
+            while await is_key_known(token, key):
+                pass
+        return is_known
+
+    monkeypatch.setattr(join, "is_key_known", ask_and_lose_quorum)
+    options = ["--dir", str(moved), "--address", f"{cluster.network}.99"]
+    result = CliRunner().invoke(join.join, ["-", *options], input=for_masters)
+    assert result.exit_code == 0, result.output
     rows = json.loads(cluster.run("master", "list", "--json"))
     assert {row["id"]: row["raft"] for row in rows}["m3"] == f"{cluster.network}.99:5053"
 

@@ -13,6 +13,7 @@ from trimast.auth.authority import key_to_pem
 from trimast.auth.enrollment import (
     CannotEnroll,
     Enrolled,
+    EnrollmentRefused,
     LeaderUnknown,
     is_key_known,
     is_named_by,
@@ -121,14 +122,16 @@ def join_cluster(
     """Enroll and start this machine, or move it to the endpoint. Raises Failed or InvalidUsage."""
     if not is_running(here):
         here.check_ports(endpoint)
-    if is_named_by(token, read_authorities(here.identity)):
+    is_returning = is_named_by(token, read_authorities(here.identity))
+    if is_returning:
         # The masters in the token may have moved or been replaced since.
         stored = (member["http"] for member in masters_in(here.identity).values())
         token = replace(token, addresses=tuple(dict.fromkeys([*token.addresses, *stored])))
-        if token.kind is IdentityKind.MASTER and starts:
-            token = _start_for_quorum(here, token, endpoint)
     with _enrollment_errors():
-        name, has_changed = _enroll(here, token, endpoint, chosen_id or "")
+        if is_returning and token.kind is IdentityKind.MASTER and starts:
+            name, has_changed = _enroll_returning_master(here, token, endpoint, chosen_id or "")
+        else:
+            name, has_changed = _enroll(here, token, endpoint, chosen_id or "")
     if not starts:
         verb = "restart" if is_running(here) else "start"
         click.echo(f"{name} has its certificate; {verb} it: {start_command(here)}")
@@ -178,25 +181,28 @@ def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | 
     return choose_endpoint(address, bind, [host_in(master) for master in token.addresses])
 
 
-def _start_for_quorum(here: Machine, token: JoinToken, endpoint: Endpoint) -> JoinToken:
-    """Start a returning master first if there may be no leader without it.
+def _enroll_returning_master(
+    here: Machine, token: JoinToken, endpoint: Endpoint, name: str
+) -> tuple[str, bool]:
+    """Enroll like `_enroll`, but start this master first if there is no leader without it.
 
-    Returns:
-        The token, with the address of this master if it was started.
+    Asking beforehand would not do, since a leader responds until it notices the loss of its quorum.
     """
     old = _read_identity(here)
-    if old is None:
-        return token
     try:
-        run_async(lambda: is_key_known(token, _load_key(here, here.identity)))
+        return _enroll(here, token, endpoint, name)
     except CannotEnroll as error:
-        if isinstance(error, LeaderUnknown) or set(masters_in(here.identity)) == {old.name}:
-            here.write_master_settings(old.cluster, old.name, endpoint)
-            stop(here)
-            start(here)
-            local = here.master_addresses(endpoint.local)["http"]
-            return replace(token, addresses=(local, *token.addresses))
-    return token
+        if old is None or isinstance(error, EnrollmentRefused):
+            raise
+        is_only_master = set(masters_in(here.identity)) == {old.name}
+        if not (isinstance(error, LeaderUnknown) or is_only_master):
+            raise
+    here.write_master_settings(old.cluster, old.name, endpoint)
+    stop(here)
+    start(here)
+    local = here.master_addresses(endpoint.local)["http"]
+    token = replace(token, addresses=(local, *token.addresses))
+    return _enroll(here, token, endpoint, name)
 
 
 def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> tuple[str, bool]:
