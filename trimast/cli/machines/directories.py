@@ -206,6 +206,9 @@ class Machine:
         """Write the settings of a master, like `write_settings`."""
         link_master(cluster, name, self.identity)
         advertise = "" if endpoint.advertised == endpoint.bound else endpoint.advertised
+        backup_dir = self._read_chosen_path("backup_dir", "backups")
+        if backup_dir is None:
+            backup_dir = str(self.directory / "backups")
         return self.write_settings(
             {
                 "id": name,
@@ -216,9 +219,33 @@ class Machine:
                 "advertise": advertise,
                 "follow_address": endpoint.follows,
                 "ready_file": str(self.ready_file),
-                "backup_dir": str(self.directory / "backups"),
+                "backup_dir": backup_dir,
             }
         )
+
+    def locate_data(self) -> Path:
+        """Return the real path of the data that the process uses. Raises InvalidUsage."""
+        key = "data_dir" if self.kind == "master" else "work_dir"
+        chosen = self._read_chosen_path(key, self.data.name)
+        return Path(chosen or self.data).resolve()
+
+    def check_data_directory(self) -> None:
+        """Raise InvalidUsage if the settings keep the data in another place than `data`."""
+        used = self.locate_data()
+        if used != self.data.resolve():
+            raise InvalidUsage(
+                f"{self.settings} keeps the data in {used}, but this command works on {self.data}. "
+                f"Make {self.data} a symbolic link to {used}, and repeat the command"
+            )
+
+    def _read_chosen_path(self, key: str, default_name: str) -> str | None:
+        """Return the path that an operator has put into the settings, or None for the default."""
+        settings = self.read_settings()
+        # The whole directory may have been moved or copied since the settings were written.
+        written_in = Path(settings.get("identity", self.identity)).parent
+        if key not in settings or settings[key] == str(written_in / default_name):
+            return None
+        return str(settings[key])
 
     def has_data(self) -> bool:
         return any(path.name != "lost+found" for path in self.data.glob("*"))

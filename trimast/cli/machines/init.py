@@ -95,6 +95,7 @@ def init(
         raise InvalidUsage(f"the name {LOCAL} is reserved for `trimast up`; choose another one")
     authority = load_ca(cluster, ca_cert, ca_key)
     here = machine(directory, "master")
+    here.check_data_directory()
     endpoint = choose_endpoint(address, bind)
     if address is not None and backup is None:
         founder = _find_only_master(here, expected)

@@ -120,6 +120,7 @@ def join_cluster(
     replaced: str = "",
 ) -> None:
     """Enroll and start this machine, or move it to the endpoint. Raises Failed or InvalidUsage."""
+    here.check_data_directory()
     if not is_running(here):
         here.check_ports(endpoint)
     is_returning = is_named_by(token, read_authorities(here.identity))

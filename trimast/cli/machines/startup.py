@@ -5,12 +5,13 @@ import os
 import pwd
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from trimast.auth.identity_directory import CERTIFICATE_FILE, KEY_FILE
 from trimast.auth.known_clusters import default_machine_directory
-from trimast.cli.errors import Failed
+from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines import unit_environment
 from trimast.cli.machines.directories import Machine
 from trimast.local import processes
@@ -98,6 +99,7 @@ def stop(machine: Machine) -> None:
 
 def reset_agent(machine: Machine) -> None:
     """Stop the agent, and let this machine forget which agent it was. Its files are set aside."""
+    machine.check_data_directory()
     stop(machine)
     machine.set_aside(machine.data)
     with acting_as(machine.account):
@@ -133,10 +135,14 @@ def _find_process(machine: Machine) -> processes.ProcessIdentity | None:
         # The account writes the ready file, and must not make root kill the processes of others.
         if machine.account not in {None, Path(f"/proc/{process.pid}").stat().st_uid}:
             return None
+        # The settings may have been edited, or even broken, since the process has started.
+        directories = {machine.data.resolve()}
+        with suppress(InvalidUsage):
+            directories.add(machine.locate_data())
         # Masters and agents keep files in their data directory open.
         files = Path(f"/proc/{process.pid}/fd").iterdir()
-        data = machine.data.resolve()
-        if not any(Path(os.path.realpath(file)).is_relative_to(data) for file in files):
+        paths = (Path(os.path.realpath(file)) for file in files)
+        if all(directories.isdisjoint([path, *path.parents]) for path in paths):
             return None
     except (KeyError, OSError):
         return None
