@@ -208,7 +208,7 @@ def test_an_earlier_outage_does_not_count_against_the_next_leader(
             skipped_ms = HOUR_MS
             if ending == "invitation":
                 await finding.learn_from(cluster_pb2.GetLeaderReply(master_id="m-1", leading=True))
-            elif ending == "leader found":  # The other follower has not heard of it yet.
+            elif ending == "leader found":  # The other follower still names the old one.
                 third.reply.leading = True
                 await finding.find()
                 third.reply.leading = False
