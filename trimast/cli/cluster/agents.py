@@ -85,7 +85,7 @@ def drain(agent: str, deadline: str | None, waits: bool, target: Target) -> None
     """Stop scheduling tasks on an agent, and migrate its services to other agents.
 
     Other tasks run until they finish or the deadline passes. AGENT is an id, or a hostname if only
-    one agent runs on that host.
+    one agent runs on that host. A repeated drain replaces the deadline, or removes it.
     """
     from trimast.model.units import duration_ms  # `trimast agents` must start fast.
 
@@ -184,15 +184,17 @@ def release_brake(target: Target, yes: bool) -> None:
 @click.command()
 @click.argument("agent_id", shell_complete=complete_agent)
 @click.option(
-    "--resources", default="", help="Maximum resources it may offer, such as cpus:8;mem:16000."
+    "--resources",
+    default="",
+    help="All that it may offer, such as cpus:8;mem:16000;disk:90000;ports:[31000-32000].",
 )
-@click.option("--attributes", default="", help="Its attributes, such as rack:r1;zone:a.")
+@click.option("--attributes", default="", help="All its attributes, such as rack:r1;zone:a.")
 @masters_options
 def trust(agent_id: str, resources: str, attributes: str, target: Target) -> None:
     """Accept the resources and attributes that an agent now claims, such as after an upgrade.
 
-    An agent with a certificate is limited to the values of its first registration. With --resources
-    or --attributes, only the given values change, regardless of what the agent claims.
+    An agent with a certificate is limited to the values of its first registration. --resources and
+    --attributes each replace their whole list instead, regardless of what the agent claims.
     """
     with open_api(target) as api:
         wanted = {"resources": resources, "attributes": attributes}

@@ -85,7 +85,10 @@ def set_role(
     force: bool,
     target: Target,
 ) -> None:
-    """Set the weight or quota of a role. Omitted settings are unchanged."""
+    """Set the weight or quota of a role. Omitted settings are unchanged.
+
+    --limit and --guarantee each replace their whole list, so repeat the resources that should stay.
+    """
     given = {"weight": weight, "limit": limit, "guarantee": guarantee, "force": force}
     with open_api(target) as api:
         settings = {key: value for key, value in given.items() if value is not None}
