@@ -19,6 +19,9 @@ from trimast.model.status_update import is_ready_status
 def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx.AgentEffect]:
     link_timeout_ms = state.rules.link_timeout_ms
     state.link = Link(event.link_id, last_message_ms=now_ms, link_timeout_ms=link_timeout_ms)
+    if state.is_refused_copy:
+        # It would get the id if the original were rebooting now, and then neither would have it.
+        return close_link(state, "this agent is a copy of another one, and is stopping")
     state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), now_ms + link_timeout_ms)
     hello = replace(
         describe_agent(state),

@@ -456,6 +456,7 @@ def _on_rejected(
     reason = f"rejected by the master: {order.reason}"
     effects = close_link(state, reason)
     if order.is_copy:
+        state.is_refused_copy = True
         # Nobody could stop its own tasks later. Inherited ones may be processes of the original.
         live = (task for task in state.tasks.values() if task.is_live)
         end_tasks = not any(state.is_inherited(task.metadata) for task in live)

@@ -169,6 +169,7 @@ class AgentState:
         holds_terminal_report: True if a held report is terminal.
         terminal_written_ms: When held terminal reports were last written.
         deferred: Records that nothing waits for. They are written with the next batch.
+        is_refused_copy: Whether a leader has found that the id belongs to another machine.
     """
 
     rules: AgentRules
@@ -202,6 +203,7 @@ class AgentState:
     deferred: list[Record] = field(default_factory=list)
     timers: Timers = field(default_factory=Timers)
     stopping: PendingStop | None = None
+    is_refused_copy: bool = False
     incarnation: Incarnation = NO_INCARNATION
 
     def is_inherited(self, metadata: TaskMetadata | ExecutorMetadata) -> bool:

@@ -25,7 +25,15 @@ from trimast.agent.core.recovery import recover
 from trimast.agent.core.shutdown import COPY_EXIT_CODE
 from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent import ANCESTORS_MAX, Incarnation
-from trimast.model.agent_link import AgentRejected, Hello, Ping, Pong, StopAnnounced, VerifyResults
+from trimast.model.agent_link import (
+    AgentRejected,
+    Hello,
+    LinkId,
+    Ping,
+    Pong,
+    StopAnnounced,
+    VerifyResults,
+)
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import ResultPlan
 from trimast.model.task_lifecycle import TaskState
@@ -92,6 +100,18 @@ def test_a_refused_copy_exits_and_kills_only_its_own_tasks(
     assert agent.state.stopping is not None
     assert agent.state.stopping.exit_code == COPY_EXIT_CODE
     assert (agent.state.tasks[KEY].kill is not None) is is_killed
+
+
+@pytest.mark.parametrize("was_stopping", [False, True])
+def test_a_refused_copy_does_not_claim_the_id_again_while_it_stops(was_stopping: bool) -> None:
+    agent = restarted_as("first")
+    feed(agent, started(KEY), ev.LinkOpened(LINK))
+    if was_stopping:
+        feed(agent, ev.StopRequested(end_tasks=True))
+    said(agent, AgentRejected("a copy", is_copy=True))
+    effects = feed(agent, ev.LinkOpened(LinkId(LINK + 1)))
+    assert not of_type(effects, Hello)
+    assert agent.state.link is None
 
 
 def test_an_agent_names_its_incarnation_and_repeats_a_probe_before_its_welcome() -> None:
