@@ -244,7 +244,7 @@ def _on_records_written(
     for consequence in written(state, event.batch_id):
         match consequence:
             case StartAllowed():
-                effects += start(state, consequence)
+                effects += start(state, consequence, stamps)
             case ExecutorEndWritten():
                 effects.append(ReleaseSandbox(consequence.key, consequence.fence))
             case ReportsWritten():

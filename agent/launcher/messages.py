@@ -156,7 +156,7 @@ class StartTask(Value, tag=True):
 
 
 class CancelStart(Value, tag=True):
-    """Do not start a launch that still waits for its turn, or for another launch."""
+    """Do not start a launch that has not started yet, nor any that is prefetched behind it."""
 
     launch: LaunchId
 

@@ -5,6 +5,7 @@ that connects queries all of its tasks and learns which have not started.
 """
 
 from collections.abc import Iterable
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -12,12 +13,16 @@ from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import LaunchPhase, StartTask
 from trimast.model.ids import LaunchId
 
+ABANDONED_MAX: Final = 4_096
+"""Only orders that are already under way can name an abandoned launch, so few must be kept."""
+
 
 class PrefetchQueues:
     def __init__(self) -> None:
         self._waiting: dict[LaunchId, StartTask] = {}
         self._next_of: dict[LaunchId, LaunchId] = {}
         """The successor of each launch."""
+        self._abandoned: dict[LaunchId, None] = {}
 
     def __contains__(self, launch: LaunchId) -> bool:
         return launch in self._waiting
@@ -31,6 +36,15 @@ class PrefetchQueues:
         if predecessor != order.predecessor:
             order = replace(order, predecessor=predecessor)
         self._waiting[order.launch] = order
+
+    def abandon(self, launch: LaunchId) -> None:
+        """Remember that a launch will never start, and so has no resources to pass on."""
+        self._abandoned[launch] = None
+        if len(self._abandoned) > ABANDONED_MAX:
+            del self._abandoned[next(iter(self._abandoned))]
+
+    def is_abandoned(self, launch: LaunchId) -> bool:
+        return launch in self._abandoned
 
     def clear(self) -> None:
         self._waiting.clear()

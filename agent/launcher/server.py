@@ -266,6 +266,8 @@ class Launcher:
             or (predecessor is not None and predecessor.is_live)
         ):
             self._prefetched.add(order)
+        elif self._prefetched.is_abandoned(order.predecessor):
+            self._revoke([order.launch])
         elif predecessor is None or has_succeeded(predecessor):
             self._to_start.append(order)
         else:
@@ -275,6 +277,7 @@ class Launcher:
         """Revoke a launch that has not started. After a hang, it may have run elsewhere already."""
         if launch in self._supervisor.launches:
             return
+        self._prefetched.abandon(launch)  # Also if its order has never arrived here.
         if any(order.launch == launch for order in self._to_start):
             self._to_start = [order for order in self._to_start if order.launch != launch]
             self._revoke([launch, *self._prefetched.remove_successors(launch)])
@@ -294,6 +297,7 @@ class Launcher:
 
     def _revoke(self, launches: list[LaunchId]) -> None:
         for name in launches:
+            self._prefetched.abandon(name)
             self._send(report_of(Launch(name, msg.LaunchPhase.REVOKED)))
 
     def _start_batch(self) -> None:
@@ -328,6 +332,7 @@ class Launcher:
             if launch.is_reported:
                 self._send(report_of(launch))
             return
+        self._prefetched.abandon(order.launch)
         if self._journal.damage:
             # The damaged record may have been the one of this task.
             launch = Launch(order.launch, msg.LaunchPhase.VANISHED, reason=RECORDS_DAMAGED)

@@ -384,9 +384,13 @@ class LauncherContainerizer:
 
     def _fail(self, event: StartFailed) -> None:
         """Report a failed start, and revoke the prefetched task that waits for this one."""
-        self._secrets.forget(LaunchId(event.key, event.fence))
+        run = LaunchId(event.key, event.fence)
+        self._secrets.forget(run)
+        # The successor may still be in preparation. Without this, the launcher would start it at
+        # once, as it does behind a task that has finished long ago.
+        self.link.send(msg.CancelStart(run))
         self._on_event(event)
-        successor = self._prefetch_queue.release(LaunchId(event.key, event.fence))
+        successor = self._prefetch_queue.release(run)
         if successor is not None:
             self._fail(revoked_event(successor.launch))
 

@@ -5,6 +5,7 @@ A task and fence are started at most once, even if the order is repeated or the 
 
 from functools import lru_cache
 from signal import Signals
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -40,6 +41,11 @@ from trimast.model.task_lifecycle import TaskState
 
 _Rejection = tuple[TaskState, StatusReason, str]
 """The terminal state, reason and message of a task that must not start."""
+_NOTHING_TO_INHERIT: Final[_Rejection] = (
+    TaskState.DROPPED,
+    StatusReason.TASK_KILLED_DURING_LAUNCH,
+    "Revoked, because the task before it has not succeeded",
+)
 
 
 def on_run_tasks(
@@ -73,6 +79,8 @@ def on_run_tasks(
         state.tasks[key] = task
         records.append(TaskAccepted(key, run.fence, metadata=metadata))
         rejection = _validate_start(state, run, shortage)
+        if rejection is None and _has_lost_predecessor(state, task):
+            rejection = _NOTHING_TO_INHERIT  # By the time of `start`, it may be forgotten.
         if rejection is not None:
             rejected.append((task, rejection))
             continue
@@ -147,13 +155,15 @@ def _find_other_writer(state: AgentState, run: RunTask) -> Task | None:
     return next((task for task in others if wanted.intersection(task.metadata.volume_ids)), None)
 
 
-def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
+def start(state: AgentState, allowed: StartAllowed, stamps: Stamps) -> list[fx.AgentEffect]:
     """Start a task once its record is on disk."""
     task = state.tasks.get(allowed.key)
     if task is None or task.fence != allowed.fence or task.phase is not Phase.ACCEPTED:
         return []  # Killed while it was being recorded.
     if task.metadata.executor_id is not None:
         return dispatch_to_executor(state, task)
+    if _has_lost_predecessor(state, task):
+        return finish_task(state, stamps, task, *_NOTHING_TO_INHERIT)
     assert state.agent_id is not None
     assert task.info is not None
     task.phase = Phase.STARTING
@@ -178,6 +188,17 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
     task.inputs = ()
     task.secrets = ()
     return [order]
+
+
+def _has_lost_predecessor(state: AgentState, task: Task) -> bool:
+    """Return whether a prefetched task waits for one that has ended without success.
+
+    If that one never ran, an earlier task of the queue may still use the resources.
+    """
+    if task.predecessor is None or task.predecessor not in state.tasks:
+        return False
+    predecessor = state.tasks[task.predecessor]
+    return not predecessor.is_live and predecessor.state is not TaskState.FINISHED
 
 
 def _predecessor_of(state: AgentState, task: Task) -> LaunchId | None:

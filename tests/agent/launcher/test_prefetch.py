@@ -113,6 +113,28 @@ def test_a_launcher_returns_a_cancelled_task_only_if_it_has_not_started(rig: Rig
     assert (rig.next()["phase"], rig.next()["phase"]) == ("running", "ended")
 
 
+def test_a_late_order_behind_a_revoked_launch_does_not_start_beside_the_running_one(
+    rig: Rig,
+) -> None:
+    rig.connect()
+    rig.start("a", "sleep 60")
+    assert rig.next()["phase"] == "running"
+    rig.start("b", "exit 0", predecessor="a")
+    rig.say(type="CancelStart", launch="b")
+    assert rig.next()["phase"] == "revoked"
+    for launch, predecessor in ("cb", "dc"):
+        rig.start(launch, "exit 0", predecessor=predecessor)
+        assert rig.next()["phase"] == "revoked"
+
+
+def test_an_order_behind_a_launch_that_a_restarted_agent_misses_is_revoked(rig: Rig) -> None:
+    rig.connect()
+    rig.say(type="WatchTask", launch="b", pid=0, start_ticks=0, boot_id="", directory="")
+    assert rig.next()["phase"] == "unknown"
+    rig.start("c", "exit 0", predecessor="b")
+    assert rig.next()["phase"] == "revoked"
+
+
 def test_a_launcher_that_hung_starts_no_task_that_was_cancelled_meanwhile(rig: Rig) -> None:
     rig.connect()
     starts = [rig.order("a", "exit 0"), rig.order("b", "exit 0", predecessor="a")]

@@ -26,7 +26,7 @@ from trimast.agent.runtime.launcher_link import LauncherUnusable
 from trimast.agent.runtime.uids import UidAllocator
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo
-from trimast.model.ids import ExecutorId, TaskId, TaskKey
+from trimast.model.ids import ExecutorId, LaunchId, TaskId, TaskKey
 
 
 class Node:
@@ -334,6 +334,20 @@ def test_a_task_runs_as_its_user_who_owns_the_sandbox(run: Run, tmp_path: Path) 
         box = node.boxes.find(KEY)
         assert box is not None
         assert box.owner() == (box / "mine").owner() == (box / "stdout").owner() == "daemon"
+
+    run(story)
+
+
+def test_a_task_behind_one_that_never_reached_the_launcher_is_revoked(run: Run) -> None:
+    async def story(node: Node) -> None:
+        node.start("true")
+        node.processes.cancel_start(KEY, 7)
+        order = StartProcess(AGENT, OTHER, 8, task_info(OTHER), "", predecessor=LaunchId(KEY, 7))
+        node.processes.start(order)
+        for key in (KEY, OTHER):
+            event = await node.event()
+            assert isinstance(event, StartFailed)
+            assert (event.key, event.is_revoked) == (key, True)
 
     run(story)
 

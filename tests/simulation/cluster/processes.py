@@ -51,6 +51,7 @@ class Processes:
     unanswered: list[FindProcess] | None = None
     _pids: dict[Launch, int] = field(default_factory=dict)
     _watched: set[Launch] = field(default_factory=set)
+    _abandoned: set[Launch] = field(default_factory=set)
     _lives: int = 0
 
     @property
@@ -66,6 +67,9 @@ class Processes:
             order.predecessor in self.running or order.predecessor in waiting
         ):
             self.next_of[order.predecessor] = order
+            return
+        if order.predecessor in self._abandoned:
+            self._return(order)
             return
         self.starts[launch] = self.starts.get(launch, 0) + 1
         self.running[launch] = order.task.resources
@@ -83,6 +87,7 @@ class Processes:
         elif launch in self._pids:
             self._watch(launch)
         else:
+            self._abandoned.add(launch)
             self._tell_soon(ProcessMissing(*launch))
 
     def respond(self) -> None:
@@ -113,6 +118,7 @@ class Processes:
     def _return(self, order: StartProcess) -> None:
         """The launcher does not start it, nor any that waits for it."""
         launch = (order.key, order.fence)
+        self._abandoned.add(launch)
         self._tell_soon(StartFailed(*launch, "returned", is_revoked=True))
         follower = self.next_of.pop(launch, None)
         if follower is not None:

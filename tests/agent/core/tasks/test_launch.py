@@ -46,7 +46,7 @@ from trimast.model.agent_link import ReportsTaken, RunTask
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network
-from trimast.model.ids import AgentId, ExecutorId, TaskKey
+from trimast.model.ids import AgentId, ExecutorId, TaskId, TaskKey
 from trimast.model.resources import NOTHING
 from trimast.model.status_update import IMAGE_DIGEST_LABEL, StatusReason, StatusSource
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, TaskInfo
@@ -232,6 +232,23 @@ def test_a_revoked_prefetched_task_is_dropped() -> None:
     on_disk(agent)
     agent.handle(ev.StartFailed(OTHER, 8, "returned", is_revoked=True), 0)
     assert agent.state.tasks[OTHER].state is TaskState.DROPPED
+
+
+@pytest.mark.parametrize("arrives_first", [True, False])
+def test_a_task_behind_a_revoked_one_is_revoked_too(arrives_first: bool) -> None:
+    agent = agent_with_running_task()
+    prefetch(agent)
+    third = TaskKey(KEY.framework_id, TaskId("third"))
+    [run] = run_order(third, fence=9).tasks
+    launch = ev.RunTasks((replace(run, predecessor=OTHER.task_id),))
+    if arrives_first:
+        said(agent, launch)
+    said(agent, ev.KillTasks((agent_link.KillTask(*OTHER, None, unless_started=True),)))
+    if not arrives_first:
+        said(agent, launch)
+        assert not agent.state.tasks[third].is_live, "its predecessor may be forgotten soon"
+    assert not of_type(on_disk(agent), fx.StartProcess)
+    assert agent.state.tasks[third].state is TaskState.DROPPED
 
 
 def test_a_task_that_is_killed_while_it_waits_says_so() -> None:
