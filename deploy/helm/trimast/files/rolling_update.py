@@ -16,6 +16,8 @@ from urllib.request import Request, urlopen
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 NOT_FOUND, BUDGET_EXHAUSTED = 404, 429
+DNS_CACHE_S = 35
+"""The usual lifetime of a record in the cluster's DNS, and some time for agents to reconnect."""
 log = logging.getLogger()
 
 
@@ -61,6 +63,12 @@ def inspect(name: str) -> tuple[bool, bool]:
         time.sleep(1)
 
 
+def is_headless(name: str) -> bool:
+    """Return whether a master gets a new address with each Pod, as with the chart of 1.0."""
+    service = request("api/v1", f"services/{name}")
+    return service is None or service["spec"].get("clusterIP") == "None"
+
+
 def evict(name: str) -> None:
     log.info("evicting %s-0", name)
     eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": f"{name}-0"}}
@@ -73,6 +81,9 @@ def main(names: list[str], *, is_installation: bool) -> None:
     An upgrade that evicts no Pod does not wait: its new masters need an operator to join them.
     """
     must_be_ready = is_installation
+    # A new Pod may lead after the next eviction, so agents must know its address by then.
+    pause_s = DNS_CACHE_S if any(map(is_headless, names)) else 0
+    ready_since_s: float | None = None
     while True:
         states = {name: inspect(name) for name in names}
         outdated = [name for name, (is_outdated, _) in states.items() if is_outdated]
@@ -81,10 +92,20 @@ def main(names: list[str], *, is_installation: bool) -> None:
             return
         if unready:
             log.info("waiting for masters that are not ready: %s", ", ".join(unready))
-        # Masters that a failed upgrade has broken add nothing to the quorum, so they go together.
-        for name in [each for each in outdated if each in unready] if unready else outdated[:1]:
+            ready_since_s = None
+            # Masters that a failed upgrade has broken add nothing to the quorum, and go together.
+            due = [name for name in outdated if name in unready]
+        else:
+            if ready_since_s is None:
+                ready_since_s = time.monotonic()
+            due = outdated[:1]
+            if time.monotonic() < ready_since_s + pause_s:
+                log.info("waiting for DNS caches, because a master has a headless Service")
+                due = []
+        for name in due:
             evict(name)
             must_be_ready = True
+            ready_since_s = None
         time.sleep(2)
 
 

@@ -51,6 +51,7 @@ kind: Role
 metadata: {{- include "trimast.metadata" (list . $name) | nindent 2 }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: {{ toJson $sets }}, verbs: [get]}
+  - {apiGroups: [""], resources: [services], resourceNames: {{ toJson $sets }}, verbs: [get]}
   - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get]}
   - {apiGroups: [""], resources: [pods/eviction], resourceNames: {{ toJson $pods }}, verbs: [create]}
 ---
