@@ -270,7 +270,7 @@ class Leadership:
             if isinstance(outcome, Committed):
                 self._take_over()
             else:
-                log.warning("epoch_not_committed", outcome=str(outcome))
+                self._log_unfinished("epoch_not_committed", outcome=str(outcome))
                 self._begin_epoch_if_leading(cause)
 
         self._log.propose(command_to_bytes(begin), begun)
@@ -279,6 +279,14 @@ class Leadership:
         assert self._log is not None
         if self._log.status().leading:
             self._begin_epoch(cause)
+
+    def _log_unfinished(self, event: str, **fields: str) -> None:
+        """Log a write without a result. That is normal when leadership ends, as at every stop."""
+        assert self._log is not None
+        if self._log.status().leading:
+            log.warning(event, **fields)
+        else:
+            log.info(event, **fields)
 
     def _take_over(self) -> None:
         started_ms = monotonic_ms()
@@ -454,7 +462,7 @@ class Leadership:
                 # The command may still be committed later. A new epoch rules that out: once
                 # `BeginEpoch` is applied, the command is either applied already, or will be
                 # refused.
-                log.warning("outcome_unknown", command=type(effect.entry.command).__name__)
+                self._log_unfinished("outcome_unknown", command=type(effect.entry.command).__name__)
                 self._stop_leading()
                 self._elected_ms = monotonic_ms()
                 self._begin_epoch_if_leading("a write timed out")

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from prometheus_client import CollectorRegistry
+from structlog.testing import capture_logs
 
 from tests.harness.leader.led_cluster import STREAM, a_cluster_with_agent_and_framework
 from tests.harness.replication.in_memory import InMemoryLog
@@ -137,6 +138,27 @@ def test_lost_leadership_disconnects_all_clients() -> None:
         leader.submit(CommandRequested(2, ConfirmQuorum()))
         master.run_pending()
         assert master.handler.performed == []
+
+    story(tell)
+
+
+@pytest.mark.parametrize("event", ["epoch_not_committed", "outcome_unknown"])
+@pytest.mark.parametrize(("keeps_leading", "level"), [(True, "warning"), (False, "info")])
+def test_an_unfinished_write_is_a_warning_only_if_the_master_still_leads(
+    event: str, keeps_leading: bool, level: str
+) -> None:
+    def tell(master: OneMaster) -> None:
+        master.log.gain_leadership()
+        if event == "outcome_unknown":
+            master.run_pending()
+            master.ask(1)
+        with capture_logs() as lines:
+            if keeps_leading:
+                master.log.drop_next_outcome()
+            else:
+                master.log.lose_leadership()
+            master.run_pending()
+        assert [line["log_level"] for line in lines if line["event"] == event] == [level]
 
     story(tell)
 
