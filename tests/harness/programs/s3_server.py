@@ -5,11 +5,12 @@ import re
 import socket
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from itertools import count
+from itertools import cycle
 from pathlib import Path
 from threading import Event, Thread
 from typing import Any, Final
@@ -19,6 +20,9 @@ from tests.harness.conditions import eventually
 MOTO: Final = Path(os.environ.get("MOTO_SERVER") or Path(sys.prefix) / "moto/bin/moto_server")
 BUCKET: Final = "results"
 KEY_ID: Final = "right-key"
+FAILURES_IN_A_ROW_MAX: Final = 3
+"""Without a limit, one of thousands of concurrent requests may use up its retries by chance."""
+_FAILURES: Final = ("", "", "error", "", "", "drop", "", "", "throttle")
 
 
 class FlakyProxy(ThreadingHTTPServer):
@@ -34,7 +38,8 @@ class FlakyProxy(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.upstream_port = upstream_port
         self.fault = ""
-        self.requests = count(1)
+        self._failures = cycle(_FAILURES)
+        self._streaks = Counter[str]()
         self.closed = Event()
 
     @property
@@ -44,6 +49,15 @@ class FlakyProxy(ThreadingHTTPServer):
             "AWS_ACCESS_KEY_ID": KEY_ID,
             "AWS_SECRET_ACCESS_KEY": "secret",
         }
+
+    def choose_failure(self, request_line: str) -> str:
+        """Return how a request fails, or "" if it succeeds."""
+        failure = next(self._failures)
+        if not failure or self._streaks[request_line] >= FAILURES_IN_A_ROW_MAX:
+            self._streaks[request_line] = 0
+            return ""
+        self._streaks[request_line] += 1
+        return failure
 
     def forward(
         self, method: str, path: str, body: bytes = b"", headers: dict[str, str] | None = None
@@ -65,7 +79,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _handle(self) -> None:
         proxy, length = self.server, int(self.headers.get("Content-Length", 0))
-        body, number = self.rfile.read(length), next(proxy.requests)
+        body = self.rfile.read(length)
+        failure = proxy.choose_failure(self.requestline)
         fault = "" if self.command == "GET" else proxy.fault
         if fault == "hanging":
             proxy.closed.wait()
@@ -75,11 +90,13 @@ class _Handler(BaseHTTPRequestHandler):
             self._fail(403, "InvalidAccessKeyId")
         elif fault:
             self._fail(*{"full": (507, "StorageFull"), "read-only": (403, "AccessDenied")}[fault])
-        elif number % 9 in (0, 3):
-            self._fail(*((500, "InternalError") if number % 9 else (503, "SlowDown")))
+        elif failure == "error":
+            self._fail(500, "InternalError")
+        elif failure == "throttle":
+            self._fail(503, "SlowDown")
         else:
             response = proxy.forward(self.command, self.path, body, dict(self.headers))
-            self.close_connection = number % 9 == 6
+            self.close_connection = failure == "drop"
             if not self.close_connection:
                 self._respond(*response)
 
