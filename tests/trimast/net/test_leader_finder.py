@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from tests.harness.clients.cluster_of_fakes import master
+from tests.harness.conditions import until
 from trimast.model.ids import MasterId
 from trimast.net import leader_finder
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
@@ -146,8 +147,7 @@ def test_a_frozen_master_does_not_hold_up_the_queries_to_the_others() -> None:
             ):
                 looking = asyncio.create_task(finding.find(30))
                 began_ms = monotonic_ms()
-                while first.asked < 2:  # noqa: ASYNC110 - the fake only counts
-                    await asyncio.sleep(0.002)
+                await until(lambda: first.asked >= 2)
                 assert monotonic_ms() - began_ms < 450, "less than one question may take"
                 first.reply.leading = True
                 assert (await looking).master_id == "m-1"
@@ -198,8 +198,7 @@ def test_an_earlier_outage_does_not_count_against_the_next_leader(
             async def search_in_vain() -> None:
                 asked = second.asked
                 search = asyncio.create_task(finding.find())
-                while second.asked < asked + 3:  # noqa: ASYNC110 - the fake only counts
-                    await asyncio.sleep(0.002)
+                await until(lambda: second.asked >= asked + 3)
                 search.cancel()
                 await asyncio.wait([search])
 
