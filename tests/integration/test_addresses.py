@@ -97,7 +97,7 @@ def test_a_master_returns_while_the_leader_has_not_noticed_the_loss_of_its_quoru
 
     async def ask_and_lose_quorum(token: JoinToken, key: EllipticCurvePrivateKey) -> bool:
         is_known = await is_key_known(token, key)
-        monkeypatch.undo()
+        monkeypatch.setattr(join, "is_key_known", is_key_known)
         cluster.kill(lost)
         with suppress(LeaderUnknown):  # Wait until the leader has stepped down.
             while await is_key_known(token, key):
