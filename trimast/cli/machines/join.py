@@ -185,9 +185,10 @@ def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | 
 def _enroll_returning_master(
     here: Machine, token: JoinToken, endpoint: Endpoint, name: str
 ) -> tuple[str, bool]:
-    """Enroll like `_enroll`, but start this master first if there is no leader without it.
+    """Enroll a returning master. If the quorum needs it to elect a leader, start it and retry.
 
-    Asking beforehand would not do, since a leader responds until it notices the loss of its quorum.
+    A check in advance would race, because a leader responds until it detects the loss of quorum.
+    The result and the errors are those of `_enroll`.
     """
     old = _read_identity(here)
     try:
