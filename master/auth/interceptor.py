@@ -10,7 +10,7 @@ import asyncio
 import inspect
 from collections import Counter as Tally
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, closing, contextmanager, suppress
 from enum import StrEnum
 from functools import partial
 from time import perf_counter
@@ -166,41 +166,33 @@ class CallLimits(grpc.aio.ServerInterceptor):
 
     def _wrap(self, method: str, handler: _Handler) -> Callable[..., Any]:
         """Wrap the handler's behavior so that calls are counted, and refused beyond the limit."""
-        caller = caller_of(method)
         behavior = _behavior_of(handler)
+        yields_replies = inspect.isasyncgenfunction(behavior)
+        is_timed = not yields_replies and caller_of(method) is not Caller.WATCHER
 
-        async def stream(request: Any, context: _Context) -> AsyncIterator[Any]:
-            with self._counts.counting(method, context, is_timed=False):
-                request = await _parse_request(handler, request, context)
-                await self._check_principal(method, context, request)
-                async with (
-                    self._admit(method, context, request),
-                    aclosing(behavior(request, context)) as replies,
-                ):
-                    try:
-                        async for reply in replies:
-                            yield reply
-                    except _MalformedRequest as error:
-                        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
-                    except asyncio.CancelledError as cancelled:
-                        # gRPC sends no status for a cancelled task, so its client would wait on.
-                        if cancelled.args and isinstance(reason := cancelled.args[0], Unidentified):
-                            await abort(context, grpc.StatusCode.UNAVAILABLE, str(reason))
-                        raise
-
-        async def unary(request: Any, context: _Context) -> Any:
-            with self._counts.counting(method, context, is_timed=caller is not Caller.WATCHER):
-                request = await _parse_request(handler, request, context)
-                await self._check_principal(method, context, request)
-                async with self._admit(method, context, request):
-                    try:
+        async def serve(request: Any, context: _Context) -> Any:
+            with (
+                self._counts.counting(method, context, is_timed=is_timed),
+                closing(_ReplyWriter(context)) as writer,
+            ):
+                try:
+                    if not handler.request_streaming:  # A stream is parsed while it is read.
+                        request = _parse_message(handler, request)
+                    await self._check_principal(method, context, request)
+                    async with self._admit(method, context, request):
+                        if yields_replies:
+                            return await writer.write_all(behavior(request, context))
                         return await behavior(request, context)
-                    except _MalformedRequest as error:
-                        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
+                except _MalformedRequest as error:
+                    await writer.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
+                except asyncio.CancelledError as cancelled:
+                    reason = cancelled.args[0] if cancelled.args else None
+                    # gRPC sends no status for a cancelled task, so its client would wait on.
+                    if isinstance(reason, Unidentified) and not context.done():
+                        await writer.abort(grpc.StatusCode.UNAVAILABLE, str(reason))
+                    raise
 
-        if inspect.isasyncgenfunction(behavior):
-            return stream
-        return unary
+        return serve
 
     @contextmanager
     def counting(self, caller: Caller) -> Iterator[None]:
@@ -293,8 +285,45 @@ class CallLimits(grpc.aio.ServerInterceptor):
         )
 
 
+class _ReplyWriter:
+    """Writes the replies of one call, so that a status can still follow a cancellation.
+
+    If gRPC iterated over a handler's generator, a cancellation during a write would bypass us.
+    """
+
+    def __init__(self, context: _Context) -> None:
+        self._context = context
+        self._first_write: asyncio.Task[None] | None = None
+
+    async def write_all(self, replies: AsyncGenerator[Any, None]) -> None:
+        write = self._write_first
+        async with aclosing(replies):
+            async for reply in replies:
+                await write(reply)
+                write = self._context.write
+
+    async def _write_first(self, message: Any) -> None:
+        # This write carries the headers, so it must survive a cancellation. Until it returns, gRPC
+        # takes them for unsent, and fails to send a status because it adds them again.
+        self._first_write = asyncio.create_task(self._context.write(message))
+        await asyncio.wait([self._first_write])
+        self._first_write.result()
+        self._first_write = None
+
+    async def abort(self, code: grpc.StatusCode, text: str) -> NoReturn:
+        while self._first_write is not None and not self._first_write.done():
+            # `end_call` may be repeated. The write ends with the call at the latest.
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([self._first_write])
+        await abort(self._context, code, text)
+
+    def close(self) -> None:
+        if self._first_write is not None:
+            self._first_write.cancel()
+
+
 def end_call(task: asyncio.Task[Any], reason: str) -> None:
-    """Cancel the task of a call whose credentials are outdated. A stream's client is told why."""
+    """Cancel the task of a call whose credentials are outdated. Its client is told why."""
     task.cancel(Unidentified(reason))
 
 
@@ -306,16 +335,6 @@ async def _refuse(context: _Context, request: Any, code: grpc.StatusCode, error:
                 await anext(request, None)
     await abort(context, code, error)
     raise AssertionError("abort raises")
-
-
-async def _parse_request(handler: _Handler, request: Any, context: _Context) -> Any:
-    """Parse a single request, or refuse the call. A stream is parsed while it is read."""
-    if handler.request_streaming:
-        return request
-    try:
-        return _parse_message(handler, request)
-    except _MalformedRequest as error:
-        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
 
 def _parse_message(handler: _Handler, data: bytes) -> Any:
@@ -393,7 +412,8 @@ class CallCounts:
         code = grpc.StatusCode.OK.name
         try:
             yield
-        except (asyncio.CancelledError, GeneratorExit):
+        except (asyncio.CancelledError, grpc.aio.InternalError):
+            # gRPC raises InternalError from a write to a client that has left.
             code = grpc.StatusCode.CANCELLED.name
             raise
         except BaseException:

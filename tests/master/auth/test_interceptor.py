@@ -106,14 +106,17 @@ class _Client:
 
 @asynccontextmanager
 async def _limited(
-    registry: CollectorRegistry, *, waiting: _WaitingForHello | None = None, **settings: Any
+    registry: CollectorRegistry,
+    *,
+    agents: agent_link_pb2_grpc.AgentLinkServicer | None = None,
+    **settings: Any,
 ) -> AsyncIterator[_Client]:
     given = {"agents_max": 1, "frameworks_max": 1, "operator_calls_max": 1, **settings}
     call_limits = CallLimits("m1", registry=registry, **given)
     server = new_grpc_server(call_limits)
-    if waiting is not None:
-        waiting.idle = call_limits.idle_agents
-    agent_link_pb2_grpc.add_AgentLinkServicer_to_server(waiting or _Agents(), server)
+    if isinstance(agents, _WaitingForHello):
+        agents.idle = call_limits.idle_agents
+    agent_link_pb2_grpc.add_AgentLinkServicer_to_server(agents or _Agents(), server)
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(_Frameworks(), server)
     cluster_pb2_grpc.add_ClusterServicer_to_server(_Operators(), server)  # type: ignore[abstract]
     port = await start_grpc_server(server, host="127.0.0.1", port=0)
@@ -180,7 +183,7 @@ def test_a_malformed_message_is_refused_without_a_traceback(
 ) -> None:
     async def main() -> None:
         registry = CollectorRegistry()
-        async with _limited(registry, waiting=_WaitingForHello(), agents_max=agents_max) as client:
+        async with _limited(registry, agents=_WaitingForHello(), agents_max=agents_max) as client:
             call: Any = client.channel.unary_unary(f"/trimast.v1.{method}")
             with pytest.raises(grpc.aio.AioRpcError) as refused:
                 await call(b"\xff")
@@ -194,7 +197,7 @@ def test_a_malformed_message_is_refused_without_a_traceback(
 def test_idle_streams_are_displaced_by_agents() -> None:
     async def main() -> None:
         registry, waiting = CollectorRegistry(), _WaitingForHello()
-        async with _limited(registry, waiting=waiting, agents_max=3) as client:
+        async with _limited(registry, agents=waiting, agents_max=3) as client:
             idle = [client.agents.Connect() for _ in range(3)]
             async with asyncio.timeout(5):
                 while len(waiting.idle) < 3:  # noqa: ASYNC110
@@ -382,6 +385,7 @@ METHOD = "/trimast.v1.Cluster/GetLeader"
     [
         (None, 0, "OK"),
         (asyncio.CancelledError(), 0, "CANCELLED"),
+        (grpc.aio.InternalError("the client left during a write"), 0, "CANCELLED"),
         (RuntimeError("aborted"), grpc.StatusCode.NOT_FOUND, "NOT_FOUND"),
         (RuntimeError("a bug"), 0, "UNKNOWN"),
     ],
@@ -410,21 +414,86 @@ def test_streams_are_not_timed() -> None:
     assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) is None
 
 
-def test_a_client_learns_that_its_stream_was_closed_for_its_credentials() -> None:
-    """Otherwise an agent would keep waiting at a master that will never invite it."""
-    tasks: list[Any] = []
+def _expire_soon() -> None:
+    """End the current call in its next wait, and again, as further changes of access would."""
+    task = asyncio.current_task()
+    assert task is not None
+    loop = asyncio.get_running_loop()
 
+    def expire() -> None:
+        if not task.done():
+            end_call(task, "it has expired")
+            loop.call_soon(expire)
+
+    loop.call_soon(expire)
+
+
+class _Expiring(agent_link_pb2_grpc.AgentLinkServicer):
+    """Sends two replies and waits. The credentials expire after `replies_before` of them."""
+
+    def __init__(self, replies_before: int, reply_bytes: int) -> None:
+        self._replies_before = replies_before
+        self._reply = agent_link_pb2.MasterMessage()
+        self._reply.MergeFromString(b"\xf8\x7f\x00" * (reply_bytes // 3))  # Unknown fields.
+        self.closed = asyncio.Event()
+
+    async def Connect(  # noqa: N802 - gRPC's name
+        self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
+    ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
+        try:
+            for _ in range(self._replies_before):
+                yield agent_link_pb2.MasterMessage()
+            _expire_soon()
+            for _ in range(2 - self._replies_before):
+                yield self._reply
+            await asyncio.Event().wait()
+        finally:
+            self.closed.set()
+
+
+@pytest.mark.parametrize("reply_bytes", [0, 3_000_000], ids=["small", "large"])
+@pytest.mark.parametrize("replies_before", [0, 1, 2], ids=["first write", "later write", "idle"])
+def test_a_client_learns_that_its_stream_was_closed_for_its_credentials(
+    caplog: pytest.LogCaptureFixture, replies_before: int, reply_bytes: int
+) -> None:
+    """Otherwise an agent would keep waiting at a master that will never invite it."""
+
+    async def main() -> None:
+        agents = _Expiring(replies_before, reply_bytes)
+        async with _limited(CollectorRegistry(), agents=agents) as client:
+            call = client.agents.Connect(timeout=20)
+            # A client must not keep its session by refusing to read.
+            await asyncio.wait_for(agents.closed.wait(), 20)
+            with pytest.raises(grpc.aio.AioRpcError, match="it has expired"):
+                _ = [reply async for reply in call]
+
+    asyncio.run(main())
+    assert caplog.records == []
+
+
+@pytest.mark.parametrize(
+    ("method", "agents_max", "details"),
+    [
+        ("Cluster/WatchLeader", 1, "it has expired"),
+        ("AgentLink/Connect", 0, "it has expired"),
+        ("Cluster/Teardown", 1, "does not allow|may not"),
+    ],
+    ids=["without a stream", "before a refusal", "during a refusal"],
+)
+def test_other_calls_with_outdated_credentials_get_one_status(
+    caplog: pytest.LogCaptureFixture, method: str, agents_max: int, details: str
+) -> None:
     def identify(_context: _Context) -> Principal:
-        tasks.append(asyncio.current_task())
+        _expire_soon()
         return Principal(IdentityKind.AGENT, "a1", None)
 
-    async def story() -> None:
-        async with _limited(CollectorRegistry(), identify=identify) as client:
-            call = client.agents.Connect()
-            await call.read()
-            await call.write(_HELLO)
-            end_call(tasks[0], "it has expired")
-            with pytest.raises(grpc.aio.AioRpcError, match="it has expired"):
-                await asyncio.wait_for(call.read(), 20)
+    async def main() -> None:
+        async with _limited(
+            CollectorRegistry(), identify=identify, agents_max=agents_max
+        ) as client:
+            call: Any = client.channel.unary_unary(f"/trimast.v1.{method}")
+            with pytest.raises(grpc.aio.AioRpcError, match=details):
+                await call(b"", timeout=20)
 
-    asyncio.run(story())
+    asyncio.run(main())
+    assert caplog.records == []
