@@ -188,15 +188,27 @@ def _running(module: str, directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the `python -m module` processes with an argument inside this directory."""
     # A checkout of 1.0.0 starts its servers without the prefix.
     names = {module.encode(), module.removeprefix("trimast.").encode()}
-    wanted = f"{directory}/".encode()
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
         with contextlib.suppress(OSError):
             arguments = (entry / "cmdline").read_bytes().split(b"\0")
+            if names.isdisjoint(arguments):
+                continue
             process = identify_process(int(entry.name))
-            if process and names & set(arguments) and any(a.startswith(wanted) for a in arguments):
+            if process and any(_is_inside(argument, directory) for argument in arguments):
                 yield process
+
+
+def _is_inside(argument: bytes, directory: Path) -> bool:
+    """Return whether an argument is a path in this directory, as written or through links."""
+    path = Path(os.fsdecode(argument))
+    if not path.is_absolute():
+        return False
+    if directory in path.parents:
+        return True
+    real_directory = Path(os.path.realpath(directory))
+    return real_directory in Path(os.path.realpath(path)).parents
 
 
 def _reap(pid: int) -> None:

@@ -112,3 +112,17 @@ def test_launchers_are_found_by_the_directory_of_their_agent(tmp_path: Path) -> 
         assert list(launchers_under(tmp_path / "a")) == []
     finally:
         stop([launcher], 5)
+
+
+def test_a_launcher_is_found_by_any_name_of_its_directory(tmp_path: Path) -> None:
+    """Otherwise `trimast agent reset` would move the files of running tasks."""
+    (tmp_path / "disk").mkdir()
+    for name in ("chosen", "data"):
+        (tmp_path / name).symlink_to(tmp_path / "disk")
+    arguments = [str(tmp_path / "chosen" / "launcher"), "60"]
+    launcher = start_detached(LAUNCHER_MODULE, arguments, tmp_path / "log")
+    try:
+        for name in ("chosen", "data", "disk"):
+            assert list(launchers_under(tmp_path / name)) == [launcher]
+    finally:
+        stop([launcher], 5)
