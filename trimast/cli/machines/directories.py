@@ -39,6 +39,8 @@ from trimast.process.service_account import acting_as, find_account
 
 MASTER_PORTS: Final = {"raft": 5053, "grpc": 5052, "http": 5050}
 AGENT_PORT: Final = 5051
+SANDBOX_BYTES_MAX: Final = 10 * 1024**3
+"""The sandbox size limit, so that users of a shared machine do not fill its disk by accident."""
 _GUEST_NAT_ADDRESS: Final = "10.0.2.15"
 """VirtualBox and QEMU give this address to every guest, and no other machine can reach it."""
 _OWN_NAME_ON_DEBIAN: Final = "127.0.1.1"
@@ -220,6 +222,23 @@ class Machine:
                 "follow_address": endpoint.follows,
                 "ready_file": str(self.ready_file),
                 "backup_dir": backup_dir,
+            }
+        )
+
+    def write_agent_settings(self, masters: list[str], endpoint: Endpoint) -> bool:
+        """Write the settings of an agent, like `write_settings`. `masters` are gRPC addresses."""
+        limit = self.read_settings().get("sandbox_bytes_max", SANDBOX_BYTES_MAX)
+        # The path is part of the machine's identity, so even a link to it must not replace it.
+        work_dir = self._read_chosen_path("work_dir", self.data.name)
+        return self.write_settings(
+            {
+                "masters": masters,
+                "work_dir": work_dir or str(self.data),
+                "identity": str(self.identity),
+                "http_host": endpoint.bound,
+                "hostname": endpoint.advertised,
+                "ready_file": str(self.ready_file),
+                "sandbox_bytes_max": limit,
             }
         )
 

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
 
 import click
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -12,7 +11,6 @@ from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 from trimast.auth.authority import key_to_pem
 from trimast.auth.enrollment import (
     CannotEnroll,
-    Enrolled,
     EnrollmentRefused,
     LeaderUnknown,
     is_key_known,
@@ -60,9 +58,6 @@ from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.net.listener import is_foreign_address
 from trimast.process.service_account import acting_as
-
-SANDBOX_BYTES_MAX: Final = 10 * 1024**3
-"""The sandbox size limit, so that users of a shared machine do not fill its disk by accident."""
 
 
 @click.command()
@@ -248,7 +243,8 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
         write_private(here.identity / SEAL_FILE, enrolled.registry_key)
         write_private(here.identity / AUTHORITY_FILE, enrolled.authority)
     else:
-        has_changed = _write_agent_settings(here, enrolled, endpoint)
+        grpc_addresses = [master["grpc"] for master in enrolled.masters.values()]
+        has_changed = here.write_agent_settings(grpc_addresses, endpoint)
     masters = dict(enrolled.masters)
     if is_master:
         masters[identity.name] = addresses
@@ -299,18 +295,3 @@ def _require_id(here: Machine, present: str, chosen: str) -> str:
             f" the {here.kind} and move {here.directory} away"
         )
     return present
-
-
-def _write_agent_settings(here: Machine, enrolled: Enrolled, endpoint: Endpoint) -> bool:
-    limit = here.read_settings().get("sandbox_bytes_max", SANDBOX_BYTES_MAX)
-    return here.write_settings(
-        {
-            "masters": [master["grpc"] for master in enrolled.masters.values()],
-            "work_dir": str(here.data),
-            "identity": str(here.identity),
-            "http_host": endpoint.bound,
-            "hostname": endpoint.advertised,
-            "ready_file": str(here.ready_file),
-            "sandbox_bytes_max": limit,
-        }
-    )

@@ -34,6 +34,16 @@ def test_a_chosen_backup_directory_stays(tmp_path: Path) -> None:
     assert here.read_settings()["backup_dir"] == "/mnt/backups"
 
 
+def test_a_chosen_work_directory_stays(tmp_path: Path) -> None:
+    """With another path, the leader would take the agent for a clone after its next reboot."""
+    here = machine(tmp_path, "agent")
+    here.write_agent_settings(["127.0.0.1:1"], ENDPOINT)
+    here.write_settings({"work_dir": "/mnt/work"})
+    here.data.symlink_to("/mnt/work")
+    assert not here.write_agent_settings(["127.0.0.1:1"], ENDPOINT)
+    assert here.read_settings()["work_dir"] == "/mnt/work"
+
+
 def test_default_paths_follow_a_directory_that_was_copied(tmp_path: Path) -> None:
     original = machine(tmp_path, "master")
     original.write_master_settings("prod", "m1", ENDPOINT)
