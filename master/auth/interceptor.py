@@ -10,7 +10,7 @@ import asyncio
 import inspect
 from collections import Counter as Tally
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import aclosing, asynccontextmanager, closing, contextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from enum import StrEnum
 from functools import partial
 from time import perf_counter
@@ -171,25 +171,26 @@ class CallLimits(grpc.aio.ServerInterceptor):
         is_timed = not yields_replies and caller_of(method) is not Caller.WATCHER
 
         async def serve(request: Any, context: _Context) -> Any:
-            with (
-                self._counts.counting(method, context, is_timed=is_timed),
-                closing(_ReplyWriter(context)) as writer,
-            ):
+            with self._counts.counting(method, context, is_timed=is_timed):
+                if handler.response_streaming:
+                    # gRPC cannot send a status after a cancelled write that carried the headers.
+                    # So they go first, while `end_call` cannot reach this call yet.
+                    await context.send_initial_metadata(())
                 try:
                     if not handler.request_streaming:  # A stream is parsed while it is read.
                         request = _parse_message(handler, request)
                     await self._check_principal(method, context, request)
                     async with self._admit(method, context, request):
                         if yields_replies:
-                            return await writer.write_all(behavior(request, context))
+                            return await _write_replies(behavior(request, context), context)
                         return await behavior(request, context)
                 except _MalformedRequest as error:
-                    await writer.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
+                    await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
                 except asyncio.CancelledError as cancelled:
                     reason = cancelled.args[0] if cancelled.args else None
                     # gRPC sends no status for a cancelled task, so its client would wait on.
                     if isinstance(reason, Unidentified) and not context.done():
-                        await writer.abort(grpc.StatusCode.UNAVAILABLE, str(reason))
+                        await abort(context, grpc.StatusCode.UNAVAILABLE, str(reason))
                     raise
 
         return serve
@@ -285,46 +286,16 @@ class CallLimits(grpc.aio.ServerInterceptor):
         )
 
 
-class _ReplyWriter:
-    """Writes the replies of one call, so that a status can still follow a cancellation.
-
-    If gRPC iterated over a handler's generator, a cancellation during a write would bypass us.
-    """
-
-    def __init__(self, context: _Context) -> None:
-        self._context = context
-        self._first_write: asyncio.Task[None] | None = None
-
-    async def write_all(self, replies: AsyncGenerator[Any, None]) -> None:
-        write = self._write_first
-        async with aclosing(replies):
-            async for reply in replies:
-                await write(reply)
-                write = self._context.write
-
-    async def _write_first(self, message: Any) -> None:
-        # This write carries the headers, so it must survive a cancellation. Until it returns, gRPC
-        # takes them for unsent, and fails to send a status because it adds them again.
-        self._first_write = asyncio.create_task(self._context.write(message))
-        await asyncio.wait([self._first_write])
-        self._first_write.result()
-        self._first_write = None
-
-    async def abort(self, code: grpc.StatusCode, text: str) -> NoReturn:
-        while self._first_write is not None and not self._first_write.done():
-            # `end_call` may be repeated. The write ends with the call at the latest.
-            with suppress(asyncio.CancelledError):
-                await asyncio.wait([self._first_write])
-        await abort(self._context, code, text)
-
-    def close(self) -> None:
-        if self._first_write is not None:
-            self._first_write.cancel()
-
-
 def end_call(task: asyncio.Task[Any], reason: str) -> None:
     """Cancel the task of a call whose credentials are outdated. Its client is told why."""
     task.cancel(Unidentified(reason))
+
+
+async def _write_replies(replies: AsyncGenerator[Any, None], context: _Context) -> None:
+    """Write a handler's replies. If gRPC did so, a cancellation in a write would bypass us."""
+    async with aclosing(replies):
+        async for reply in replies:
+            await context.write(reply)
 
 
 async def _refuse(context: _Context, request: Any, code: grpc.StatusCode, error: str) -> NoReturn:

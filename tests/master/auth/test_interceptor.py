@@ -476,15 +476,18 @@ def test_a_client_learns_that_its_stream_was_closed_for_its_credentials(
     [
         ("Cluster/WatchLeader", 1, "it has expired"),
         ("AgentLink/Connect", 0, "it has expired"),
+        ("Cluster/Backup", 1, "it has expired"),
         ("Cluster/Teardown", 1, "does not allow|may not"),
     ],
-    ids=["without a stream", "before a refusal", "during a refusal"],
+    ids=["without a stream", "before a refusal", "in a handler that writes", "during a refusal"],
 )
 def test_other_calls_with_outdated_credentials_get_one_status(
     caplog: pytest.LogCaptureFixture, method: str, agents_max: int, details: str
 ) -> None:
     def identify(_context: _Context) -> Principal:
         _expire_soon()
+        if method == "Cluster/Backup":
+            return Principal(IdentityKind.USER, "ann", Grant(Level.ADMIN))
         return Principal(IdentityKind.AGENT, "a1", None)
 
     async def main() -> None:
