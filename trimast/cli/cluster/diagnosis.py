@@ -434,7 +434,10 @@ def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
     if is_local:
         remedy = REVIVE
     else:
-        remedy = f"on its machine: trimast start; if that is lost: trimast agent remove {agent.id}"
+        remedy = (
+            "on its machine: trimast start; "
+            f"if that is lost or revoked: trimast agent remove {agent.id}"
+        )
     return Problem(f"{name} is {agent.state}", remedy)
 
 
