@@ -10,11 +10,6 @@ _INDENTED: Final = "    | "
 _PLACE: Final = re.compile(
     r'File "(?:.*/)?((?:agent|master|replication|trimast)/[^"]+)", line (\d+), in (\S+)'
 )
-_CANCELLED_CALL: Final = "grpc._cython.cygrpc.ExecuteBatchError"
-"""gRPC logs this if a write fails before it learns that the client has cancelled the call.
-
-gRPC writes the response and the status after our handler has returned, so we cannot catch it.
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +50,7 @@ def tracebacks_in(log: str, process: str) -> Iterator[Traceback]:
         if line.startswith(_INDENTED):
             lines.append(line.removeprefix(_INDENTED))
             continue
-        if lines and not _last_error(lines).startswith(_CANCELLED_CALL):
+        if lines:
             yield Traceback(_place_in(lines), "\n".join([f"{process}: {event}", *lines]))
         event, lines = line, []
 
