@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
@@ -186,18 +187,26 @@ def _is_launcher(pid: int) -> bool:
 
 def _running(module: str, directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the `python -m module` processes with an argument inside this directory."""
-    # A checkout of 1.0.0 starts its servers without the prefix.
-    names = {module.encode(), module.removeprefix("trimast.").encode()}
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
         with contextlib.suppress(OSError):
             arguments = (entry / "cmdline").read_bytes().split(b"\0")
-            if names.isdisjoint(arguments):
+            if not _runs_module(arguments, module):
                 continue
             process = identify_process(int(entry.name))
             if process and any(_is_inside(argument, directory) for argument in arguments):
                 yield process
+
+
+def _runs_module(arguments: list[bytes], module: str) -> bool:
+    if module.encode() in arguments:
+        return True
+    # A checkout of 1.0.0 omits the prefix. That may leave a word which any command can contain.
+    old_name = module.removeprefix("trimast.").encode()
+    if b"." in old_name:
+        return old_name in arguments
+    return (b"-m", old_name) in pairwise(arguments)
 
 
 def _is_inside(argument: bytes, directory: Path) -> bool:

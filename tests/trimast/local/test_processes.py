@@ -20,6 +20,7 @@ from trimast.local.processes import (
     keepers_under,
     launchers_under,
     send,
+    servers_under,
     start_detached,
     stop,
     tasks_left_under,
@@ -126,3 +127,15 @@ def test_a_launcher_is_found_by_any_name_of_its_directory(tmp_path: Path) -> Non
             assert list(launchers_under(tmp_path / name)) == [launcher]
     finally:
         stop([launcher], 5)
+
+
+@pytest.mark.parametrize(("option", "is_server"), [("-m", True), ("--grep", False)])
+def test_only_a_module_named_master_is_a_server(
+    tmp_path: Path, option: str, is_server: bool
+) -> None:
+    """Otherwise `trimast down` would kill a command that searches a log for that word."""
+    command = ["sh", "-c", "echo; read line", option, "master", str(tmp_path / "m1")]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        assert any(servers_under(tmp_path)) == is_server
