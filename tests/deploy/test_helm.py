@@ -126,7 +126,7 @@ def test_each_pod_mounts_only_its_own_secret(objects: list[Object]) -> None:
     assert secrets == {name: [name] for name in secrets}
     [role] = select(objects, "Role").values()
     resources = {each for rule in role["rules"] for each in rule["resources"]}
-    assert resources == {"statefulsets", "pods", "pods/eviction"}
+    assert resources == {"statefulsets", "services", "pods", "pods/eviction"}
     assert all(rule["resourceNames"] for rule in role["rules"])
 
 
