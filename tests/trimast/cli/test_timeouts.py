@@ -88,12 +88,9 @@ async def run_in_time(
         address = f"127.0.0.1:{master.getsockname()[1]}"
     words = f"{name} --master {address} --timeout 1 {arguments}".split()
     command = asyncio.create_task(trimast(*words))
-    began_s = time.monotonic()
-    while not command.done():
-        if was_contacted(master):
-            began_s = time.monotonic()
-            break
+    while not command.done() and not was_contacted(master):
         await asyncio.wait([command], timeout=0.05)
+    began_s = time.monotonic()
     result = await command
     assert time.monotonic() - began_s < DURATION_MAX_S
     assert result.code != click.UsageError.exit_code, result.err
