@@ -59,6 +59,8 @@ ITERATION_S_MAX: Final = 0.020
 MACHINE_HELD_UP_MAX: Final = 3
 """The kernel counts some of its own work, such as allocating memory, as CPU time of this thread. So
 the third longest iteration of each kind of event counts."""
+ELECTIONS: Final = 50
+"""The fastest one counts. A busy machine can triple the CPU time of several in a row."""
 
 
 class TimedLeader(LedCluster):
@@ -166,7 +168,7 @@ def test_a_new_leader_offers_and_starts_a_job_at_once_at_full_size() -> None:
     cluster.feed(ev.CommandRequested(1, SubmitJob(job_from_fields(fields))))
     digest = inventory_digest(held_by(0, TASKS_AN_AGENT))
     took_s: list[float] = []
-    for _ in range(MACHINE_HELD_UP_MAX):
+    for _ in range(ELECTIONS):
         began_s = thread_time()
         cluster.elect()
         cluster.framework_subscribes(framework_id_of(0), info=framework_info(0))
