@@ -82,13 +82,14 @@ class JoinedCluster:
         user: str = "admin",
         code: int = 0,
         identity: Path | None = None,
-        timeout_s: float = WAIT_MAX_S,
+        timeout_s: float | None = None,
     ) -> str:
         """Return the output of `trimast` for this user.
 
         Args:
             arguments: Tokens are passed on standard input, as users should do it.
             identity: Directory of a certificate to use instead of the user's own.
+            timeout_s: None for `WAIT_MAX_S`, which a test may have raised.
         """
         chosen = {} if identity is None else {"TRIMAST_IDENTITY": str(identity)}
         shown = [STANDARD_INPUT if TOKEN.match(each) else each for each in arguments]
@@ -98,7 +99,7 @@ class JoinedCluster:
             env=self._environment(user) | chosen,
             capture_output=True,
             text=True,
-            timeout=timeout_s,
+            timeout=timeout_s or WAIT_MAX_S,
             check=False,
         )
         assert done.returncode == code, done.stdout + done.stderr
