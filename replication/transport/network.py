@@ -232,6 +232,7 @@ class Network:
         session.greeted = peer
         self._hellos_sent += 1
         info = self._link_listener.info
+        session.hello_disk_id = info.disk_id
         hello = pb.RaftHello(
             protocol_version=PROTOCOL_VERSION,
             cluster_id=self._config.cluster_id,
@@ -259,6 +260,11 @@ class Network:
                 # Another user may have taken the port of a dead replica. The kernel knows the owner
                 # of a connection only after the other side has accepted it, so check now.
                 if self._reject_other_user(session):
+                    return
+                if session.hello_disk_id != self._link_listener.info.disk_id:
+                    # The disk has turned out to be an old copy since the hello (N13). The peer
+                    # learns the new id only from another hello.
+                    session.abort()
                     return
                 self._opened(session, session.greeted, info_from_proto(frame.welcome.info))
             case "refusal" if session.greeted is not None:

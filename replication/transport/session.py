@@ -49,6 +49,7 @@ class Session(asyncio.Protocol):
         peer: The peer's id, which the owner sets after the handshake.
         dialed: The id of the peer that was dialed, or None if the connection was accepted.
         greeted: The id of the peer to which a hello was sent, or None.
+        hello_disk_id: The id of this replica's disk in that hello.
         closed_by_peer: Whether the peer or its kernel closed the connection.
         ended: Set when the connection is closed.
     """
@@ -66,6 +67,7 @@ class Session(asyncio.Protocol):
         self.peer: str | None = None
         self.dialed: str | None = None
         self.greeted: str | None = None
+        self.hello_disk_id = ""
         self.closed_by_peer = False
         self.ended = asyncio.Event()
 

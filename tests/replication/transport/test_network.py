@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ from tests.harness.replication.network import GOOD, Client, Dial, User, config, 
 from tests.harness.replication.real_cluster import free_ports
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
 from trimast.replication.transport import wire
-from trimast.replication.transport.messages import Envelope, Stale
+from trimast.replication.transport.messages import Envelope, ReplicaInfo, Stale
 from trimast.replication.transport.network import HANDSHAKES_MAX, Network
 from trimast.replication.transport.session import HANDSHAKE_FRAME_BYTES_MAX
 
@@ -240,5 +241,31 @@ def test_replicas_of_different_clusters_do_not_connect() -> None:
         ):
             await until(lambda: len(other.rejected) >= 2)
             assert user.events == other.events == []
+
+    asyncio.run(main())
+
+
+def test_a_replica_that_becomes_a_new_disk_during_a_handshake_says_hello_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Otherwise the leader would keep taking it for the old copy, and never add it again."""
+
+    async def main() -> None:
+        ports = dict(zip("ab", free_ports(2), strict=True))
+        disk_ids: list[str] = []
+        async with (
+            running(config("b", ports)) as (network, leader),
+            running(config("a", ports)) as (_, copy),
+        ):
+
+            def on_hello(peer: str, info: ReplicaInfo) -> None:
+                disk_ids.append(info.disk_id)
+                copy.info = replace(copy.info, disk_id="new")
+                network.send(peer, GOOD)
+
+            monkeypatch.setattr(leader, "session_opened", on_hello)
+            await until(lambda: bool(copy.events))
+            assert disk_ids == ["disk", "new"]
+            assert copy.rejected == []
 
     asyncio.run(main())
