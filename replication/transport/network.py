@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import structlog
 
-from trimast.auth.local_users import LocalUsers
+from trimast.auth.local_users import LocalUsers, UnknownOwner
+from trimast.auth.principal import Unidentified
 from trimast.model.addresses import host_in
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.identity import IdentityKind
@@ -348,9 +349,15 @@ class Network:
             self._dialer.update(self._contacts)
 
     def _reject_other_user(self, session: Session) -> bool:
-        """Close a loopback session whose peer is a disallowed local user; return True if so."""
-        reason = self._users.refusal_on("raft", session.transport)
-        if reason is None:
+        """Close a loopback session whose peer is not an allowed local user; return True if so."""
+        try:
+            self._users.principal_on("raft", session.transport)
+        except UnknownOwner:
+            session.abort()  # A peer that has just stopped must not be counted as an intruder.
+            return True
+        except Unidentified as error:
+            reason = str(error)
+        else:
             return False
         if self._tls is None and session.dialed is None:
             refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=reason)

@@ -20,6 +20,10 @@ log = structlog.get_logger()
 LOG_EVERY_MS: Final = 10_000
 
 
+class UnknownOwner(Unidentified):
+    """The kernel names no owner for a connection, usually because it is closed."""
+
+
 class LocalUsers:
     """Checks the uid that the kernel reports for the client's socket; see `connection_owner`.
 
@@ -72,7 +76,7 @@ class LocalUsers:
         uid = self._owners.uid(client, server)
         if uid is None:
             # The client has usually timed out and disconnected, so this is not logged as a refusal.
-            raise Unidentified("the connection is closed, or its owner is unknown")
+            raise UnknownOwner("the connection is closed, or its owner is unknown")
         if uid in self._served:
             return _principal_of(uid)
         self._count_refusal(port, uid)
@@ -85,7 +89,7 @@ class LocalUsers:
         """Return the `principal` of an asyncio transport. Raise Unidentified if it is closed."""
         client = None if transport is None else transport.get_extra_info("peername")
         if transport is None or client is None:
-            raise Unidentified("the connection is closed")
+            raise UnknownOwner("the connection is closed")
         return self.principal(port, client[:2], transport.get_extra_info("sockname")[:2])
 
     def _count_refusal(self, port: str, uid: int) -> None:

@@ -1,6 +1,7 @@
 """The Raft link refuses other users of the machine, as clients and as servers."""
 
 import asyncio
+import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -80,5 +81,17 @@ def test_no_session_opens_with_another_user_who_took_the_port_of_a_dead_replica(
                     assert [*user.events, *user.rejected][0] in (event, (event, "b"))
             finally:
                 impostor.kill()
+
+    asyncio.run(main())
+
+
+def test_a_connection_that_is_closed_already_does_not_count_as_another_user() -> None:
+    async def main() -> None:
+        ports = dict(zip("ab", free_ports(2), strict=True))
+        async with running(config("b", ports)) as (_, user):
+            socket.create_connection(("127.0.0.1", ports["b"])).close()
+            async with running(config("a", ports)):
+                await until(lambda: bool(user.events))
+                assert user.rejected == []
 
     asyncio.run(main())
