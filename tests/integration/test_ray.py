@@ -13,6 +13,7 @@ from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.task_ports import TASK_PORTS
 from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_machine
+from tests.harness.processes import list_processes
 from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
@@ -60,7 +61,7 @@ def submit(cluster: ClusterFile, directory: Path, exit_code: int, **fields: obje
 
 def find_processes(job: jobs.Job) -> list[psutil.Process]:
     """Return the processes in the job's sandboxes. Ray's workers overwrite their environment."""
-    return [each for each in psutil.process_iter(["cwd"]) if job.name in (each.info["cwd"] or "")]
+    return [each for each in list_processes("cwd") if job.name in (each.info["cwd"] or "")]
 
 
 def test_a_program_outlives_two_leaders_and_a_machine(

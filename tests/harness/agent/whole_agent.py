@@ -15,6 +15,7 @@ import psutil
 from tests.harness.agent.fake_master import FakeMaster
 from tests.harness.conditions import until
 from tests.harness.launcher.leftover_cgroups import remove_left_groups
+from tests.harness.processes import list_processes
 from trimast.agent.assembly import RunningAgent
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.limits import Isolation
@@ -81,7 +82,7 @@ class AgentProcess:
         """Return the running launchers of this directory."""
         place = str(self.ready_file.with_name("work") / "launcher")
         found = []
-        for process in psutil.process_iter():
+        for process in list_processes():
             with contextlib.suppress(psutil.Error):
                 if place in process.cmdline() and process.name() == LAUNCHER_NAME:
                     found.append(process)

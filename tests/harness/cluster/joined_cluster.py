@@ -21,6 +21,7 @@ import psutil
 from tests.harness.clients.url_opener import opener_for
 from tests.harness.cluster.task_ports import claim_network
 from tests.harness.conditions import eventually
+from tests.harness.processes import list_processes
 from trimast.auth.authority import Authority, Seal, read_authority
 from trimast.auth.identity_directory import CERTIFICATE_FILE
 from trimast.auth.own_identity import OwnIdentity
@@ -205,7 +206,7 @@ class JoinedCluster:
             for machine in self.machines
             for kind, number in (("agent", signal.SIGUSR1), ("master", signal.SIGKILL))
         }
-        for process in psutil.process_iter(["cmdline"], ad_value=[]):
+        for process in list_processes("cmdline"):
             for path in numbers.keys() & set(process.info["cmdline"] or ()):
                 with suppress(psutil.NoSuchProcess):
                     process.send_signal(numbers[path])
