@@ -134,14 +134,15 @@ def stop(
 
 def tasks_left_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the processes whose environment names a sandbox in this directory."""
-    wanted = f"MESOS_SANDBOX={directory}/".encode()
+    prefix = b"MESOS_SANDBOX="
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
         with contextlib.suppress(OSError):
             variables = (entry / "environ").read_bytes().split(b"\0")
+            sandboxes = [each.removeprefix(prefix) for each in variables if each.startswith(prefix)]
             process = identify_process(int(entry.name))
-            if process and any(variable.startswith(wanted) for variable in variables):
+            if process and any(_is_inside(sandbox, directory) for sandbox in sandboxes):
                 yield process
 
 
@@ -209,9 +210,9 @@ def _runs_module(arguments: list[bytes], module: str) -> bool:
     return (b"-m", old_name) in pairwise(arguments)
 
 
-def _is_inside(argument: bytes, directory: Path) -> bool:
-    """Return whether an argument is a path in this directory, as written or through links."""
-    path = Path(os.fsdecode(argument))
+def _is_inside(text: bytes, directory: Path) -> bool:
+    """Return whether the text is a path in this directory, as written or through links."""
+    path = Path(os.fsdecode(text))
     if not path.is_absolute():
         return False
     if directory in path.parents:

@@ -90,6 +90,9 @@ def test_tasks_are_found_by_their_sandbox(tmp_path: Path) -> None:
         task.stdout.readline()
         assert [left.pid for left in tasks_left_under(tmp_path)] == [task.pid]
         assert list(tasks_left_under(tmp_path / "a1" / "sandbox" / "deeper")) == []
+        link = tmp_path / "link"
+        link.symlink_to(tmp_path)
+        assert [left.pid for left in tasks_left_under(link)] == [task.pid]
         task.kill()
 
 
