@@ -132,7 +132,10 @@ class Network:
             session.close()
 
     def close_revoked(self) -> None:
-        for session in list(self._open.values()):
+        """Close the connections of revoked peers, even those that await a hello or a welcome."""
+        for session in list(self._sessions):
+            if session.peer_identity is None:
+                continue  # Its certificate is checked when the TLS handshake ends.
             if self._validate_certificate(session) is not None:
                 session.abort()
 

@@ -21,7 +21,7 @@ from tests.harness.replication.certificates import (
     issued,
     master,
 )
-from tests.harness.replication.network import User, config, link
+from tests.harness.replication.network import Client, User, config, link
 from tests.harness.replication.real_cluster import free_ports
 from trimast.auth.authority import Authority, Issued
 from trimast.auth.identity_directory import TlsFilesRefused
@@ -109,5 +109,42 @@ def test_a_revoked_replica_is_disconnected_at_once(tmp_path: Path) -> None:
             await until(lambda: "tls_wrong_identity" in user.rejected)
             assert [event[0] for event in user.events] == ["opened", "closed"]
         await net.close()
+
+    asyncio.run(main())
+
+
+def test_a_replica_that_is_revoked_before_its_hello_gets_no_session(tmp_path: Path) -> None:
+    checked: list[bytes] = []
+    revoked: set[bytes] = set()
+
+    def is_revoked(certificate: bytes) -> bool:
+        checked.append(certificate)
+        return certificate in revoked
+
+    own_files = replace(files(tmp_path / "b", issued(master("b"))), is_revoked=is_revoked)
+    tls = LinkTls(own_files, cluster_id="blue", replica_id="b")
+    peer_files = files(tmp_path / "a", issued(master("a")))
+    context = ssl.create_default_context(cafile=peer_files.ca)
+    context.check_hostname = False
+    context.load_cert_chain(peer_files.certificate, peer_files.key)
+
+    async def main() -> None:
+        ports = dict(zip("ab", free_ports(2), strict=True))
+        user = User()
+        settings = config("b", ports, handshake_timeout_ms=60_000)
+        net = Network(settings, user, random=Random(), observer=user, tls=tls)
+        net.start()
+        peer = Client(*await asyncio.open_connection("127.0.0.1", ports["b"], ssl=context))
+        try:
+            await until(lambda: bool(checked))
+            revoked.update(checked)
+            net.close_revoked()
+            peer.say_hello()
+            with pytest.raises((asyncio.IncompleteReadError, ConnectionError)):
+                await peer.read()
+            assert user.events == []
+        finally:
+            peer.reset()
+            await net.close()
 
     asyncio.run(main())
