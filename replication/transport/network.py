@@ -355,8 +355,11 @@ class Network:
         """Close a loopback session whose peer is not an allowed local user; return True if so."""
         try:
             self._users.principal_on("raft", session.transport)
-        except UnknownOwner:
-            session.abort()  # A peer that has just stopped must not be counted as an intruder.
+        except UnknownOwner as error:
+            # A peer that has just stopped must not be counted as an intruder.
+            if self._is_new_session_problem(session, str(error)):
+                log.info("raft_connection_dropped", address=session.address, detail=str(error))
+            session.abort()
             return True
         except Unidentified as error:
             reason = str(error)

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable
 
 import pytest
+from structlog.testing import capture_logs
 
 from tests.harness.conditions import until
 from tests.harness.other_user import run_as_nobody, start_as_nobody
@@ -94,4 +95,6 @@ def test_a_connection_that_is_closed_already_does_not_count_as_another_user() ->
                 await until(lambda: bool(user.events))
                 assert user.rejected == []
 
-    asyncio.run(main())
+    with capture_logs() as entries:
+        asyncio.run(main())
+    assert "raft_connection_dropped" in [entry["event"] for entry in entries]
