@@ -10,11 +10,15 @@ import sys
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from trimast.process.modules import LOG_FILE_VARIABLE, child_environment, module_command
+from trimast.process.modules import (
+    LOG_FILE_VARIABLE,
+    child_environment,
+    find_modules,
+    module_command,
+)
 
 SERVER_MODULES: Final = ("trimast.master", "trimast.agent")
 LAUNCHER_MODULE: Final = "trimast.agent.launcher"
@@ -201,13 +205,8 @@ def _running(module: str, directory: Path) -> Iterator[ProcessIdentity]:
 
 
 def _runs_module(arguments: list[bytes], module: str) -> bool:
-    if module.encode() in arguments:
-        return True
-    # A checkout of 1.0.0 omits the prefix. That may leave a word which any command can contain.
-    old_name = module.removeprefix("trimast.").encode()
-    if b"." in old_name:
-        return old_name in arguments
-    return (b"-m", old_name) in pairwise(arguments)
+    old_name = module.removeprefix("trimast.")  # A checkout of 1.0.0 omits the prefix.
+    return any(name in {module, old_name} for name in find_modules(arguments))
 
 
 def _is_inside(text: bytes, directory: Path) -> bool:

@@ -6,7 +6,7 @@ Neither `site-packages` nor the current directory may precede the standard libra
 
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -45,3 +45,16 @@ def isolated_module_command(name: str) -> list[str]:
 
     paths = dict.fromkeys([IMPORT_ROOT, str(Path(msgspec.__file__).parents[1])])
     return [sys.executable, "-I", "-S", "-c", _BOOTSTRAP, ":".join(paths), name]
+
+
+def find_modules(arguments: list[bytes]) -> Iterator[str]:
+    """Yield the modules that a command line runs in either of the two forms above.
+
+    A name in another position does not count, since it may be a word that `grep` looks for.
+    """
+    for position in range(len(arguments)):
+        match arguments[position : position + 5]:
+            case [b"-m", name, *_] | [b"-S", b"-c", _, _, name]:
+                yield os.fsdecode(name)
+            case _:
+                pass

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.conditions import eventually
 from trimast.local.processes import (
     KEEPER_MODULE,
     LAUNCHER_MODULE,
@@ -26,6 +27,7 @@ from trimast.local.processes import (
     tasks_left_under,
     wait_gone,
 )
+from trimast.process.modules import isolated_module_command
 
 
 @pytest.fixture
@@ -133,12 +135,22 @@ def test_a_launcher_is_found_by_any_name_of_its_directory(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(("option", "is_server"), [("-m", True), ("--grep", False)])
+@pytest.mark.parametrize("name", ["master", "trimast.master"])
 def test_only_a_module_named_master_is_a_server(
-    tmp_path: Path, option: str, is_server: bool
+    tmp_path: Path, name: str, option: str, is_server: bool
 ) -> None:
     """Otherwise `trimast down` would kill a command that searches a log for that word."""
-    command = ["sh", "-c", "echo; read line", option, "master", str(tmp_path / "m1")]
+    command = ["sh", "-c", "echo; read line", option, name, str(tmp_path / "m1")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
         assert any(servers_under(tmp_path)) == is_server
+
+
+def test_a_launcher_is_found_if_it_runs_isolated(tmp_path: Path) -> None:
+    command = [*isolated_module_command(LAUNCHER_MODULE), str(tmp_path / "launcher"), "60"]
+    with subprocess.Popen(command) as launcher:
+        try:
+            assert eventually(lambda: any(launchers_under(tmp_path)))
+        finally:
+            launcher.kill()
