@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import socket
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -25,6 +26,7 @@ from trimast.master.registry.snapshot import capture
 from trimast.master.registry.summary import format_counts
 from trimast.master.server.registry_codec import command_from_bytes
 from trimast.master.server.registry_log import CapturedRegistry
+from trimast.model.addresses import join_host_port
 from trimast.model.strings import printable
 from trimast.net.messages import BadMessage
 from trimast.replication.membership import Configuration, Member
@@ -48,6 +50,7 @@ from trimast.replication.storage.identity import DataDirectoryRefused
 
 _FORMAT: Final = 1
 _COMMANDS_SHOWN: Final = 20
+_CONNECT_TIMEOUT_S: Final = 2.0
 
 
 @click.command("plan")
@@ -103,7 +106,8 @@ def plan_command(directories: tuple[Path, ...], out: Path, force: bool, as_json:
     help="The file that `plan` wrote.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def apply_command(data_dir: Path, plan_file: Path, yes: bool) -> None:
+@click.option("--force", is_flag=True, help="Recover even if another master's port is open.")
+def apply_command(data_dir: Path, plan_file: Path, yes: bool, force: bool) -> None:
     """Make the planned survivor the only master of its cluster.
 
     Keeps a copy of the small files in `before-recovery-…` beside the log. If it is interrupted, run
@@ -120,6 +124,8 @@ def apply_command(data_dir: Path, plan_file: Path, yes: bool) -> None:
         click.echo(f"{data_dir}: the plan is already applied; start that master", err=True)
         return
     _check_as_planned(found, fields, target)
+    if not force:
+        _check_others_stopped(target)
     if not yes:
         click.confirm(
             f"Make {target.replica_id} the only master of {target.cluster_id}, from "
@@ -329,6 +335,25 @@ def _is_done(findings: Findings, target: _Target) -> bool:
         and findings.log is not None
         and findings.log.last_index >= target.configuration.base_index
     )
+
+
+def _check_others_stopped(target: _Target) -> None:
+    """Raise `Failed` if the Raft port of another master is open.
+
+    A revoked master sees all others as down, even if they have a leader. Agents would leave that
+    leader for the recovered master, whose epoch is higher. Only a connection is tried, since the
+    others would refuse a revoked certificate.
+    """
+    for name, member in target.configuration.departed.items():
+        try:
+            socket.create_connection(member.address, _CONNECT_TIMEOUT_S).close()
+        except OSError:
+            continue
+        raise Failed(
+            f"master {name} may still be running: {join_host_port(*member.address)} accepts "
+            "connections. Run `trimast status` there, and do not recover if it shows a leader. "
+            "Otherwise stop that master, or use --force if another program has its address"
+        )
 
 
 def _check_as_planned(found: InspectedDirectory, fields: dict[str, Any], target: _Target) -> None:

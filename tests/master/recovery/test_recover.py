@@ -1,6 +1,7 @@
 """`trimast recover` plans a recovery, and then makes one survivor the only master."""
 
 import fcntl
+import socket
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,15 +12,26 @@ from tests.harness.master.stored_cluster import THREE, commands, contents, make_
 from trimast.master.registry.agents import TrustAgent
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import Attribute
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration
 from trimast.replication.storage.configuration_codec import load_configuration
 from trimast.replication.storage.files import OsDirectory
 from trimast.replication.storage.identity import read_identity
+
+CLOSED_PORT = 1
+
+
+def three_at(port: int) -> Configuration:
+    address = PeerAddress("127.0.0.1", port)
+    members = {name: replace(member, address=address) for name, member in THREE.members.items()}
+    return replace(THREE, members=members)
 
 
 @pytest.fixture
 def survivor(tmp_path: Path) -> Path:
     """m1 of three: entries 1 to 7, of which it knows 1 to 5 to be committed."""
-    return make_data_directory(tmp_path / "m1", tasks=3, committed=5)
+    configuration = three_at(CLOSED_PORT)
+    return make_data_directory(tmp_path / "m1", configuration=configuration, tasks=3, committed=5)
 
 
 def a_plan(tmp_path: Path, *directories: Path) -> Path:
@@ -160,7 +172,7 @@ def test_a_plan_is_not_written_over_another_file(tmp_path: Path, survivor: Path)
 
 
 def test_a_lost_minority_is_refused(tmp_path: Path, survivor: Path) -> None:
-    other = make_data_directory(tmp_path / "m2", "m2")
+    other = make_data_directory(tmp_path / "m2", "m2", configuration=three_at(CLOSED_PORT))
     refused = run("recover", "plan", survivor, other, "--out", tmp_path / "plan")
     assert refused.code == 1
     assert "are a majority (2 of 3): nothing to recover, start them" in refused.err
@@ -188,3 +200,17 @@ def test_a_replica_that_is_no_member_cannot_recover_the_cluster(tmp_path: Path) 
     refused = run("recover", "plan", learner, "--out", tmp_path / "plan")
     assert refused.code == 1
     assert "m1 is not a member" in refused.err
+
+
+def test_a_recovery_is_refused_while_other_masters_run(tmp_path: Path) -> None:
+    """Agents would leave a healthy quorum for the stale registry, and kill its tasks."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        configuration = three_at(listener.getsockname()[1])
+        left_behind = make_data_directory(tmp_path / "m1", configuration=configuration)
+        flags = ("--data-dir", left_behind, "--plan", a_plan(tmp_path, left_behind), "--yes")
+        before = contents(left_behind)
+        refused = run("recover", "apply", *flags)
+        assert refused.code == 1
+        assert "master m2 may still be running" in refused.err
+        assert contents(left_behind) == before
+        assert run("recover", "apply", *flags, "--force").code == 0
