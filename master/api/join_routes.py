@@ -217,7 +217,10 @@ class JoinRoutes:
                 )
         _check(response.outcome)
         log.info("identity_enrolled", kind=kind, name=name)
-        return self._access().names_of_keys[key]
+        enrolled = self._access().names_of_keys.get(key)
+        if enrolled is None:
+            raise ApiError(403, f"{kind} {name} was revoked while it joined; ask for a new token")
+        return enrolled
 
     def _new_name(self, leader: ActiveLeader, kind: IdentityKind) -> str:
         if kind is IdentityKind.AGENT:

@@ -18,7 +18,7 @@ from trimast.master.api.join_routes import JoinRoutes
 from trimast.master.auth.certificates import Signer
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.auth import AccessCommand, CreateAuthority, CreateToken
+from trimast.master.registry.auth import AccessCommand, CreateAuthority, CreateToken, RevokeIdentity
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.command import Command
 from trimast.master.registry.state import RegistryState
@@ -166,3 +166,19 @@ def test_an_address_that_fails_too_often_has_to_wait() -> None:
         assert (await post(JOIN_PATH, good))[0] == 200
 
     with_pages(master, story)
+
+
+def test_a_machine_that_is_revoked_while_it_joins_is_refused() -> None:
+    class RevokingMaster(Master):
+        async def execute(self, _leader: object, event: Callable[[int], Any]) -> RespondToOperator:
+            response = await super().execute(_leader, event)
+            self.decide(RevokeIdentity(IdentityKind.AGENT, "S1"))
+            return response
+
+    async def story(post: Post) -> None:
+        question = {"kind": "agent", "secret": SECRET.hex(), "request": request_for(new_key())}
+        status, response = await post(JOIN_PATH, question)
+        assert status == 403
+        assert "revoked" in response["error"]
+
+    with_pages(RevokingMaster(), story)
