@@ -282,10 +282,10 @@ def _master_problems(
                 remedy += f"; if that is lost, on a new one: trimast join --replace {master.id}"
             yield Problem(f"{name} is down: {error}", remedy)
         elif error and has_leader:
-            yield Problem(
-                f"{name} is not ready: {error}",
-                "wait, and stop no other master; if it lasts, read its log: trimast debug",
-            )
+            remedy = "wait, and stop no other master; if it lasts, read its log: trimast debug"
+            if not is_local:
+                remedy += f"; if it is revoked: trimast join --replace {master.id}"
+            yield Problem(f"{name} is not ready: {error}", remedy)
 
 
 def _clock_problems(reports: Mapping[str, MasterStatus], now_ms: int) -> Iterator[Problem]:

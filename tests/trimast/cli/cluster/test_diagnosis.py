@@ -254,3 +254,8 @@ def test_a_backup_in_a_store_needs_no_note() -> None:
     summary = replace(SUMMARY, backup=replace(BACKUP, path="s3://b/prod.backup"))
     lines = list(format_diagnosis(diagnose(reports(), summary, 0), 0))
     assert lines[-2] == "Last backup   60s ago, s3://b/prod.backup"
+
+
+def test_waiting_is_not_the_only_advice_for_a_master_that_may_be_revoked() -> None:
+    [problem] = with_master("m2", error="it knows no leader").problems
+    assert "trimast join --replace m2" in problem.remedy
