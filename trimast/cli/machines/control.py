@@ -9,7 +9,7 @@ from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines import startup
 from trimast.cli.machines.directories import Machine, directory_option, machine
 from trimast.cli.machines.quorum_check import check_quorum_survives
-from trimast.local.processes import launchers_under
+from trimast.local.processes import keepers_under, launchers_under, tasks_left_under
 
 KINDS: Final = ("master", "agent")
 
@@ -67,6 +67,13 @@ def reset(directory: Path | None) -> None:
     [agent] = _find_machines("agent", directory)
     if startup.is_running(agent) or any(launchers_under(agent.data)):
         raise Failed("the agent or its tasks still run; drain it, and then run: trimast stop agent")
+    # Tasks outlive a killed launcher, and its keeper stays until the last of them exits.
+    remaining = [*tasks_left_under(agent.data), *keepers_under(agent.data)]
+    if remaining:
+        raise Failed(
+            f"process {remaining[0].pid} of this agent's tasks still runs; start the agent and "
+            "drain it, or reboot this machine"
+        )
     startup.reset_agent(agent)
     click.echo(
         "this machine is no longer an agent; remove its former id with `trimast agent remove`"
