@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_tasks_under
 from tests.harness.programs.slurm import start_slurm
 from trimast import hooks
+from trimast.local import processes
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -137,15 +139,17 @@ def test_agents_run_in_slurm_allocations(cluster: JoinedCluster, shared: Path) -
 
 
 @pytest.fixture
-def local(start_cluster: StartCluster) -> Run:
-    directory = start_cluster(
-        masters=1, agents=0, settings="[master]\nagent_timeout_ms = 8000\n"
-    ).directory
+def local_directory(start_cluster: StartCluster) -> Path:
+    settings = "[master]\nagent_timeout_ms = 8000\n"
+    return start_cluster(masters=1, agents=0, settings=settings).directory
 
+
+@pytest.fixture
+def local(local_directory: Path) -> Run:
     def run(*arguments: str) -> str:
         command = [sys.executable, "-P", "-m", "trimast.cli", *arguments]
         end = command.index("--") if "--" in command else len(command)
-        command.insert(end, f"--dir={directory}")
+        command.insert(end, f"--dir={local_directory}")
         return subprocess.check_output(command, text=True, cwd="/")
 
     return run
@@ -252,3 +256,49 @@ def test_the_only_machine_of_a_pool_is_replaced_when_it_dies(
     is_replaced = eventually(lambda: starts.read_text().count("started") == 2, within_s=45)
     assert is_replaced, cluster.run("events", "--no-follow")
     assert eventually(lambda: not pid_file.parent.exists())
+
+
+@contextmanager
+def child_of_task(run: Run, shared: Path) -> Iterator[processes.ProcessIdentity]:
+    """Run a process without an environment, which only its launcher can attribute to a task."""
+    report = shared / "child"
+    report.touch()
+    report.chmod(0o666)
+    run("submit", "--", "sh", "-c", f"env -i sleep 300 & echo $! >{report}; wait")
+    assert eventually(lambda: bool(report.read_text()), within_s=60)
+    child = processes.identify_process(int(report.read_text()))
+    assert child is not None
+    try:
+        yield child
+    finally:
+        processes.send(child, signal.SIGKILL)
+
+
+def kill_agent_under(directory: Path) -> None:
+    [agent] = processes.servers_under(directory)
+    processes.stop([agent], 5, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("is_agent_killed", [False, True])
+def test_down_ends_the_tasks_of_local_pools(
+    local: Run, local_directory: Path, shared: Path, is_agent_killed: bool
+) -> None:
+    local("pool", "set", "cpu", "--hook", "local", "--max", "1", *SHAPE)
+    with child_of_task(local, shared) as child:
+        if is_agent_killed:
+            kill_agent_under(local_directory / "pools")
+        local("down")
+        assert not processes.is_alive(child)
+
+
+def test_the_local_hook_ends_the_tasks_of_a_crashed_agent(
+    cluster: JoinedCluster, shared: Path
+) -> None:
+    set_pool(cluster.run, shared, "local")
+    with child_of_task(cluster.run, shared) as child:
+        [machine] = shared.glob("pool/cpu-*")
+        kill_agent_under(machine)
+        variables = {"POOL_DIR": str(machine.parent), "POOL_PYTHON": sys.executable}
+        command = ["sh", str(LOCAL), "delete", machine.name]
+        subprocess.run(command, env=os.environ | variables, check=True)
+        assert not processes.is_alive(child), (shared / "pool/last.log").read_text()[-2000:]

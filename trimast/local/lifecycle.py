@@ -22,6 +22,7 @@ from trimast.local.cluster_file import (
     save,
     with_agents,
 )
+from trimast.local.pool_agents import stop_pool_agents
 from trimast.local.processes import (
     KILL_WAIT_S,
     ProcessIdentity,
@@ -200,6 +201,7 @@ def _stop_all(cluster: ClusterFile, grace_s: float) -> None:
     # An agent leaves its tasks running on SIGTERM, but kills them on SIGUSR1.
     for members, number in ((cluster.agents, signal.SIGUSR1), (cluster.masters, signal.SIGTERM)):
         stop([m.process for m in members if m.process is not None], grace_s, number)
+    stop_pool_agents(cluster.directory / "pools", grace_s)
     # Kill processes that a failed start did not record, and the launchers and tasks of killed
     # agents. Tasks come last, since the others could start more of them.
     for find_left in (servers_under, launchers_under, tasks_left_under):
