@@ -168,6 +168,7 @@ class RunningAgent:
             random=random,
             allow_users=config.allow_users,
             identity=self._access.identity,
+            is_revoked=self._access.is_revoked_master,
         )
         self._starvation = StarvationMonitor(self._state)
         pongs = PongFiller(

@@ -271,7 +271,12 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
     leadership.count_waiting = lambda: admission.waiting
     leadership.uncounted_ms = deaf_time.total_ms
     cluster = ClusterService(
-        replica.leader_check, registry_log, backup_sender, operator_requests, admission
+        replica.leader_check,
+        registry_log,
+        backup_sender,
+        operator_requests,
+        admission,
+        key_digest=b"" if access.identity is None else access.identity.key_digest,
     )
     failovers = FailoverRecorder(leadership, registry_log.state, replica.replicated_log.status)
 

@@ -95,6 +95,10 @@ class AgentAccess:
         if self._http is not None:
             self._http.close_outdated_connections()
 
+    def is_revoked_master(self, key: bytes) -> bool:
+        """Return whether the last leader has listed the master with this key as revoked."""
+        return key in self._rules.rules.revoked_masters
+
     def accounts(self) -> dict[str, UnixAccount]:
         """Return the Unix accounts by user. Any thread may read the result, which never changes."""
         return self._rules.accounts

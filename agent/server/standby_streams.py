@@ -163,6 +163,9 @@ class StandbyStreams:
                     self._log_refusal(address, "it does not speak the protocol of this release")
                     break
                 greeting = message.greeting
+                if error := self._finder.validate_master(greeting.master):
+                    self._log_refusal(address, error)
+                    break
                 if not is_waiting:
                     # Now that the peer has sent data, the kernel knows who owns the connection.
                     if error := self._finder.validate_port_owner(address, is_connected=True):

@@ -45,7 +45,10 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         backup_sender: BackupSender,
         operator_requests: OperatorRequests,
         admission: Admission,
+        *,
+        key_digest: bytes,
     ) -> None:
+        self._key_digest = key_digest
         self._admission = admission
         self._leader_check = leader_check
         self._registry_log = registry_log
@@ -84,6 +87,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
             partitioned_agents=self._partitioned_agents.count(status.leader_id or ""),
             authorities=_digest(self._registry_log.state.access.rules.authorities_pem),
             registration_backlog=self._admission.uninvited,
+            key=self._key_digest,
         )
 
     async def WatchLeader(  # noqa: N802 - gRPC's name

@@ -142,6 +142,8 @@ class AccessState:
     def rules(self) -> AccessRules:
         """The access rules that agents need. The same object is returned until they change."""
         if self._rules.version != self.version:
+            # An only master goes on leading if it is revoked, and its agents have no other one.
+            revoked_masters = self.revoked_masters if self.master_ids else ()
             self._rules = AccessRules(
                 self.version,
                 self.authorities_pem,
@@ -152,6 +154,7 @@ class AccessState:
                 ),
                 tuple(self.grants.items()),
                 tuple(self.accounts.values()),
+                revoked_masters,
             )
         return self._rules
 

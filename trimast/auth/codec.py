@@ -48,6 +48,7 @@ def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
             agent_link_pb2.UnixAccount(user=account.user, uid=account.uid, login=account.login)
             for account in rules.accounts
         ),
+        revoked_masters=rules.revoked_masters,
     )
 
 
@@ -60,6 +61,7 @@ def split_access_rules(rules: agent_link_pb2.AccessRules) -> list[agent_link_pb2
         *(part(identities=batch) for batch in in_batches(rules.identities)),
         *(part(grants=batch) for batch in in_batches(rules.grants)),
         *(part(accounts=batch) for batch in in_batches(rules.accounts)),
+        part(revoked_masters=rules.revoked_masters),
         part(version=rules.version, authorities_pem=rules.authorities_pem, has_more=False),
     ]
 
@@ -79,4 +81,5 @@ def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
         tuple(
             UnixAccount(account.user, account.uid, account.login) for account in message.accounts
         ),
+        tuple(message.revoked_masters),
     )

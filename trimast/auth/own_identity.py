@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
-from trimast.auth.certificates import CertificateFacts, facts_of, is_issued_by
+from trimast.auth.certificates import CertificateFacts, facts_of, is_issued_by, key_digest
 from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import (
     CA_FILE,
@@ -60,6 +60,11 @@ class OwnIdentity:
     @property
     def public_key(self) -> CertificatePublicKeyTypes:
         return self._public_key
+
+    @property
+    def key_digest(self) -> bytes:
+        """The SHA-256 of the public key, by which the registry knows it. A renewal keeps it."""
+        return key_digest(self._public_key)
 
     @property
     def private_key(self) -> ec.EllipticCurvePrivateKey:

@@ -219,6 +219,7 @@ class AccessRules(Value):
         identities: The identities of masters and users.
         grants: The permissions of each user, by name.
         accounts: The Unix accounts of users.
+        revoked_masters: The keys of the masters that agents must not follow.
     """
 
     version: int = 0
@@ -226,6 +227,7 @@ class AccessRules(Value):
     identities: tuple[KnownIdentity, ...] = ()
     grants: tuple[tuple[str, Grant], ...] = ()
     accounts: tuple[UnixAccount, ...] = ()
+    revoked_masters: tuple[bytes, ...] = ()
 
 
 NO_RULES: Final = AccessRules()

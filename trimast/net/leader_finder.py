@@ -2,7 +2,7 @@
 
 import asyncio
 import enum
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
@@ -77,6 +77,7 @@ class ResponseKind(enum.Enum):
     """The master responded with what it knows about the leader."""
     REFUSES = enum.auto()
     FAILS = enum.auto()
+    REVOKED = enum.auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +123,7 @@ class LeaderFinder:
         allow_users: On this machine, trust only masters that run as root, as this process's user or
             as one of these; see `PortOwners`. None trusts all.
         identity: The identity of this process; by default, the user's login for that cluster.
+        is_revoked: Returns whether the master with this key digest is known to be revoked.
 
     Attributes:
         agent: A unique string, set only by agents. It lets the masters count the agents that cannot
@@ -137,11 +139,13 @@ class LeaderFinder:
         random: Random,
         allow_users: Iterable[str] | None = None,
         identity: "OwnIdentity | None" = None,
+        is_revoked: Callable[[bytes], bool] = lambda _key: False,
     ) -> None:
         named = list(dict.fromkeys(addresses))
         if not named:
             raise ValueError("specify at least one master, such as 127.0.0.1:5052")
         self._random = random
+        self._is_revoked = is_revoked
         self.identity = identity or next(filter(None, map(identity_for, named)), None)
         self._named = named
         self._known = list(named)
@@ -469,8 +473,24 @@ class LeaderFinder:
                 return None
             self._responses[address] = _failure(error)
             return None
+        if reason := self.validate_master(reply):
+            self._responses[address] = MasterResponse(ResponseKind.REVOKED, reason)
+            return None
         self._responses[address] = MasterResponse(ResponseKind.SERVES, _describe_reply(reply))
         return reply
+
+    def validate_master(self, reply: cluster_pb2.GetLeaderReply) -> str | None:
+        """Return why nothing in this master's reply may be used, or None.
+
+        A revoked master that is recovered by mistake leads a higher epoch than the true leader. See
+        docs/decisions/0116-agents-refuse-revoked-masters.md.
+        """
+        if not self._is_revoked(reply.key):
+            return None
+        return (
+            f"is the revoked master {reply.master_id} (stop it; if no other master has survived, "
+            "restore a backup of its data with `trimast init --restore`)"
+        )
 
     def validate_port_owner(self, address: str, *, is_connected: bool) -> str | None:
         """See `PortOwners.validate_port_owner`."""

@@ -1067,6 +1067,7 @@ class AccessRules(_message.Message):
     GRANTS_FIELD_NUMBER: _builtins.int
     HAS_MORE_FIELD_NUMBER: _builtins.int
     ACCOUNTS_FIELD_NUMBER: _builtins.int
+    REVOKED_MASTERS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     authorities_pem: _builtins.bytes
     """All trusted certificate authorities."""
@@ -1080,6 +1081,10 @@ class AccessRules(_message.Message):
     def grants(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.UserGrant]: ...
     @_builtins.property
     def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___UnixAccount]: ...
+    @_builtins.property
+    def revoked_masters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """SHA-256 of the public key of each master that the agent must not follow."""
+
     def __init__(
         self,
         *,
@@ -1089,10 +1094,11 @@ class AccessRules(_message.Message):
         grants: _abc.Iterable[_access_pb2.UserGrant] | None = ...,
         has_more: _builtins.bool = ...,
         accounts: _abc.Iterable[Global___UnixAccount] | None = ...,
+        revoked_masters: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "authorities_pem", b"authorities_pem", "grants", b"grants", "has_more", b"has_more", "identities", b"identities", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "authorities_pem", b"authorities_pem", "grants", b"grants", "has_more", b"has_more", "identities", b"identities", "revoked_masters", b"revoked_masters", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

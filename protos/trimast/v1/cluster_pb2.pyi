@@ -56,6 +56,7 @@ class GetLeaderReply(_message.Message):
     PARTITIONED_AGENTS_FIELD_NUMBER: _builtins.int
     AUTHORITIES_FIELD_NUMBER: _builtins.int
     REGISTRATION_BACKLOG_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
     master_id: _builtins.str
     leading: _builtins.bool
     leader_id: _builtins.str
@@ -76,6 +77,10 @@ class GetLeaderReply(_message.Message):
     """
     registration_backlog: _builtins.int
     """The number of agents that wait for this leader's invitation."""
+    key: _builtins.bytes
+    """SHA-256 of this master's public key, since a gRPC client cannot read its server's certificate.
+    Empty without certificates.
+    """
     @_builtins.property
     def masters(self) -> _containers.RepeatedCompositeFieldContainer[Global___MasterAddress]:
         """All voting masters, including this one."""
@@ -97,10 +102,11 @@ class GetLeaderReply(_message.Message):
         partitioned_agents: _builtins.int = ...,
         authorities: _builtins.bytes = ...,
         registration_backlog: _builtins.int = ...,
+        key: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_short_of_space", b"_short_of_space", "short_of_space", b"short_of_space"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_short_of_space", b"_short_of_space", "applied_index", b"applied_index", "authorities", b"authorities", "commit_index", b"commit_index", "epoch", b"epoch", "leader_grpc", b"leader_grpc", "leader_http", b"leader_http", "leader_id", b"leader_id", "leading", b"leading", "master_id", b"master_id", "masters", b"masters", "partitioned_agents", b"partitioned_agents", "registration_backlog", b"registration_backlog", "short_of_space", b"short_of_space", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_short_of_space", b"_short_of_space", "applied_index", b"applied_index", "authorities", b"authorities", "commit_index", b"commit_index", "epoch", b"epoch", "key", b"key", "leader_grpc", b"leader_grpc", "leader_http", b"leader_http", "leader_id", b"leader_id", "leading", b"leading", "master_id", b"master_id", "masters", b"masters", "partitioned_agents", b"partitioned_agents", "registration_backlog", b"registration_backlog", "short_of_space", b"short_of_space", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__short_of_space: _TypeAlias = _typing.Literal["short_of_space"]  # noqa: Y015
     _WhichOneofArgType__short_of_space: _TypeAlias = _typing.Literal["_short_of_space", b"_short_of_space"]  # noqa: Y015

@@ -28,6 +28,7 @@ def follower(cluster: LedCluster, backup_sender: object = None) -> ClusterServic
         cast(Any, backup_sender),
         cast(Any, None),
         cast(Any, None),
+        key_digest=b"",
     )
 
 

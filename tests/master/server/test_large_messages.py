@@ -52,7 +52,13 @@ def test_a_pong_has_no_more_samples_than_an_agent_has_tasks() -> None:
 def test_large_access_rules_reach_the_agent_as_one() -> None:
     names = [f"{number:0500}" for number in range(5_000)]
     identities = tuple(KnownIdentity(IdentityKind.MASTER, name, (b"key",)) for name in names)
-    large = AccessRules(7, b"pem", identities, tuple((n, Grant(Level.VIEWER)) for n in names))
+    large = AccessRules(
+        7,
+        b"pem",
+        identities,
+        tuple((n, Grant(Level.VIEWER)) for n in names),
+        revoked_masters=(b"key",),
+    )
     small = AccessRules(8, b"pem", identities[:1], ())
     parts = list(messages_from_orders([large, Ping(), small], epoch=3))
     assert max(p.ByteSize() for p in parts) < MESSAGE_BYTES_MAX < sum(p.ByteSize() for p in parts)

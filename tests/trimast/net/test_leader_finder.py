@@ -298,3 +298,17 @@ def test_a_poll_does_not_wait_for_a_frozen_master() -> None:
                 assert replies[frozen] is None
 
     asyncio.run(main())
+
+
+def test_a_revoked_master_is_ignored_with_the_masters_that_it_names() -> None:
+    async def main() -> None:
+        stranger = cluster_pb2.MasterAddress(id="m-4", grpc=NOBODY)
+        async with master(master_id="m-1", leading=True, key=b"1", masters=[stranger]) as revoked:
+            finding = LeaderFinder(
+                [revoked.address], random=Random(1), is_revoked=lambda key: key == b"1"
+            )
+            assert await finding.poll(30) == {revoked.address: None}
+            assert "is the revoked master m-1" in str(finding.no_leader())
+            await finding.close()
+
+    asyncio.run(main())
