@@ -47,14 +47,14 @@ class KnownCluster:
 
     Attributes:
         directory: The identity directory: a login, or that of a master on this machine.
-        local_master: The HTTP address of a master on this machine, or "". A login may not
-            know it, since the master may have moved.
+        members: The HTTP addresses of the masters, as a master on this machine knows them. A login
+            lacks those that have joined or moved since its last command.
         local_http: The HTTP address on which that master listens, by the one that it advertises.
     """
 
     name: str
     directory: Path
-    local_master: str = ""
+    members: tuple[str, ...] = ()
     local_http: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -82,9 +82,11 @@ def known_clusters() -> list[KnownCluster]:
         same = next((i for i, other in enumerate(known) if _is_same_cluster(master, other)), None)
         if same is None:
             known = [*(other for other in known if not _is_superseded(other, master)), master]
-        elif master.local_master:
+        else:
             known[same] = replace(
-                known[same], local_master=master.local_master, local_http=master.local_http
+                known[same],
+                members=(*known[same].members, *master.members),
+                local_http={**known[same].local_http, **master.local_http},
             )
     return known
 
@@ -96,13 +98,15 @@ def master_in(directory: Path) -> KnownCluster | None:
         return None
     try:
         settings = read_settings(directory / "settings.toml", "master")
-        addresses = masters_in(identity).get(settings.get("id", ""), {})
+        masters = masters_in(identity)
+        members = tuple(master["http"] for master in masters.values())
+        addresses = masters.get(settings.get("id", ""), {})
         if not addresses or not settings.get("advertise"):
-            return KnownCluster(settings["cluster"], identity, addresses.get("http", ""))
+            return KnownCluster(settings["cluster"], identity, members)
         host = local_host(settings["host"])
         advertised = addresses["http"]
         listening = join_host_port(host, split_host_port(advertised)[1])
-        return KnownCluster(settings["cluster"], identity, advertised, {advertised: listening})
+        return KnownCluster(settings["cluster"], identity, members, {advertised: listening})
     except (OSError, ValueError, KeyError):
         return None
 

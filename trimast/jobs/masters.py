@@ -194,9 +194,8 @@ def _from_local(cluster: ClusterFile, directory: Path) -> FoundCluster:
 
 
 def _from_known(known: KnownCluster) -> FoundCluster:
-    addresses = tuple(master["http"] for master in masters_in(known.directory).values())
-    if known.local_master not in {"", *addresses}:
-        addresses += (known.local_master,)
+    stored = [master["http"] for master in masters_in(known.directory).values()]
+    addresses = tuple(dict.fromkeys(filter(None, [*stored, *known.members])))
     return FoundCluster(
         addresses or GUESSED_ADDRESSES,
         name=known.name,

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.clients.command import ROOT
-from trimast.auth.identity_directory import write_identity
+from trimast.auth.identity_directory import write_identity, write_masters
 from trimast.auth.known_clusters import link_master
 from trimast.cli.connection import Target, resolve_masters
 from trimast.cli.errors import InvalidUsage
@@ -74,6 +74,13 @@ def a_master(directory: Path, cluster: str, authority: bytes = b"one") -> Path:
     (identity.parent / "settings.toml").write_text(f'cluster = "{cluster}"')
     link_master(cluster, "m2", identity)
     return identity
+
+
+def test_a_login_uses_the_masters_that_the_local_master_knows(tmp_path: Path) -> None:
+    a_login(tmp_path / "clusters" / "prod", "first:1")
+    identity = a_master(tmp_path / "machine", "prod")
+    write_masters(identity, {"m1": {"http": "first:1"}, "m2": {"http": "joined:1"}})
+    assert resolve_masters(Target()).addresses == ("first:1", "joined:1")
 
 
 def test_several_clusters_need_a_choice(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
