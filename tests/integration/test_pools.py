@@ -38,10 +38,14 @@ def shared() -> Iterator[Path]:
     directory.chmod(0o755)
     (directory / "results").mkdir()
     yield directory
-    environment = {**os.environ, "POOL_DIR": str(directory / "pool"), "POOL_PYTHON": sys.executable}
     for left in directory.glob("pool/cpu-*/pid"):
-        subprocess.run(["sh", LOCAL, "delete", left.parent.name], env=environment, check=True)
+        delete_machine(left.parent)
     shutil.rmtree(directory)
+
+
+def delete_machine(machine: Path) -> None:
+    variables = {"POOL_DIR": str(machine.parent), "POOL_PYTHON": sys.executable}
+    subprocess.run(["sh", LOCAL, "delete", machine.name], env=os.environ | variables, check=True)
 
 
 @pytest.fixture
@@ -298,7 +302,20 @@ def test_the_local_hook_ends_the_tasks_of_a_crashed_agent(
     with child_of_task(cluster.run, shared) as child:
         [machine] = shared.glob("pool/cpu-*")
         kill_agent_under(machine)
-        variables = {"POOL_DIR": str(machine.parent), "POOL_PYTHON": sys.executable}
-        command = ["sh", str(LOCAL), "delete", machine.name]
-        subprocess.run(command, env=os.environ | variables, check=True)
+        delete_machine(machine)
         assert not processes.is_alive(child), (shared / "pool/last.log").read_text()[-2000:]
+
+
+def test_down_reports_a_failed_cleanup_and_keeps_the_log(
+    local: Run, local_directory: Path, shared: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    local("pool", "set", "cpu", "--hook", "local", "--max", "1", *SHAPE)
+    with child_of_task(local, shared):
+        [work_dir] = local_directory.glob("pools/cpu-*/work")
+        kill_agent_under(work_dir.parent)
+        (work_dir / "meta").rename(work_dir / "moved")
+        (work_dir / "meta").touch()  # No agent can start now.
+        with pytest.raises(subprocess.CalledProcessError):
+            local("down", "--delete")
+        assert f"the cleanup of {work_dir.parent.name} has failed" in capfd.readouterr().err
+        assert "agent_cannot_start" in (work_dir.parent / "log").read_text()

@@ -33,11 +33,7 @@ delete)
     for _ in $(seq 100); do is_running && sleep 0.2 || break; done
     is_running && kill -KILL "$(cat "$dir/pid")"
     # The launcher and the tasks outlive an agent that has crashed.
-    [ -d "$dir/work" ] && "$POOL_PYTHON" -P -c 'import pathlib, sys
-from trimast.local.pool_agents import end_abandoned_tasks
-from trimast.local.processes import keepers_under, launchers_under, stop
-end_abandoned_tasks(pathlib.Path(sys.argv[1]), 20)
-for find in (launchers_under, keepers_under): stop([*find(pathlib.Path(sys.argv[1]))], 5)' "$dir"
+    [ -d "$dir/work" ] && "$POOL_PYTHON" -P -m trimast.local.pool_agents "$dir"
     [ -e "$dir/log" ] && mv "$dir/log" "$root/last.log"
     find "$root" -maxdepth 1 -name 'ports-*' -lname "$2" -delete
     rm -rf "$dir"

@@ -48,6 +48,10 @@ OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|pools|[m
 """Matches the entries of a cluster's directory that Trimast created, as opposed to the user."""
 
 
+class CleanupFailed(Exception):
+    """The cluster is stopped, but parts of its tasks may remain."""
+
+
 class WrongState(Exception):
     """The cluster's state does not allow the request. The message contains the remedy."""
 
@@ -105,16 +109,19 @@ def bring_down(directory: Path, *, grace_s: float = GRACE_S, delete: bool = Fals
 
     Raises:
         WrongState: There is no cluster.
+        CleanupFailed: Nothing is deleted then, since the logs have the cause.
     """
     cluster = cluster_in(directory)
     with _lock(cluster.directory):
         cluster = cluster_in(directory)
         alive = len(cluster.alive)
         cluster = _stop_agents(cluster, grace_s)
-        _stop_all(cluster, grace_s)
+        errors = _stop_all(cluster, grace_s)
         for agent in cluster.agents:
             cluster = cluster.replaced(dataclasses.replace(agent, process=None))
         save(cluster)
+        if errors:
+            raise CleanupFailed("\n".join(errors))
         if delete:
             _delete(cluster.directory)
         return alive
@@ -197,11 +204,12 @@ async def revive(directory: Path, *, timeout_s: float = START_TIMEOUT_S) -> list
         return dead
 
 
-def _stop_all(cluster: ClusterFile, grace_s: float) -> None:
+def _stop_all(cluster: ClusterFile, grace_s: float) -> list[str]:
+    """Stop all processes, and return the errors of `stop_pool_agents`."""
     # An agent leaves its tasks running on SIGTERM, but kills them on SIGUSR1.
     for members, number in ((cluster.agents, signal.SIGUSR1), (cluster.masters, signal.SIGTERM)):
         stop([m.process for m in members if m.process is not None], grace_s, number)
-    stop_pool_agents(cluster.directory / "pools", grace_s)
+    errors = stop_pool_agents(cluster.directory / "pools", grace_s)
     # Kill processes that a failed start did not record, and the launchers and tasks of killed
     # agents. Tasks come last, since the others could start more of them.
     for find_left in (servers_under, launchers_under, tasks_left_under):
@@ -209,6 +217,7 @@ def _stop_all(cluster: ClusterFile, grace_s: float) -> None:
     # Processes that a task left behind in another session can prevent a keeper from exiting.
     for keeper in wait_gone(keepers_under(cluster.directory), KILL_WAIT_S):
         send(keeper, signal.SIGKILL)
+    return errors
 
 
 def _kill(processes: Iterable[ProcessIdentity]) -> None:

@@ -1,32 +1,68 @@
-"""Stops the agents that the hook `local` has started, with their tasks."""
+"""Stops the agents that the hook `local` has started, with their tasks.
+
+The hook runs this module with the directory of the machine that it deletes.
+"""
 
 import signal
+import sys
 from pathlib import Path
 from typing import Final
 
-from trimast.local.processes import keepers_under, servers_under, start_detached, stop, wait_gone
+from trimast.local.processes import (
+    KILL_WAIT_S,
+    keepers_under,
+    launchers_under,
+    servers_under,
+    start_detached,
+    stop,
+    tasks_left_under,
+    wait_gone,
+)
 
 _NO_MASTER: Final = "127.0.0.1:1"
+_CLEANUP_TIMEOUT_S: Final = 20.0
 
 
-def stop_pool_agents(pools: Path, grace_s: float) -> None:
-    """Stop all agents in this directory. Stop their masters first, which would replace them."""
+def stop_pool_agents(pools: Path, grace_s: float) -> list[str]:
+    """Stop all agents in this directory. Stop their masters first, which would replace them.
+
+    Returns:
+        An error for each machine whose cleanup has failed.
+    """
     stop(servers_under(pools), grace_s, signal.SIGUSR1)
-    for work_dir in pools.glob("*/work"):
-        end_abandoned_tasks(work_dir.parent, grace_s)
+    paths = [work_dir.parent for work_dir in pools.glob("*/work")]
+    # The hook reserves the ports of a machine with a link to its directory.
+    errors = [end_abandoned_tasks(path) for path in paths if not path.is_symlink()]
+    return list(filter(None, errors))
 
 
-def end_abandoned_tasks(machine: Path, grace_s: float) -> None:
-    """End the tasks of the dead agent with this directory, if it has left any.
+def end_abandoned_tasks(machine: Path) -> str | None:
+    """Kill the tasks of the dead agent with this directory. Return an error if some may remain.
 
     Only an agent can release their cgroups, containers and ports, so one is run in cleanup mode.
     """
     if not any(keepers_under(machine)):
-        return
+        return None
+    # The agent would wait for each task's own grace period, which may exceed the timeout.
+    stop(tasks_left_under(machine), KILL_WAIT_S)
     arguments = [
         *("--recover", "cleanup", "--work-dir", str(machine.absolute() / "work")),
         *("--masters", _NO_MASTER, "--hostname", "127.0.0.1"),
         *("--http-host", "127.0.0.1", "--http-port", "0"),
     ]
     agent = start_detached("trimast.agent", arguments, machine / "log")
-    stop(wait_gone([agent], grace_s), 0)
+    stop(wait_gone([agent], _CLEANUP_TIMEOUT_S), 0)
+
+    # A launcher exits when its agent has released the last task.
+    launchers = wait_gone(launchers_under(machine), KILL_WAIT_S)
+    stop([*launchers, *keepers_under(machine)], 0)
+    if not launchers:
+        return None
+    return (
+        f"the cleanup of {machine.name} has failed, so processes, cgroups or containers of its "
+        f"tasks may remain; for the cause, see {machine / 'log'}"
+    )
+
+
+if __name__ == "__main__":
+    sys.exit(end_abandoned_tasks(Path(sys.argv[1])))

@@ -138,16 +138,23 @@ def stop(
 
 def tasks_left_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the processes whose environment names a sandbox in this directory."""
-    prefix = b"MESOS_SANDBOX="
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
         with contextlib.suppress(OSError):
-            variables = (entry / "environ").read_bytes().split(b"\0")
-            sandboxes = [each.removeprefix(prefix) for each in variables if each.startswith(prefix)]
+            sandbox = _find_sandbox((entry / "environ").read_bytes())
             process = identify_process(int(entry.name))
-            if process and any(_is_inside(sandbox, directory) for sandbox in sandboxes):
+            if process and _is_inside(sandbox, directory):
                 yield process
+
+
+def _find_sandbox(environment: bytes) -> bytes:
+    """Return the sandbox that the content of `/proc/PID/environ` names, or b""."""
+    for variable in environment.split(b"\0"):
+        name, _, path = variable.partition(b"=")
+        if name == b"MESOS_SANDBOX":
+            return path
+    return b""
 
 
 def servers_under(directory: Path) -> Iterator[ProcessIdentity]:

@@ -19,6 +19,7 @@ from trimast.local.lifecycle import (
     GRACE_S,
     MASTERS_DEFAULT,
     START_TIMEOUT_S,
+    CleanupFailed,
     NoFreePort,
     StartFailed,
     WrongState,
@@ -64,7 +65,7 @@ def local_cluster_errors() -> Iterator[None]:
             yield
         except (WrongState, BadClusterFile) as error:
             raise InvalidUsage(str(error)) from error
-        except (StartFailed, NoFreePort) as error:
+        except (StartFailed, NoFreePort, CleanupFailed) as error:
             raise Failed(str(error)) from error
         except OSError as error:
             raise Failed(f"{error.filename}: {error.strerror}") from error
