@@ -2,7 +2,6 @@
 
 import json
 import shutil
-import socket
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -28,6 +27,7 @@ from trimast.master.server.registry_codec import command_from_bytes
 from trimast.master.server.registry_log import CapturedRegistry
 from trimast.model.addresses import join_host_port
 from trimast.model.strings import printable
+from trimast.net.listener import is_listening
 from trimast.net.messages import BadMessage
 from trimast.replication.membership import Configuration, Member
 from trimast.replication.recovery.inspection import READ_ERRORS, Findings
@@ -345,12 +345,11 @@ def _check_others_stopped(target: _Target) -> None:
     others would refuse a revoked certificate.
     """
     for name, member in target.configuration.departed.items():
-        try:
-            socket.create_connection(member.address, _CONNECT_TIMEOUT_S).close()
-        except OSError:
+        address = join_host_port(*member.address)
+        if not is_listening(address, _CONNECT_TIMEOUT_S):
             continue
         raise Failed(
-            f"master {name} may still be running: {join_host_port(*member.address)} accepts "
+            f"master {name} may still be running: {address} accepts "
             "connections. Run `trimast status` there, and do not recover if it shows a leader. "
             "Otherwise stop that master, or use --force if another program has its address"
         )

@@ -22,12 +22,12 @@ from trimast.jobs.masters import (
     MASTERS_VARIABLE,
     ClusterNotChosen,
     choose_cluster,
-    is_listening,
     parse_addresses,
 )
 from trimast.model.identity import IdentityKind
 from trimast.net.api_client import RESPONSE_MIN_S, ApiClient
 from trimast.net.http_peer import HttpPeer
+from trimast.net.listener import is_listening
 from trimast.net.time_budget import TimeBudget
 
 if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.

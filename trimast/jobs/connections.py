@@ -14,11 +14,11 @@ from trimast.jobs.masters import (
     ClusterNotChosen,
     FoundCluster,
     choose_cluster,
-    is_listening,
     parse_addresses,
 )
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import ClusterError, NoLeader
+from trimast.net.listener import is_listening
 
 TIMEOUT_S: Final = 30.0
 CHOICE_TTL_S: Final = 1.0

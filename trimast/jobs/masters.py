@@ -1,7 +1,6 @@
 """Chooses the cluster that a command or a program works with; see docs/decisions/0048."""
 
 import os
-import socket
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -224,11 +223,3 @@ def parse_addresses(text: str, where: str) -> tuple[str, ...]:
     if not addresses:
         raise ValueError(f"{where} contains no address; use a list like {ADDRESS_DEFAULT}")
     return addresses
-
-
-def is_listening(address: str) -> bool:
-    try:
-        with socket.create_connection(split_host_port(address), timeout=1):
-            return True
-    except OSError:
-        return False

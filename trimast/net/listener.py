@@ -1,4 +1,4 @@
-"""Opens listening sockets, and finds the addresses of this machine."""
+"""Opens and probes listening sockets, and finds the addresses of this machine."""
 
 import errno
 import socket
@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from trimast.model.addresses import address_in
+from trimast.model.addresses import address_in, split_host_port
 from trimast.net.errors import CannotListen, reason_of
 
 
@@ -62,3 +62,12 @@ def _resolve(host: str, port: int) -> tuple[socket.AddressFamily, Any]:
     found = socket.getaddrinfo(host or "0.0.0.0", port, type=socket.SOCK_STREAM)
     family, _, _, _, address = min(found, key=lambda info: info[0] != socket.AF_INET)
     return family, address
+
+
+def is_listening(address: str, timeout_s: float = 1.0) -> bool:
+    """Return whether `host:port` accepts a TCP connection within the timeout."""
+    try:
+        with socket.create_connection(split_host_port(address), timeout_s):
+            return True
+    except OSError:
+        return False

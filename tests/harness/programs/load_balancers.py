@@ -14,10 +14,10 @@ from random import Random
 from urllib.request import urlopen
 
 from tests.harness.conditions import eventually
-from trimast.jobs.masters import is_listening
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import free_ports
 from trimast.local.startup import log_of
+from trimast.net.listener import is_listening
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 TRAEFIK = shutil.which("traefik") or shutil.which(f"{sys.prefix}/traefik/bin/traefik")
