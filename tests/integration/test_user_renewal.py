@@ -2,10 +2,25 @@
 
 import json
 from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import JoinedCluster
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from trimast.auth.identity_directory import FORMER_MASTERS_FILE, masters_in, write_masters
+
+FIND_LEADER = """
+import asyncio, random
+from trimast.net.leader_finder import LeaderFinder
+
+async def main():
+    finder = LeaderFinder(["{host}:5052"], random=random.Random())
+    await finder.find(30)
+    await finder.close()
+
+asyncio.run(main())
+"""
 
 
 @pytest.fixture(scope="module")
@@ -54,3 +69,26 @@ def test_the_list_of_masters_renews_a_certificate_or_reports_the_error(
     error = cluster.run("masters", user="ann", code=1)
     assert "user ann has expired" in error
     assert "log in again" in error
+
+
+@pytest.mark.long
+def test_an_unused_login_is_renewed_by_masters_that_have_joined_since(tmp_path: Path) -> None:
+    with closing(JoinedCluster(tmp_path)) as cluster:
+        for_masters, _ = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+        for _ in range(2):
+            cluster.set_up("join", for_masters)
+        first = cluster.machines[0]
+        login = tmp_path / "users/admin/prod"
+        stale = masters_in(login)
+        assert list(stale) == ["m1"]
+        cluster.kill(first)
+
+        cluster.let_expire(login)
+        cluster.run("jobs")
+        for machine in cluster.machines[:2]:
+            host = cluster.address(machine)
+            write_masters(login, stale)
+            cluster.run("jobs", "--master", f"{host}:5050")
+            write_masters(login, stale)
+            (login / FORMER_MASTERS_FILE).unlink()
+            cluster.python(FIND_LEADER.format(host=host), user="admin")

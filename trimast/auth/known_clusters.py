@@ -47,15 +47,31 @@ class KnownCluster:
 
     Attributes:
         directory: The identity directory: a login, or that of a master on this machine.
-        members: The HTTP addresses of the masters, as a master on this machine knows them. A login
+        members: The addresses of the masters, as a master on this machine knows them. A login
             lacks those that have joined or moved since its last command.
         local_http: The HTTP address on which that master listens, by the one that it advertises.
     """
 
     name: str
     directory: Path
-    members: tuple[str, ...] = ()
+    members: tuple[Mapping[str, str], ...] = ()
     local_http: Mapping[str, str] = field(default_factory=dict)
+
+    def list_addresses(self, protocol: str) -> list[str]:
+        """Return the "grpc" or "http" addresses of the masters, those of the directory first."""
+        masters = [*masters_in(self.directory).values(), *self.members]
+        addresses = filter(None, (master.get(protocol) for master in masters))
+        return list(dict.fromkeys(addresses))
+
+
+def list_master_addresses(directory: Path, protocol: str) -> list[str]:
+    """Return `KnownCluster.list_addresses` for any identity directory."""
+    with suppress(RuntimeError):  # An account without a home directory has no logins.
+        if directory.parent == clusters_directory():
+            for cluster in known_clusters():
+                if cluster.directory == directory:
+                    return cluster.list_addresses(protocol)
+    return KnownCluster("", directory).list_addresses(protocol)
 
 
 def default_machine_directory() -> Path:
@@ -99,7 +115,7 @@ def master_in(directory: Path) -> KnownCluster | None:
     try:
         settings = read_settings(directory / "settings.toml", "master")
         masters = masters_in(identity)
-        members = tuple(master["http"] for master in masters.values())
+        members = tuple(masters.values())
         addresses = masters.get(settings.get("id", ""), {})
         if not addresses or not settings.get("advertise"):
             return KnownCluster(settings["cluster"], identity, members)
@@ -180,8 +196,7 @@ def directory_for(address: str) -> Path | None:
         return Path(named)
     clusters = known_clusters()
     for known in clusters:
-        masters = masters_in(known.directory).values()
-        if any(address in master.values() for master in masters):
+        if address in {*known.list_addresses("grpc"), *known.list_addresses("http")}:
             return known.directory
     if host_in(address) in {"127.0.0.1", "localhost"}:  # Local clusters reuse these addresses.
         return None

@@ -6,7 +6,8 @@ from typing import Final
 import structlog
 
 from trimast.auth.enrollment import CannotEnroll, KeyRefused, UnknownAuthority, renew
-from trimast.auth.identity_directory import SEAL_FILE, balancer_in, masters_in, write_identity
+from trimast.auth.identity_directory import SEAL_FILE, balancer_in, write_identity
+from trimast.auth.known_clusters import list_master_addresses
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
 from trimast.net.errors import Denied, NoLeader
@@ -61,7 +62,7 @@ async def renew_rejected(credentials: OwnIdentity) -> None:
 
 async def renew_certificate(credentials: OwnIdentity) -> None:
     """Renew the certificate, or raise CannotEnroll or OSError."""
-    addresses = [master["http"] for master in masters_in(credentials.directory).values()]
+    addresses = list_master_addresses(credentials.directory, "http")
     if balancer := balancer_in(credentials.directory):
         addresses.append(balancer)
     new = await renew(credentials.private_key, credentials.authorities_pem, addresses)

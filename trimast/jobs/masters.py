@@ -6,7 +6,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from trimast.auth.identity_directory import masters_in
 from trimast.auth.known_clusters import (
     IDENTITY_VARIABLE,
     KnownCluster,
@@ -193,8 +192,7 @@ def _from_local(cluster: ClusterFile, directory: Path) -> FoundCluster:
 
 
 def _from_known(known: KnownCluster) -> FoundCluster:
-    stored = [master["http"] for master in masters_in(known.directory).values()]
-    addresses = tuple(dict.fromkeys(filter(None, [*stored, *known.members])))
+    addresses = tuple(known.list_addresses("http"))
     return FoundCluster(
         addresses or GUESSED_ADDRESSES,
         name=known.name,

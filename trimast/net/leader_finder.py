@@ -13,8 +13,7 @@ import grpc
 import grpc.aio
 
 from trimast.auth.allowed_users import PortOwners
-from trimast.auth.identity_directory import masters_in
-from trimast.auth.known_clusters import identity_for, save_masters
+from trimast.auth.known_clusters import identity_for, list_master_addresses, save_masters
 from trimast.model.addresses import split_host_port
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import MasterId
@@ -152,7 +151,7 @@ class LeaderFinder:
         self._certificate_error: MasterResponse | None = None
         if self.identity is not None:
             # The given masters may have been replaced in the meantime.
-            kept = (master["grpc"] for master in masters_in(self.identity.directory).values())
+            kept = list_master_addresses(self.identity.directory, "grpc")
             self._known = list(dict.fromkeys([*named, *kept]))
         self._version = 0 if self.identity is None else self.identity.version
         self._replaced: list[grpc.aio.Channel] = []
@@ -244,7 +243,7 @@ class LeaderFinder:
         except ClusterError as error:
             self._certificate_error = MasterResponse(ResponseKind.FAILS, str(error))
         else:
-            stored = (master["grpc"] for master in masters_in(credentials.directory).values())
+            stored = list_master_addresses(credentials.directory, "grpc")
             self._known = list(dict.fromkeys([*self._known, *stored]))
             self._switch_channels(credentials)
 

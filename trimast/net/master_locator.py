@@ -24,7 +24,7 @@ from trimast.auth.identity_directory import (
     has_authorities,
     masters_in,
 )
-from trimast.auth.known_clusters import load_identity, save_masters
+from trimast.auth.known_clusters import list_master_addresses, load_identity, save_masters
 from trimast.model.identity import IdentityKind
 from trimast.net.compat.grpc_addresses import fetch_http_addresses, translate_stored
 from trimast.net.coroutine_thread import run_in_thread
@@ -88,7 +88,7 @@ class MasterLocator:
         self._balancer = "" if identity is None else balancer_in(identity)
         if self._balancer:
             self._seeds.append(self._balancer)
-        self._members = [master["http"] for master in stored.values()]
+        self._members = [] if identity is None else list_master_addresses(identity, "http")
         self._outcomes: dict[str, str] = {}
         # These ports have accepted a connection, but have not responded in HTTP.
         self._rejecting: set[str] = set()
@@ -365,7 +365,7 @@ class MasterLocator:
 
         credentials.refresh()  # Other commands of this user may have followed a rotation.
         run_in_thread(renew_rejected(credentials), timeout_s)
-        self._add_members(master["http"] for master in masters_in(credentials.directory).values())
+        self._add_members(list_master_addresses(credentials.directory, "http"))
 
     def learn(self, headers: Mapping[str, str], timeout_s: float) -> None:
         """Remember the masters that a response names, and follow a rotation of the authority."""
