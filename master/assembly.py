@@ -500,7 +500,7 @@ def _mount_api(
     app.on_cleanup.append(sandboxes.close)
     supervision = Supervision(config.supervisor, replica.own_id, config.local_dir)
     route_owners = [
-        AccessRoutes(access),
+        AccessRoutes(access, leader_check),
         BackupRoutes(access.unknown_identities, leader_check, leader.backup_sender),
         uploads,
         MasterRoutes(leader_check),

@@ -22,6 +22,7 @@ from trimast.master.registry.auth import (
     SwitchAuthority,
 )
 from trimast.master.registry.auth_state import AccessState
+from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.access import (
     Grant,
     IdentityRecord,
@@ -192,6 +193,7 @@ class AuditCheck:
 @dataclass(frozen=True, slots=True)
 class AccessRoutes:
     access: MasterAccess
+    leader_check: LeaderCheck
 
     @route("GET", "/v1/access", Verb.ADMIN)
     async def show_access(self, call: Call) -> Access:
@@ -307,6 +309,12 @@ class AccessRoutes:
         """
         if kind not in set(IdentityKind):
             raise ApiError(400, f"kind: {kind!r} is not one of {', '.join(IdentityKind)}")
+        if kind == IdentityKind.MASTER and list(self.leader_check.directory.masters) == [name]:
+            raise ApiError(
+                409,
+                f"{name} is the only voting master, so no other one could take over; "
+                "first add two masters with `trimast join`",
+            )
         await call.commit(RevokeIdentity(IdentityKind(kind), name))
 
     @route("POST", "/v1/authority/rotate", Verb.ADMIN)

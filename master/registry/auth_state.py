@@ -142,7 +142,7 @@ class AccessState:
     def rules(self) -> AccessRules:
         """The access rules that agents need. The same object is returned until they change."""
         if self._rules.version != self.version:
-            # An only master goes on leading if it is revoked, and its agents have no other one.
+            # Release 1.0 could revoke the only master. It still leads, so its agents need it.
             revoked_masters = self.revoked_masters if self.master_ids else ()
             self._rules = AccessRules(
                 self.version,

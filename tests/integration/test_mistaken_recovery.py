@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import psutil
@@ -98,3 +99,12 @@ def test_a_restore_brings_back_agents_that_have_followed_a_member(cluster: Joine
     cluster.run("backup", "--out", str(backup))
     restore(cluster, backup)
     assert json.loads(cluster.run("job", "show", "newer", "--json"))["job"]["name"] == "newer"
+
+
+def test_the_only_voter_is_not_revoked(tmp_path: Path) -> None:
+    """Its agents would refuse it, although no other master could lead."""
+    with closing(JoinedCluster(tmp_path)) as cluster:
+        for_masters, _ = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+        cluster.set_up("join", for_masters)
+        assert "m1 is the only voting master" in cluster.run("revoke", "master", "m1", code=1)
+        cluster.run("revoke", "master", "m2")
