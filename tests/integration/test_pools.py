@@ -283,14 +283,16 @@ def kill_agent_under(directory: Path) -> None:
     processes.stop([agent], 5, signal.SIGKILL)
 
 
-@pytest.mark.parametrize("is_agent_killed", [False, True])
+@pytest.mark.parametrize("killed", ["nothing", "agent", "agent and keeper"])
 def test_down_ends_the_tasks_of_local_pools(
-    local: Run, local_directory: Path, shared: Path, is_agent_killed: bool
+    local: Run, local_directory: Path, shared: Path, killed: str
 ) -> None:
     local("pool", "set", "cpu", "--hook", "local", "--max", "1", *SHAPE)
     with child_of_task(local, shared) as child:
-        if is_agent_killed:
+        if "agent" in killed:
             kill_agent_under(local_directory / "pools")
+        if "keeper" in killed:
+            processes.stop(processes.keepers_under(local_directory), 5, signal.SIGKILL)
         local("down")
         assert not processes.is_alive(child)
 

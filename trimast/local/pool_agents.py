@@ -41,7 +41,8 @@ def end_abandoned_tasks(machine: Path) -> str | None:
 
     Only an agent can release their cgroups, containers and ports, so one is run in cleanup mode.
     """
-    if not any(keepers_under(machine)):
+    remaining = [*keepers_under(machine), *launchers_under(machine), *tasks_left_under(machine)]
+    if not remaining:
         return None
     # The agent would wait for each task's own grace period, which may exceed the timeout.
     stop(tasks_left_under(machine), KILL_WAIT_S)
