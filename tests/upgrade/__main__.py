@@ -132,9 +132,12 @@ class Update:
         for _ in range(READ_TRIES):
             directories = [inspect_directory(self.directory / name).findings for name in MASTERS]
             logs = [directory.log for directory in directories if directory.log is not None]
-            index = min(log.commit_index for log in logs)
+            # A commit index reaches the disk only with the next write. In an idle cluster, the
+            # lowest one may therefore stay behind the snapshot of another master.
             snapshots = filter(None, (directory.newest_snapshot for directory in directories))
-            if any(snapshot.index > index for snapshot in snapshots):
+            committed_by_all = min(log.commit_index for log in logs)
+            index = max([committed_by_all, *(snapshot.index for snapshot in snapshots)])
+            if any(log.last_index < index for log in logs):
                 continue
             # A master may remove a snapshot while it is read.
             with suppress(FileNotFoundError):
