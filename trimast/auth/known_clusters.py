@@ -49,12 +49,16 @@ class KnownCluster:
         directory: The identity directory: a login, or that of a master on this machine.
         members: The addresses of the masters, as a master on this machine knows them. A login
             lacks those that have joined or moved since its last command.
+        master_id, local_master: The id and the HTTP address of a master on this machine, or "". A
+            login may not know the address, since the master may have moved.
         local_http: The HTTP address on which that master listens, by the one that it advertises.
     """
 
     name: str
     directory: Path
     members: tuple[Mapping[str, str], ...] = ()
+    master_id: str = ""
+    local_master: str = ""
     local_http: Mapping[str, str] = field(default_factory=dict)
 
     def list_addresses(self, protocol: str) -> list[str]:
@@ -99,12 +103,27 @@ def known_clusters() -> list[KnownCluster]:
         if same is None:
             known = [*(other for other in known if not _is_superseded(other, master)), master]
         else:
-            known[same] = replace(
-                known[same],
-                members=(*known[same].members, *master.members),
-                local_http={**known[same].local_http, **master.local_http},
-            )
+            known[same] = _add_local_master(known[same], master)
     return known
+
+
+def _add_local_master(login: KnownCluster, master: KnownCluster) -> KnownCluster:
+    """Return the login with the addresses that it can safely take from a master on this machine.
+
+    A master that a restore or a recovery has left behind has the same name and authority, but its
+    addresses would lead the login back to the lost cluster.
+    """
+    listed = masters_in(login.directory).get(master.master_id, {})
+    has_left = not listed and master.local_master in former_masters_in(login.directory)
+    if has_left or not master.local_master:
+        return login
+    members = login.members
+    # The id alone proves nothing, because a restored cluster may give it out again.
+    if listed.get("http") == master.local_master:
+        members += tuple(masters_in(master.directory).values())
+    return replace(
+        login, members=members, local_master=master.local_master, local_http=master.local_http
+    )
 
 
 def master_in(directory: Path) -> KnownCluster | None:
@@ -114,15 +133,19 @@ def master_in(directory: Path) -> KnownCluster | None:
         return None
     try:
         settings = read_settings(directory / "settings.toml", "master")
-        masters = masters_in(identity)
-        members = tuple(masters.values())
-        addresses = masters.get(settings.get("id", ""), {})
-        if not addresses or not settings.get("advertise"):
-            return KnownCluster(settings["cluster"], identity, members)
-        host = local_host(settings["host"])
-        advertised = addresses["http"]
-        listening = join_host_port(host, split_host_port(advertised)[1])
-        return KnownCluster(settings["cluster"], identity, members, {advertised: listening})
+        master_id = settings.get("id", "")
+        advertised = masters_in(identity).get(master_id, {}).get("http", "")
+        local_http = {}
+        if advertised and settings.get("advertise"):
+            _, port = split_host_port(advertised)
+            local_http[advertised] = join_host_port(local_host(settings["host"]), port)
+        return KnownCluster(
+            settings["cluster"],
+            identity,
+            master_id=master_id,
+            local_master=advertised,
+            local_http=local_http,
+        )
     except (OSError, ValueError, KeyError):
         return None
 

@@ -193,6 +193,8 @@ def _from_local(cluster: ClusterFile, directory: Path) -> FoundCluster:
 
 def _from_known(known: KnownCluster) -> FoundCluster:
     addresses = tuple(known.list_addresses("http"))
+    if known.local_master not in {"", *addresses}:
+        addresses += (known.local_master,)
     return FoundCluster(
         addresses or GUESSED_ADDRESSES,
         name=known.name,

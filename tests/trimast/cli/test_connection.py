@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.clients.command import ROOT
 from trimast.auth.identity_directory import write_identity, write_masters
-from trimast.auth.known_clusters import link_master
+from trimast.auth.known_clusters import link_master, list_master_addresses
 from trimast.cli.connection import Target, resolve_masters
 from trimast.cli.errors import InvalidUsage
 from trimast.jobs.masters import ClusterNotChosen, choose_cluster
@@ -76,11 +76,27 @@ def a_master(directory: Path, cluster: str, authority: bytes = b"one") -> Path:
     return identity
 
 
-def test_a_login_uses_the_masters_that_the_local_master_knows(tmp_path: Path) -> None:
-    a_login(tmp_path / "clusters" / "prod", "first:1")
+@pytest.fixture
+def login_of_init(tmp_path: Path) -> Path:
+    """A login that knows only the local master, although another one has joined."""
     identity = a_master(tmp_path / "machine", "prod")
+    (identity.parent / "settings.toml").write_text('cluster = "prod"\nid = "m1"')
     write_masters(identity, {"m1": {"http": "first:1"}, "m2": {"http": "joined:1"}})
+    return a_login(tmp_path / "clusters" / "prod", "first:1")
+
+
+def test_a_login_uses_the_masters_that_the_local_master_knows(login_of_init: Path) -> None:
     assert resolve_masters(Target()).addresses == ("first:1", "joined:1")
+    assert list_master_addresses(login_of_init, "http") == ["first:1", "joined:1"]
+
+
+@pytest.mark.parametrize(("name", "address"), [("m3-9f31c2", "restored:1"), ("m2", "joined:1")])
+def test_a_login_ignores_a_local_master_that_was_left_behind(
+    login_of_init: Path, name: str, address: str
+) -> None:
+    write_masters(login_of_init, {name: {"http": address}})
+    assert resolve_masters(Target()).addresses == (address,)
+    assert list_master_addresses(login_of_init, "http") == [address]
 
 
 def test_several_clusters_need_a_choice(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
