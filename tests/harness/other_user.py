@@ -8,11 +8,21 @@ from typing import Final
 
 import pytest
 
+
+def as_user(uid: int) -> list[str]:
+    """Return the prefix that runs a command with this uid, the same gid, and no other groups.
+
+    `Popen(user=...)` would call `fork`. If an earlier test has used gRPC, its threads then start
+    again in the child, and sometimes crash it before it runs the command.
+    """
+    return ["setpriv", "--reuid", str(uid), "--regid", str(uid), "--clear-groups"]
+
+
 NOBODY: Final = 65_534
 _CAPABILITIES: Final = "-all,+dac_read_search"
 """Needed to read a Python that is installed below root's home."""
 AS_NOBODY: Final = (
-    *("setpriv", "--reuid", str(NOBODY), "--regid", str(NOBODY), "--clear-groups"),
+    *as_user(NOBODY),
     *(f"--{kind}={_CAPABILITIES}" for kind in ("inh-caps", "ambient-caps", "bounding-set")),
 )
 HOLD_CONNECTION: Final = """

@@ -243,11 +243,8 @@ def test_a_command_does_not_inherit_the_protection_from_the_oom_killer(tmp_path:
 
 
 def test_environment_user_and_limits_are_read() -> None:
-    with subprocess.Popen(
-        ["sleep", "600"],
-        env={"A": "1", "B": "x=y"},
-        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_CORE, (0, 0)),
-    ) as process:
+    with subprocess.Popen(["sleep", "600"], env={"A": "1", "B": "x=y"}) as process:
+        resource.prlimit(process.pid, resource.RLIMIT_CORE, (0, 0))
         like = context_of(process.pid)
         process.kill()
     assert like.pid == process.pid

@@ -11,6 +11,7 @@ import pytest
 from tests.harness.launcher.exec_commands import output
 from tests.harness.launcher.reports import next_exit
 from tests.harness.launcher.rig import Rig, await_that
+from tests.harness.other_user import as_user
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
 
@@ -30,12 +31,9 @@ def said_by(rig: Rig, name: str) -> str:
 def secret_of_ann() -> Iterator[str]:
     """Return a string that is on the command line of one of Ann's processes."""
     with subprocess.Popen(
-        ["sh", "-c", "echo; read line", "600.25"],
+        [*as_user(ANN), "sh", "-c", "echo; read line", "600.25"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        user=ANN,
-        group=ANN,
-        extra_groups=[],
     ) as process:
         # Popen returns in the middle of execve, while /proc still shows an empty command line.
         assert process.stdout is not None
@@ -66,7 +64,7 @@ def test_the_processes_of_a_task_are_visible_to_commands_in_it(
 def test_the_machine_itself_shows_all_processes(rig: Rig, secret_of_ann: str) -> None:
     rig.start("t", "true", **task_of(BOB))
     assert next_exit(rig)["exit_code"] == 0
-    seen = subprocess.check_output(["sh", "-c", LIST_COMMANDS], user=BOB, text=True)
+    seen = subprocess.check_output([*as_user(BOB), "sh", "-c", LIST_COMMANDS], text=True)
     assert secret_of_ann in seen
 
 

@@ -22,7 +22,7 @@ import pytest
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.faults.dead_machine import kill_tasks_under
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk
-from tests.harness.other_user import NOBODY
+from tests.harness.other_user import NOBODY, as_user
 from trimast.local.processes import keepers_under, launchers_under
 from trimast.process.package_index import index_variables
 from trimast.process.uv import find_uv
@@ -69,12 +69,9 @@ class Laptop:
             "TRIMAST_CLUSTERS": str(self.home / "logins" / user),
         }
         with subprocess.Popen(
-            ["sh", "-ec", script],
+            [*as_user(NOBODY), "sh", "-ec", script],
             env=variables,
             cwd=self.project,
-            user=NOBODY,
-            group=NOBODY,
-            extra_groups=(),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             text=True,
