@@ -612,7 +612,10 @@ def _start_background_tasks(
         start_critical_task(leader.deaf_time.run(replica.throttle)),
     ]
     if config.identity is not None:
-        tasks.append(start_critical_task(persist_members(config.identity, replica.directory)))
+        epoch_begun = asyncio.Event()
+        leader.on_epoch.append(epoch_begun.set)
+        persistence = persist_members(config.identity, replica.directory, epoch_begun)
+        tasks.append(start_critical_task(persistence))
     if config.backup_dir is not None:
         scheduler = BackupScheduler(leader.backup_source, config.backup_dir.absolute())
         tasks.append(start_critical_task(scheduler.run()))

@@ -149,11 +149,15 @@ def _tls_files(directory: Path | None) -> TlsFiles | None:
 _CHECK_EVERY_S: Final = 1.0
 
 
-async def persist_members(identity_dir: Path, directory: PeerDirectory) -> None:
+async def persist_members(
+    identity_dir: Path, directory: PeerDirectory, epoch_begun: asyncio.Event
+) -> None:
     """Keep the addresses in the identity directory up to date. Run until cancelled.
 
     Args:
         identity_dir: The directory that holds the certificate.
+        epoch_begun: Is set for each new epoch, which follows each change of the members. The
+            periodic check would be too late for a master that is killed right after a join.
     """
     disk = FairThreads("members")
     written = await disk.run(read_last_members, identity_dir)
@@ -164,7 +168,10 @@ async def persist_members(identity_dir: Path, directory: PeerDirectory) -> None:
                 addresses = {str(name): asdict(address) for name, address in now.items()}
                 await disk.run(write_masters, identity_dir, addresses)
                 written = now
-        await asyncio.sleep(_CHECK_EVERY_S)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_CHECK_EVERY_S):
+                await epoch_begun.wait()
+        epoch_begun.clear()
 
 
 def read_last_members(identity_dir: Path) -> dict[MasterId, MasterAddress]:

@@ -25,6 +25,7 @@ def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
         for_masters, for_agents = TOKEN.findall(printed)
         for token in (for_masters, for_masters, for_agents):
             cluster.set_up("join", token)
+        cluster.run("jobs")  # The login learns the new masters.
         cluster.run("stop", "--force", "--dir", str(cluster.machines[0]))
         yield cluster
     finally:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
 from trimast.auth.identity_directory import FORMER_MASTERS_FILE, masters_in, write_masters
 
 FIND_LEADER = """
@@ -81,6 +82,7 @@ def test_an_unused_login_is_renewed_by_masters_that_have_joined_since(tmp_path: 
         login = tmp_path / "users/admin/prod"
         stale = masters_in(login)
         assert list(stale) == ["m1"]
+        assert eventually(lambda: len(masters_in(first / "master/identity")) == 3)
         cluster.kill(first)
 
         cluster.let_expire(login)

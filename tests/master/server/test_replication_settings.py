@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.conditions import until
 from trimast.auth.identity_directory import MASTERS_FILE, SEAL_FILE, write_masters
 from trimast.master.config import MasterConfig
+from trimast.master.server import replication_settings
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.master.server.replication_settings import (
     check_members_known,
@@ -51,7 +53,7 @@ def test_members_are_remembered_as_they_change(
     async def story() -> None:
         nonlocal configuration
         directory = PeerDirectory(MasterId("m1"), {MasterId("m1"): M1}, lambda: configuration)
-        keeping = asyncio.create_task(persist_members(tmp_path, directory))
+        keeping = asyncio.create_task(persist_members(tmp_path, directory, asyncio.Event()))
         await wait_until_stored("m1")
         assert read_last_members(tmp_path) == {"m1": M1}
         more = Member("b", PeerAddress("m2", 3), "m2:2/m2:0")
@@ -96,3 +98,24 @@ def test_a_master_without_data_and_members_starts_no_second_cluster(tmp_path: Pa
     (tmp_path / MASTERS_FILE).unlink()
     with pytest.raises(ValueError, match="run `trimast join` again"):
         check_members_known(config)
+
+
+def test_new_members_are_stored_when_their_epoch_begins(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replication_settings, "_CHECK_EVERY_S", 3_600.0)
+    own_id = MasterId("m1")
+    members: dict[str, Member] = {}
+    named = {own_id: MasterAddress("a:1", "a:2", "a:3")}
+    directory = PeerDirectory(own_id, named, lambda: Configuration(1, members))
+
+    async def main() -> None:
+        epoch_begun = asyncio.Event()
+        task = asyncio.create_task(persist_members(tmp_path, directory, epoch_begun))
+        await until(lambda: "m1" in read_last_members(tmp_path))
+        members["m2"] = Member("disk", PeerAddress("b", 1), "b:2/b:3")
+        epoch_begun.set()
+        await until(lambda: "m2" in read_last_members(tmp_path))
+        task.cancel()
+
+    asyncio.run(main())
