@@ -276,7 +276,7 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
         backup_sender,
         operator_requests,
         admission,
-        key_digest=b"" if access.identity is None else access.identity.key_digest,
+        key_digest=access.key_digest,
     )
     failovers = FailoverRecorder(leadership, registry_log.state, replica.replicated_log.status)
 
@@ -447,6 +447,7 @@ def _add_link_services(
             describe_master=leader.cluster.describe_master,
             registry=replica.registry_log.state,
             decrypt=leader.cipher.decrypt_order,
+            key_digest=replica.access.key_digest,
         ),
         server,
     )

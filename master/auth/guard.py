@@ -148,6 +148,11 @@ class MasterAccess:
         if self.identity.identity == Identity(self.cluster, IdentityKind.MASTER, self._config.id):
             self._refresh_certificate(self._access().authorities)
 
+    @property
+    def key_digest(self) -> bytes:
+        """The SHA-256 of this master's public key, or b"" without certificates."""
+        return b"" if self.identity is None else self.identity.key_digest
+
     def _refresh_certificate(self, authorities: tuple[AuthorityRecord, ...]) -> None:
         """Renew or reload the certificate. This blocks."""
         if self.identity is not None and self._seal is not None:

@@ -142,8 +142,6 @@ class AccessState:
     def rules(self) -> AccessRules:
         """The access rules that agents need. The same object is returned until they change."""
         if self._rules.version != self.version:
-            # Release 1.0 could revoke the only master. It still leads, so its agents need it.
-            revoked_masters = self.revoked_masters if self.master_ids else ()
             self._rules = AccessRules(
                 self.version,
                 self.authorities_pem,
@@ -154,7 +152,7 @@ class AccessState:
                 ),
                 tuple(self.grants.items()),
                 tuple(self.accounts.values()),
-                revoked_masters,
+                self.revoked_masters,
             )
         return self._rules
 

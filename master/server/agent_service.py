@@ -83,6 +83,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         describe_master: Returns what this master knows about the others and the leader.
         registry: The replicated state.
         decrypt: Decrypts the secrets in an order.
+        key_digest: The digest of this master's public key, or b"" without certificates.
     """
 
     def __init__(
@@ -94,7 +95,10 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         describe_master: Callable[[], cluster_pb2.GetLeaderReply],
         registry: RegistryState,
         decrypt: Callable[[Order], Order],
+        *,
+        key_digest: bytes,
     ) -> None:
+        self._key_digest = key_digest
         self._decrypt = decrypt
         self._leader_check = leader_check
         self._links = links
@@ -204,6 +208,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
             map(self._decrypt, orders),
             epoch=leader.state.epoch,
             link_version=link_version,
+            leader_key=self._key_digest,
             on_unsendable=partial(_on_unsendable, leader, link_id),
         )
 
@@ -378,9 +383,13 @@ class _AccessMessages:
         self._rules: AccessRules | None = None
         self._messages: list[pb.MasterMessage] = []
 
-    def of(self, rules: AccessRules, epoch: int) -> list[pb.MasterMessage]:
+    def of(self, rules: AccessRules, epoch: int, leader_key: bytes) -> list[pb.MasterMessage]:
         if rules is not self._rules or epoch != self._messages[0].epoch:
-            parts = split_access_rules(access_rules_to_proto(rules))
+            encoded = access_rules_to_proto(rules)
+            # Release 1.0 could revoke the only voter, which still leads. Agents must not refuse a
+            # leader that has no successor, so only a successor tells them of its revocation.
+            encoded.revoked_masters[:] = [key for key in rules.revoked_masters if key != leader_key]
+            parts = split_access_rules(encoded)
             self._messages = [pb.MasterMessage(epoch=epoch, access=part) for part in parts]
             self._rules = rules
         return self._messages
@@ -398,6 +407,7 @@ def messages_from_orders(
     *,
     epoch: int,
     link_version: int = LINK_VERSION,
+    leader_key: bytes = b"",
     on_unsendable: Callable[[Order, str], None] = _raise_cannot_send,
 ) -> Iterator[pb.MasterMessage]:
     """Encode orders in sequence, merging consecutive orders of one type up to a size limit.
@@ -406,6 +416,7 @@ def messages_from_orders(
 
     Args:
         link_version: The newest version of the link that the agent understands.
+        leader_key: The digest of the public key of the master that leads this epoch.
         on_unsendable: Called with each order that cannot be sent, and the reason. The other orders
             are still sent. The default raises CannotSend.
     """
@@ -413,7 +424,7 @@ def messages_from_orders(
     last_bytes = 0
     for order in _split_order(orders):
         if isinstance(order, AccessRules):
-            messages += _ACCESS_MESSAGES.of(order, epoch)
+            messages += _ACCESS_MESSAGES.of(order, epoch, leader_key)
             continue
         message = pb.MasterMessage(epoch=epoch)
         try:

@@ -44,6 +44,7 @@ class Master:
             GetLeaderReply,
             RegistryState(),
             lambda order: order,
+            key_digest=b"",
         )
 
     async def talk(

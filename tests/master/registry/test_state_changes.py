@@ -112,14 +112,12 @@ def test_a_machine_cannot_take_the_name_of_another() -> None:
     assert taken == "another machine is agent S7; choose another id, or revoke that agent first"
 
 
-def test_agents_are_told_of_a_revoked_master_only_if_there_is_another_one() -> None:
+def test_the_access_rules_list_the_keys_of_revoked_masters() -> None:
     token = replace(FOR_AGENTS, kind=IdentityKind.MASTER)
     second = replace(M1, name="m2", keys=(b"second",))
     state = founded(CreateToken(token), EnrollIdentity(token.digest, second))
     state.revoke_other_masters("m2")
     assert state.rules.revoked_masters == M1.keys
-    state.revoke_other_masters(None)
-    assert state.rules.revoked_masters == ()
 
 
 def test_the_id_of_a_retired_master_is_not_given_out_again() -> None:

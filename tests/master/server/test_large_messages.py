@@ -73,6 +73,13 @@ def test_access_rules_are_encoded_once_for_all_agents_of_an_epoch() -> None:
     assert later.epoch == 4
 
 
+def test_a_revoked_leader_does_not_tell_its_agents_to_refuse_it() -> None:
+    """Release 1.0 could revoke the only voter."""
+    rules = AccessRules(7, b"pem", revoked_masters=(b"leader", b"other"))
+    [message] = messages_from_orders([rules], epoch=3, leader_key=b"leader")
+    assert message.access.revoked_masters == [b"other"]
+
+
 def test_orders_are_encoded_only_when_their_message_is_due() -> None:
     orders = iter([Ping()] * 10)
     next(messages_from_orders(orders, epoch=3))
