@@ -113,14 +113,16 @@ def _add_local_master(login: KnownCluster, master: KnownCluster) -> KnownCluster
     A master that a restore or a recovery has left behind has the same name and authority, but its
     addresses would lead the login back to the lost cluster.
     """
-    listed = masters_in(login.directory).get(master.master_id, {})
-    has_left = not listed and master.local_master in former_masters_in(login.directory)
-    if has_left or not master.local_master:
+    address = master.local_master
+    if not address:
         return login
+    listed = masters_in(login.directory)
     members = login.members
-    # The id alone proves nothing, because a restored cluster may give it out again.
-    if listed.get("http") == master.local_master:
+    # Both must match, because a restored cluster may reuse the id or the address of a lost master.
+    if listed.get(master.master_id, {}).get("http") == address:
         members += tuple(masters_in(master.directory).values())
+    elif address in login.list_addresses("http") or address in former_masters_in(login.directory):
+        return login
     return replace(
         login, members=members, local_master=master.local_master, local_http=master.local_http
     )

@@ -90,13 +90,25 @@ def test_a_login_uses_the_masters_that_the_local_master_knows(login_of_init: Pat
     assert list_master_addresses(login_of_init, "http") == ["first:1", "joined:1"]
 
 
-@pytest.mark.parametrize(("name", "address"), [("m3-9f31c2", "restored:1"), ("m2", "joined:1")])
+@pytest.mark.parametrize(
+    ("name", "address"), [("m3-9f31c2", "restored:1"), ("m2", "joined:1"), ("m1", "restored:1")]
+)
 def test_a_login_ignores_a_local_master_that_was_left_behind(
     login_of_init: Path, name: str, address: str
 ) -> None:
     write_masters(login_of_init, {name: {"http": address}})
     assert resolve_masters(Target()).addresses == (address,)
     assert list_master_addresses(login_of_init, "http") == [address]
+
+
+def test_a_login_ignores_a_local_master_whose_address_another_has_taken_over(
+    login_of_init: Path, tmp_path: Path
+) -> None:
+    settings = 'cluster = "prod"\nid = "m1"\nadvertise = "first"\nhost = "0.0.0.0"'
+    (tmp_path / "machine/master/settings.toml").write_text(settings)
+    assert resolve_masters(Target()).local_http == {"first:1": "127.0.0.1:1"}
+    write_masters(login_of_init, {"m3-9f31c2": {"http": "first:1"}})
+    assert resolve_masters(Target()).local_http == {}
 
 
 def test_several_clusters_need_a_choice(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
