@@ -6,7 +6,7 @@ from typing import Final
 import structlog
 
 from trimast.auth.enrollment import CannotEnroll, KeyRefused, UnknownAuthority, renew
-from trimast.auth.identity_directory import SEAL_FILE, balancer_in, write_identity
+from trimast.auth.identity_directory import balancer_in, write_identity
 from trimast.auth.known_clusters import list_master_addresses
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
@@ -66,12 +66,13 @@ async def renew_certificate(credentials: OwnIdentity) -> None:
     if balancer := balancer_in(credentials.directory):
         addresses.append(balancer)
     new = await renew(credentials.private_key, credentials.authorities_pem, addresses)
-    is_master = (credentials.directory / SEAL_FILE).exists()
+    # A master keeps its own addresses; see `save_masters`. An agent takes them only from its
+    # leader, because the master that has responded here may be a revoked one.
+    is_user = credentials.identity.kind is IdentityKind.USER
     write_identity(
         credentials.directory,
         authorities_pem=new.authorities_pem,
         certificate_pem=new.certificate_pem,
-        # A master keeps its own addresses; see `save_masters`.
-        masters=None if is_master else new.masters,
+        masters=new.masters if is_user else None,
     )
     credentials.refresh()

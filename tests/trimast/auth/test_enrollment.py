@@ -9,13 +9,14 @@ import pytest
 from aiohttp import web
 from cryptography import x509
 
-from tests.harness.certificates import authority, issued
+from tests.harness.certificates import Known, authority, identity_of, issued
 from trimast.auth.authority import key_to_pem, new_key
 from trimast.auth.certificates import key_digest
 from trimast.auth.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
-from trimast.auth.identity_directory import KEY_FILE, write_identity
+from trimast.auth.identity_directory import KEY_FILE, masters_in, write_identity, write_masters
 from trimast.auth.own_identity import OwnIdentity
-from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH
+from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.auth.renewal import renew_certificate
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
 from trimast.net.errors import FORWARD_HEADER
@@ -39,6 +40,7 @@ class Masters:
         app = new_application()
         app.router.add_get(AUTHORITY_PATH, self._authority)
         app.router.add_post(JOIN_PATH, self._join)
+        app.router.add_post(RENEW_PATH, self._join)
         tls = OwnIdentity(directory).server_context()
         self.server = HttpServer(app, host="127.0.0.1", port=0, tls=tls)
 
@@ -123,3 +125,30 @@ def test_a_token_with_the_address_of_this_machine_is_explained(
     with pytest.raises(CannotEnroll, match=r"has that address itself.*init --address") as failure:
         asyncio.run(join(token, new_key()))
     assert "SSLContext" not in str(failure.value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "expected_id"), [(IdentityKind.USER, "responding"), (IdentityKind.AGENT, "known")]
+)
+def test_only_users_learn_the_masters_from_a_renewal(
+    tmp_path: Path, kind: IdentityKind, expected_id: str
+) -> None:
+    masters = Masters(tmp_path / "master")
+    credentials = identity_of(tmp_path, Known(), kind, "renewed")
+    document = {
+        "certificate": issued(kind, "renewed").certificate_pem.decode(),
+        "authorities": credentials.authorities_pem.decode(),
+        "masters": {"responding": {"grpc": "10.0.0.1:5052", "http": "10.0.0.1:5050"}},
+    }
+    masters.respond = lambda: web.json_response(document)
+
+    async def main() -> None:
+        await masters.server.start()
+        try:
+            write_masters(credentials.directory, {"known": {"http": masters.server.address}})
+            await renew_certificate(credentials)
+        finally:
+            await masters.server.stop()
+
+    asyncio.run(main())
+    assert list(masters_in(credentials.directory)) == [expected_id]
