@@ -321,3 +321,19 @@ def test_down_reports_a_failed_cleanup_and_keeps_the_log(
             local("down", "--delete")
         assert f"the cleanup of {work_dir.parent.name} has failed" in capfd.readouterr().err
         assert "agent_cannot_start" in (work_dir.parent / "log").read_text()
+
+
+def test_down_gives_the_tasks_of_a_crashed_agent_its_grace_period(
+    local: Run, local_directory: Path, shared: Path
+) -> None:
+    local("pool", "set", "cpu", "--hook", "local", "--max", "1", *SHAPE)
+    report = shared / "report"
+    report.touch()
+    report.chmod(0o666)
+    on_signal = f"sleep {processes.KILL_WAIT_S + 1}; echo saved >{report}; exit"
+    script = f"trap '{on_signal}' TERM; echo started >{report}; while :; do sleep 1; done"
+    local("submit", "--", "sh", "-c", script)
+    assert eventually(lambda: report.read_text() == "started\n", within_s=60)
+    kill_agent_under(local_directory / "pools")
+    local("down", "--grace", "60")
+    assert report.read_text() == "saved\n"

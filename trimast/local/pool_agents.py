@@ -32,20 +32,23 @@ def stop_pool_agents(pools: Path, grace_s: float) -> list[str]:
     stop(servers_under(pools), grace_s, signal.SIGUSR1)
     paths = [work_dir.parent for work_dir in pools.glob("*/work")]
     # The hook reserves the ports of a machine with a link to its directory.
-    errors = [end_abandoned_tasks(path) for path in paths if not path.is_symlink()]
+    errors = [end_abandoned_tasks(path, grace_s) for path in paths if not path.is_symlink()]
     return list(filter(None, errors))
 
 
-def end_abandoned_tasks(machine: Path) -> str | None:
+def end_abandoned_tasks(machine: Path, grace_s: float) -> str | None:
     """Kill the tasks of the dead agent with this directory. Return an error if some may remain.
 
     Only an agent can release their cgroups, containers and ports, so one is run in cleanup mode.
+
+    Args:
+        grace_s: The time between SIGTERM and SIGKILL.
     """
     remaining = [*keepers_under(machine), *launchers_under(machine), *tasks_left_under(machine)]
     if not remaining:
         return None
     # The agent would wait for each task's own grace period, which may exceed the timeout.
-    stop(tasks_left_under(machine), KILL_WAIT_S)
+    stop(tasks_left_under(machine), grace_s)
     arguments = [
         *("--recover", "cleanup", "--work-dir", str(machine.absolute() / "work")),
         *("--masters", _NO_MASTER, "--hostname", "127.0.0.1"),
@@ -66,4 +69,4 @@ def end_abandoned_tasks(machine: Path) -> str | None:
 
 
 if __name__ == "__main__":
-    sys.exit(end_abandoned_tasks(Path(sys.argv[1])))
+    sys.exit(end_abandoned_tasks(Path(sys.argv[1]), KILL_WAIT_S))
