@@ -308,13 +308,20 @@ def test_the_local_hook_ends_the_tasks_of_a_crashed_agent(
         assert not processes.is_alive(child), (shared / "pool/last.log").read_text()[-2000:]
 
 
+@pytest.mark.parametrize("is_launcher_killed", [False, True])
 def test_down_reports_a_failed_cleanup_and_keeps_the_log(
-    local: Run, local_directory: Path, shared: Path, capfd: pytest.CaptureFixture[str]
+    local: Run,
+    local_directory: Path,
+    shared: Path,
+    capfd: pytest.CaptureFixture[str],
+    is_launcher_killed: bool,
 ) -> None:
     local("pool", "set", "cpu", "--hook", "local", "--max", "1", *SHAPE)
     with child_of_task(local, shared):
         [work_dir] = local_directory.glob("pools/cpu-*/work")
         kill_agent_under(work_dir.parent)
+        if is_launcher_killed:
+            processes.stop(processes.launchers_under(work_dir.parent), 5, signal.SIGKILL)
         (work_dir / "meta").rename(work_dir / "moved")
         (work_dir / "meta").touch()  # No agent can start now.
         with pytest.raises(subprocess.CalledProcessError):
