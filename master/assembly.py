@@ -608,7 +608,7 @@ def _start_background_tasks(
     tasks: list[asyncio.Task[None]] = [
         start_critical_task(transfer_when_partitioned(replica.leader_check, leader.admission)),
         start_critical_task(servers.files.run()),
-        start_critical_task(replica.access.run(replica.leadership.submit)),
+        start_critical_task(replica.access.run(replica.leadership.submit, replica.replicated_log)),
         start_critical_task(servers.replicator.run()),
         start_critical_task(leader.deaf_time.run(replica.throttle)),
     ]

@@ -43,6 +43,7 @@ from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Entry
 from trimast.master.registry.logins import ExpireLogins, ExpireSessions
 from trimast.master.registry.outcome import Outcome
+from trimast.master.server.catch_up import AppliedLog, has_caught_up
 from trimast.model.access import AuthorityRecord, Grant, InitialAccess
 from trimast.model.identity import Identity, IdentityKind, audit_name
 from trimast.model.refusal import Refused
@@ -62,6 +63,7 @@ log = structlog.get_logger()
 _CHANGES_OF_AUTHORITY: Final = (CreateAuthority, RotateAuthority, SwitchAuthority, FinishRotation)
 UNKNOWN_IDENTITIES_MAX: Final = 1_000
 EXPIRY_INTERVAL_S: Final = 5.0
+CATCH_UP_POLL_S: Final = 0.05
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
@@ -122,6 +124,7 @@ class MasterAccess:
         self._access = access
         self._seal: Seal | None = None
         self._seen_authorities: set[bytes] = set()
+        self._has_caught_up = False
         self._identifier: Identifier | None = None
         if config.identity is not None:
             self._load(config.identity)
@@ -146,7 +149,7 @@ class MasterAccess:
             self.signer = Signer(self.cluster, self._seal)
         # The Raft link refuses the certificate of another master, which must stay as it is.
         if self.identity.identity == Identity(self.cluster, IdentityKind.MASTER, self._config.id):
-            self._refresh_certificate(self._access().authorities)
+            self._refresh_certificate(())
 
     @property
     def key_digest(self) -> bytes:
@@ -163,7 +166,7 @@ class MasterAccess:
         elif self.identity is not None:
             self.identity.refresh()
 
-    async def run(self, submit: Callable[[LeaderEvent], None]) -> None:
+    async def run(self, submit: Callable[[LeaderEvent], None], applied_log: AppliedLog) -> None:
         """Bootstrap the authority, then renew the certificate and expire logins until cancelled.
 
         Args:
@@ -175,7 +178,15 @@ class MasterAccess:
         await bootstrap_authority(self.identity.directory, self._access, submit)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._keep_certificate_current())
+            tasks.create_task(self._wait_until_caught_up(applied_log))
             tasks.create_task(self._expire_logins(submit))
+
+    async def _wait_until_caught_up(self, applied_log: AppliedLog) -> None:
+        while not has_caught_up(applied_log):  # noqa: ASYNC110 - The log has no event for this.
+            await asyncio.sleep(CATCH_UP_POLL_S)
+        self._has_caught_up = True
+        self._on_authorities_changed()
+        self.revoked()
 
     async def _expire_logins(self, submit: Callable[[LeaderEvent], None]) -> None:
         # `on_applied` gets only the commands that have an author.
@@ -195,7 +206,15 @@ class MasterAccess:
                 async with asyncio.timeout(CHECK_EVERY_S):
                     await self._authority_changed.wait()
             self._authority_changed.clear()
-            await disk.run(self._refresh_certificate, self._access().authorities)
+            await disk.run(self._refresh_certificate, self._current_authorities())
+
+    def _current_authorities(self) -> tuple[AuthorityRecord, ...]:
+        """Return the authorities of the registry, or none while those may be outdated.
+
+        A master that replays the log passes through retired authorities. If it adopted one, it
+        could no longer connect to its peers, and would never get the rest of the log.
+        """
+        return self._access().authorities if self._has_caught_up else ()
 
     def on_snapshot_installed(self, index: int, at_ms: int) -> None:
         """Record the gap in the logs, and enforce the revocations that the snapshot contains.
@@ -237,11 +256,12 @@ class MasterAccess:
             self._on_authorities_changed()
 
     def _on_authorities_changed(self) -> None:
-        self._seen_authorities |= self._current_authorities()
+        self._remember_authorities()
         self._authority_changed.set()
 
-    def _current_authorities(self) -> set[bytes]:
-        return {authority.certificate_pem for authority in self._access().authorities}
+    def _remember_authorities(self) -> None:
+        for authority in self._access().authorities:
+            self._seen_authorities.add(authority.certificate_pem)
 
     def _is_of_replaced_authority(self, certificate: bytes) -> bool:
         """Return whether a rotation has removed the authority of this certificate.
@@ -250,8 +270,8 @@ class MasterAccess:
         """
         from trimast.auth.identification import is_signed_by_any
 
-        current = self._current_authorities()
-        self._seen_authorities |= current
+        self._remember_authorities()
+        current = [record.certificate_pem for record in self._current_authorities()]
         if not current or is_signed_by_any(certificate, b"".join(current)):
             return False
         return is_signed_by_any(certificate, b"".join(self._seen_authorities))

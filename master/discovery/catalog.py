@@ -3,13 +3,13 @@
 import asyncio
 from functools import cached_property
 from hashlib import sha256
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.catch_up import AppliedLog, has_caught_up
 from trimast.master.views.service_addresses import InstanceAddress, address_of, numbers_of
 from trimast.model.ids import JobName
 from trimast.process.event_loop import Slice, rest
-from trimast.replication.replicated_log import LogStatus
 
 CACHE_PER_INSTANCE_S: Final = 0.000_05
 """How long cached addresses are reused after a change, per instance of the service.
@@ -24,15 +24,6 @@ class StaleRegistry(Exception):
 
     def __init__(self) -> None:
         super().__init__("this master was restarted, and has not caught up with the leader yet")
-
-
-class AppliedLog(Protocol):
-    """The part of `RaftLog` that shows how current the registry is."""
-
-    def status(self) -> LogStatus: ...
-
-    def applied_position(self) -> tuple[int, int]:
-        """Return the index and term of the last applied entry."""
 
 
 class ServiceAddresses(tuple[InstanceAddress, ...]):
@@ -81,12 +72,7 @@ class AddressReader:
         rest.
         """
         if not self._is_current:
-            status = self._log.status()
-            index, term = self._log.applied_position()
-            # A new leader does not know which earlier entries are committed before it has committed
-            # one of its own term. Source: Ongaro and Ousterhout, "In Search of an Understandable
-            # Consensus Algorithm", section 8.
-            self._is_current = 0 < status.leader_commit_index <= index and term == status.term
+            self._is_current = has_caught_up(self._log)
         if not self._is_current:
             raise StaleRegistry
 

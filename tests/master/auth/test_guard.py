@@ -1,17 +1,33 @@
-"""A follower aborts the calls of revoked identities, however it learns of the revocation."""
+"""A follower enforces the changes of access in its log, but not those that are outdated."""
 
 import asyncio
+import ssl
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.certificates import Known, authority, issued
-from trimast.auth.identity_directory import write_identity
+from tests.harness.conditions import until
+from tests.harness.master.applied_log import FakeAppliedLog
+from trimast.auth.authority import Seal, authority_to_json, sealed_authority
+from trimast.auth.identity_directory import (
+    AUTHORITY_FILE,
+    SEAL_FILE,
+    read_authorities,
+    write_identity,
+    write_private,
+)
+from trimast.master.auth import certificates
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
+from trimast.master.registry.auth_state import AccessState
+from trimast.model.access import AuthorityRecord
 from trimast.model.identity import IdentityKind
+
+SEAL = Seal(b"k" * 32)
 
 
 def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None:
@@ -40,3 +56,77 @@ def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None
         return [each.cancelling() for each in streams]
 
     assert asyncio.run(story()) == [0, 1]
+
+
+def record_of(name: str) -> AuthorityRecord:
+    return AuthorityRecord(*sealed_authority(authority(name), SEAL))
+
+
+def joined_master(directory: Path, state: AccessState) -> MasterAccess:
+    """Return a master that has joined while the authority "blue" was the only one."""
+    certificate = issued(IdentityKind.MASTER, "m1")
+    record = record_of("blue")
+    write_identity(
+        directory,
+        authorities_pem=record.certificate_pem,
+        certificate_pem=certificate.certificate_pem,
+        key_pem=certificate.key_pem,
+    )
+    stored = authority_to_json(record.certificate_pem, record.sealed_key)
+    write_private(directory / AUTHORITY_FILE, stored)
+    write_private(directory / SEAL_FILE, SEAL.key)
+    config = MasterConfig(id="m1", cluster="blue", data_dir=directory, identity=directory)
+    return MasterAccess(config, lambda: state, CollectorRegistry())
+
+
+def test_a_master_takes_authorities_from_its_log_only_after_it_has_caught_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    state = AccessState()
+    access = joined_master(tmp_path, state)
+    log = FakeAppliedLog(index=1, commit_index=9)
+    refresh_certificate = certificates.refresh_certificate
+    trusted: list[bytes] = []
+
+    def refresh_and_record(*arguments: Any) -> None:
+        refresh_certificate(*arguments)
+        trusted.append(read_authorities(tmp_path))
+
+    monkeypatch.setattr(certificates, "refresh_certificate", refresh_and_record)
+
+    async def story() -> None:
+        running = asyncio.create_task(access.run(lambda _event: None, log))
+        state.authorities = (record_of("retired"),)
+        access.on_snapshot_installed(1, at_ms=0)
+        await until(lambda: len(trusted) == 1)
+        state.authorities = (record_of("blue"), record_of("next"))
+        log.index = 9
+        await until(lambda: len(trusted) == 2)
+        running.cancel()
+
+    asyncio.run(story())
+    blue = authority("blue").certificate_pem
+    assert trusted == [blue, blue + authority("next").certificate_pem]
+
+
+def test_a_master_refuses_peers_of_a_replaced_authority_only_after_it_has_caught_up(
+    tmp_path: Path,
+) -> None:
+    """An operator may return to an earlier CA, which the rest of the log would then restore."""
+    state = AccessState()
+    access = joined_master(tmp_path, state)
+    peer = ssl.PEM_cert_to_DER_cert(issued(IdentityKind.MASTER, "m2").certificate_pem.decode())
+    for index, name in enumerate(["blue", "next"], start=1):
+        state.authorities = (record_of(name),)
+        access.on_snapshot_installed(index, at_ms=0)
+    assert not access.is_revoked_master(peer)
+
+    async def story() -> None:
+        sessions_checked = asyncio.Event()
+        access.revoked = sessions_checked.set
+        running = asyncio.create_task(access.run(lambda _event: None, FakeAppliedLog()))
+        await until(sessions_checked.is_set)
+        running.cancel()
+
+    asyncio.run(story())
+    assert access.is_revoked_master(peer)
