@@ -35,7 +35,8 @@ async def trimast(*arguments: str, **variables: str) -> CommandResult:
     Args:
         variables: Added to an environment without settings of Trimast.
     """
-    kept = {name: text for name, text in os.environ.items() if not name.startswith("TRIMAST_")}
+    settings = _list_settings()
+    kept = {name: text for name, text in os.environ.items() if name not in settings}
     process = await asyncio.create_subprocess_exec(
         sys.executable,
         *("-P", "-m", "trimast.cli", *arguments),
@@ -63,8 +64,13 @@ async def invoke(*arguments: str, **variables: str) -> CommandResult:
     return await asyncio.to_thread(_call_main, arguments, variables)
 
 
+def _list_settings() -> set[str]:
+    """Return the variables to withhold. TRIMAST_CLUSTERS keeps tests away from real logins."""
+    return {name for name in os.environ if name.startswith("TRIMAST_")} - {"TRIMAST_CLUSTERS"}
+
+
 def _call_main(arguments: tuple[str, ...], variables: dict[str, str]) -> CommandResult:
-    settings = {name for name in os.environ if name.startswith("TRIMAST_")} - {"TRIMAST_CLUSTERS"}
+    settings = _list_settings()
     code = 0
     with (
         patch.object(sys, "argv", ["trimast", *arguments]),
