@@ -167,7 +167,8 @@ def down(directory: Path, grace_s: float, delete: bool) -> None:
     with local_cluster_errors():
         stopped = bring_down(directory, grace_s=grace_s, delete=delete)
     whereabouts = "deleted from" if delete else "are in"
-    click.echo(f"{stopped} processes stopped; data and logs {whereabouts} {directory}", err=True)
+    noun = "process" if stopped == 1 else "processes"
+    click.echo(f"{stopped} {noun} stopped; data and logs {whereabouts} {directory}", err=True)
 
 
 def kill_local_leader(directory: Path, timeout_s: float, *, as_json: bool) -> None:
