@@ -100,10 +100,11 @@ def known_clusters() -> list[KnownCluster]:
     linked = [link.resolve().parent for _, link in found if _LINK_MARK in link.name]
     for master in filter(None, map(master_in, [*linked, default_machine_directory() / "master"])):
         same = next((i for i, other in enumerate(known) if _is_same_cluster(master, other)), None)
-        if same is None:
-            known = [*(other for other in known if not _is_superseded(other, master)), master]
-        else:
+        if same is not None:
             known[same] = _add_local_master(known[same], master)
+        elif not any(_is_superseded(master, by=other) for other in known):
+            known = [other for other in known if not _is_superseded(other, by=master)]
+            known.append(master)
     return known
 
 
@@ -192,16 +193,23 @@ def _is_same_cluster(cluster: KnownCluster, other: KnownCluster) -> bool:
     )
 
 
-def _is_superseded(login: KnownCluster, master: KnownCluster) -> bool:
-    """Return whether a login with another authority knows only masters of this master's cluster.
+def _is_superseded(cluster: KnownCluster, *, by: KnownCluster) -> bool:
+    """Return whether both name the same masters, but the first has an older authority.
 
-    Such a login was not used during a rotation of the authority, and no master accepts it.
+    That login or master has missed a rotation of the authority, so no master accepts it.
     """
-    known, current = (
-        {addresses.get("grpc") for addresses in masters_in(cluster.directory).values()}
-        for cluster in (login, master)
-    )
-    return login.name == master.name and bool(known) and known <= current
+    if cluster.name != by.name:
+        return False
+    if set(cluster.list_addresses("grpc")).isdisjoint(by.list_addresses("grpc")):
+        return False
+    from cryptography import x509  # Importing it takes 50 ms.
+
+    try:
+        authority = x509.load_pem_x509_certificate(read_authorities(cluster.directory))
+        other_authority = x509.load_pem_x509_certificate(read_authorities(by.directory))
+    except ValueError:
+        return False
+    return authority.not_valid_before_utc < other_authority.not_valid_before_utc
 
 
 def identity_for(address: str) -> "OwnIdentity | None":

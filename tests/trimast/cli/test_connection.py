@@ -4,12 +4,14 @@ import dataclasses
 import os
 import subprocess
 import sys
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
 from tests.harness.clients.command import ROOT
-from trimast.auth.identity_directory import write_identity, write_masters
+from trimast.auth.authority import Authority
+from trimast.auth.identity_directory import masters_in, write_identity, write_masters
 from trimast.auth.known_clusters import link_master, list_master_addresses
 from trimast.cli.connection import Target, resolve_masters
 from trimast.cli.errors import InvalidUsage
@@ -140,6 +142,18 @@ def test_clusters_with_the_same_name_are_told_apart_by_their_authority(tmp_path:
 
 
 def test_a_login_that_missed_a_rotation_does_not_hide_the_master(tmp_path: Path) -> None:
-    identity = a_master(tmp_path / "machine", "prod", b"two")
-    a_login(tmp_path / "clusters" / "prod", "master:1")
+    identity = a_master(tmp_path / "machine", "prod", an_authority(age_days=1))
+    a_login(tmp_path / "clusters" / "prod", "master:1", an_authority(age_days=9))
     assert resolve_masters(Target()).identity == identity
+
+
+def test_a_master_that_missed_a_rotation_does_not_hide_the_login(tmp_path: Path) -> None:
+    login = a_login(tmp_path / "clusters" / "prod", "master:1", an_authority(age_days=1))
+    write_masters(login, masters_in(login) | {"m4": {"grpc": "joined:10", "http": "joined:1"}})
+    a_master(tmp_path / "machine", "prod", an_authority(age_days=9))
+    assert resolve_masters(Target()).identity == login
+
+
+def an_authority(*, age_days: int) -> bytes:
+    created = datetime.now(UTC) - timedelta(days=age_days)
+    return Authority.create("prod", now=created, days=99).certificate_pem
