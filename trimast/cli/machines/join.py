@@ -237,6 +237,9 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
         here.set_aside(here.data)
     elif is_refused:
         stop(here)
+    elif is_master and enrolled.authorities_pem != read_authorities(here.identity):
+        # It has missed a rotation. If it kept running, it would adopt each past step from the log.
+        stop(here)
     # Settings first: a certificate without them would look like an interrupted `trimast init`.
     if is_master:
         has_changed = here.write_master_settings(identity.cluster, identity.name, endpoint)
