@@ -13,7 +13,6 @@ import sys
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -36,12 +35,6 @@ from trimast.net.short_http import HttpResponse, ShortConnection
 pytestmark = pytest.mark.long
 TIMEOUT_S = 20
 RAFT_PORT = 5053
-FILL_LOG = """
-import secrets, trimast.jobs
-
-for _ in range(100):
-    trimast.jobs.submit(["true"], env={"FILLER": secrets.token_hex(50_000)}).cancel()
-"""
 FRAMEWORK = """
 import asyncio
 from trimast.framework import Scheduler, SchedulerDriver
@@ -317,28 +310,6 @@ def test_a_rotation_closes_the_connections_of_the_old_authority(cluster: JoinedC
         framework.kill()
     assert eventually(lambda: old_sessions.isdisjoint(list_raft_connections(cluster)))
     assert cluster.run("run", "--", "echo", "still", user="user-a") == "still\n"
-
-
-def test_a_master_that_joins_after_a_rotation_never_uses_the_old_authority(tmp_path: Path) -> None:
-    with closing(JoinedCluster(tmp_path)) as cluster:
-        cluster.set_up("init")
-        cluster.python(FILL_LOG, user="admin")
-        [first] = cluster.machines
-        for _ in range(3):
-            trusted = read_authorities(first / "master/identity")
-            cluster.run("tls", "rotate")
-            assert eventually(partial(has_other_authorities, first, trusted))
-            cluster.run("jobs")
-        for _ in range(2):
-            cluster.set_up("join", cluster.token("master"))
-        for joined in cluster.machines[1:]:
-            assert not has_other_authorities(joined, read_authorities(first / "master/identity"))
-            # The only new certificate is that with the master's host names, at its start.
-            assert (joined / "master/log").read_text().count(" certificate_loaded ") == 1
-
-
-def has_other_authorities(machine: Path, authorities_pem: bytes) -> bool:
-    return read_authorities(machine / "master/identity") != authorities_pem
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")

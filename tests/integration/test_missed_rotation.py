@@ -1,0 +1,88 @@
+"""Masters that were absent while the certificate authority was rotated."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.harness.cluster.joined_cluster import JoinedCluster
+from tests.harness.conditions import eventually
+from trimast.auth.identity_directory import read_authorities
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+
+FILL_LOG = """
+import secrets, trimast.jobs
+
+for _ in range(100):
+    trimast.jobs.submit(["true"], env={"FILLER": secrets.token_hex(50_000)}).cancel()
+"""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
+    with closing(JoinedCluster(tmp_path)) as joined:
+        joined.set_up("init")
+        yield joined
+
+
+def authorities_of(machine: Path) -> bytes:
+    return read_authorities(machine / "master/identity")
+
+
+def add_master(cluster: JoinedCluster) -> None:
+    cluster.set_up("join", cluster.token("master"))
+
+
+def join_again(cluster: JoinedCluster, machine: Path) -> None:
+    cluster.run("join", cluster.token("master"), "--dir", str(machine))
+
+
+def take_step(cluster: JoinedCluster, present: list[Path]) -> str:
+    """Take a step of a rotation, and wait until these masters and the login have followed."""
+    before = authorities_of(present[0])
+    printed = cluster.run("tls", "rotate")
+    assert eventually(lambda: before not in map(authorities_of, present))
+    cluster.run("jobs")
+    return printed
+
+
+def test_a_master_that_joins_later_never_uses_the_old_authority(cluster: JoinedCluster) -> None:
+    [first] = cluster.machines
+    cluster.python(FILL_LOG, user="admin")
+    for _ in range(3):
+        take_step(cluster, [first])
+    add_master(cluster)
+    add_master(cluster)
+    for joined in cluster.machines[1:]:
+        assert authorities_of(joined) == authorities_of(first)
+        # The only new certificate is that with the master's host names, at its start.
+        assert (joined / "master/log").read_text().count(" certificate_loaded ") == 1
+
+
+def test_a_master_that_was_down_joins_again_from_its_own_machine(cluster: JoinedCluster) -> None:
+    add_master(cluster)
+    add_master(cluster)
+    absent, *present = cluster.machines
+    cluster.run("jobs")  # The login learns the new masters.
+    cluster.run("stop", "--dir", str(absent))
+    for _ in range(3):
+        take_step(cluster, present)
+    cluster.run("start", "--dir", str(absent))
+    locked_out_pid = cluster.pid(absent)
+
+    join_again(cluster, absent)
+    assert authorities_of(absent) == authorities_of(present[0])
+    # A process that had caught up before the rotation would adopt each step from the log.
+    assert cluster.pid(absent) != locked_out_pid
+
+
+def test_a_waiting_master_is_named_and_joins_again(cluster: JoinedCluster) -> None:
+    add_master(cluster)
+    first, waiting = cluster.machines
+    for _ in range(3):
+        assert "m2 does not vote yet" in take_step(cluster, [first])
+    join_again(cluster, waiting)
+    add_master(cluster)
+    assert "does not vote yet" not in take_step(cluster, cluster.machines)
