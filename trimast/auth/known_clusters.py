@@ -194,22 +194,26 @@ def _is_same_cluster(cluster: KnownCluster, other: KnownCluster) -> bool:
 
 
 def _is_superseded(cluster: KnownCluster, *, by: KnownCluster) -> bool:
-    """Return whether both name the same masters, but the first has an older authority.
+    """Return whether both name the same masters, but the first has the older certificate.
 
-    That login or master has missed a rotation of the authority, so no master accepts it.
+    They share no authority, so one of them has missed a rotation or a restore. The dates of the
+    authorities cannot tell which, because both of these may lead to an older authority.
     """
     if cluster.name != by.name:
         return False
     if set(cluster.list_addresses("grpc")).isdisjoint(by.list_addresses("grpc")):
         return False
+    try:
+        return _read_issue_time(cluster) < _read_issue_time(by)
+    except (OSError, ValueError):
+        return False
+
+
+def _read_issue_time(cluster: KnownCluster) -> float:
     from cryptography import x509  # Importing it takes 50 ms.
 
-    try:
-        authority = x509.load_pem_x509_certificate(read_authorities(cluster.directory))
-        other_authority = x509.load_pem_x509_certificate(read_authorities(by.directory))
-    except ValueError:
-        return False
-    return authority.not_valid_before_utc < other_authority.not_valid_before_utc
+    pem = (cluster.directory / CERTIFICATE_FILE).read_bytes()
+    return x509.load_pem_x509_certificate(pem).not_valid_before_utc.timestamp()
 
 
 def identity_for(address: str) -> "OwnIdentity | None":

@@ -18,6 +18,7 @@ from trimast.cli.errors import InvalidUsage
 from trimast.jobs.masters import ClusterNotChosen, choose_cluster
 from trimast.local.cluster_file import plan_cluster, save
 from trimast.local.processes import identify_process
+from trimast.model.identity import Identity, IdentityKind
 
 
 def a_cluster(directory: Path, *, runs: bool) -> None:
@@ -142,18 +143,28 @@ def test_clusters_with_the_same_name_are_told_apart_by_their_authority(tmp_path:
 
 
 def test_a_login_that_missed_a_rotation_does_not_hide_the_master(tmp_path: Path) -> None:
-    identity = a_master(tmp_path / "machine", "prod", an_authority(age_days=1))
-    a_login(tmp_path / "clusters" / "prod", "master:1", an_authority(age_days=9))
+    identity = a_master(tmp_path / "machine", "prod")
+    login = a_login(tmp_path / "clusters" / "prod", "master:1")
+    certify(login, age_days=9, authority_age_days=10)
+    certify(identity, age_days=1, authority_age_days=30)  # An operator may bring an older CA.
     assert resolve_masters(Target()).identity == identity
 
 
 def test_a_master_that_missed_a_rotation_does_not_hide_the_login(tmp_path: Path) -> None:
-    login = a_login(tmp_path / "clusters" / "prod", "master:1", an_authority(age_days=1))
+    identity = a_master(tmp_path / "machine", "prod")
+    login = a_login(tmp_path / "clusters" / "prod", "master:1")
     write_masters(login, masters_in(login) | {"m4": {"grpc": "joined:10", "http": "joined:1"}})
-    a_master(tmp_path / "machine", "prod", an_authority(age_days=9))
+    certify(identity, age_days=9, authority_age_days=10)
+    certify(login, age_days=1, authority_age_days=2)
     assert resolve_masters(Target()).identity == login
 
 
-def an_authority(*, age_days: int) -> bytes:
-    created = datetime.now(UTC) - timedelta(days=age_days)
-    return Authority.create("prod", now=created, days=99).certificate_pem
+def certify(directory: Path, *, age_days: int, authority_age_days: int) -> None:
+    """Give the identity directory a certificate from an authority of its own."""
+    now = datetime.now(UTC)
+    authority = Authority.create("prod", now=now - timedelta(days=authority_age_days), days=99)
+    holder = Identity("prod", IdentityKind.USER, "holder")
+    issued = authority.issue(holder, now=now - timedelta(days=age_days), days=30)
+    write_identity(
+        directory, authorities_pem=authority.certificate_pem, certificate_pem=issued.certificate_pem
+    )
