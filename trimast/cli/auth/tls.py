@@ -9,12 +9,12 @@ from trimast.auth.authority import is_generated
 from trimast.auth.bootstrap import provision_cluster
 from trimast.cli.auth.ca_options import ca_options, load_ca, read_ca_files
 from trimast.cli.auth.requests import change_access, show_access
-from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
+from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.machines.directories import addresses_at
+from trimast.cli.machines.promotion import find_voting_and_waiting
 from trimast.model.addresses import is_host
-from trimast.model.identity import IdentityKind, is_name
-from trimast.net.responses import Access
+from trimast.model.identity import is_name
 
 DAYS_DEFAULT = 365
 DAYS_MAX = 20 * 365
@@ -120,7 +120,8 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
             raise Failed(
                 "a rotation to another CA is in progress; finish it first: trimast tls rotate"
             )
-    waiting_masters = _list_waiting_masters(masters, access)
+    with cli_errors():
+        _, waiting_masters = find_voting_and_waiting(masters)
     if len(authorities) <= 1:
         texts = [pem.decode(errors="replace") for pem in files or ()]
         body = {"generate": generate, **dict(zip(("chain", "key"), texts, strict=False))}
@@ -143,23 +144,11 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
             "Check `trimast status` before the next step. A master or an agent that misses two "
             "steps may have to join again."
         )
-    for name in waiting_masters:
+    for master in waiting_masters:
         print(
-            f"{name} does not vote yet, so it cannot follow the rotation. After step 3, run "
-            "`trimast join` on its machine again."
+            f"{master['id']} does not vote yet, so it cannot follow the rotation. After step 3, "
+            "run `trimast join` on its machine again."
         )
-
-
-def _list_waiting_masters(masters: Masters, access: Access) -> list[str]:
-    """Return the masters that have joined but are not members, and so receive no log."""
-    with cli_errors(), masters.api() as api:
-        members = api.get("/v1/masters")["members"]
-    member_ids = {member["id"] for member in members}
-    return [
-        identity["name"]
-        for identity in access["identities"]
-        if identity["kind"] == IdentityKind.MASTER and identity["name"] not in member_ids
-    ]
 
 
 def _contains(chain_pem: bytes, certificate_pem: bytes) -> bool:

@@ -71,7 +71,7 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
 
 def _promote(masters: Masters, joiner: Member, replaced: str) -> bool:
     """Add this master and waiting ones to the voters, and return whether it is a voter now."""
-    voting, waiting = _voting_and_waiting(masters, joiner["id"])
+    voting, waiting = find_voting_and_waiting(masters, joiner["id"])
     add = list[Member]()
     remove = list[str]()
     if joiner["id"] not in voting and not replaced:
@@ -117,7 +117,7 @@ def _validate_in_service(masters: Masters, joiner: Member) -> str | None:
 def admit_waiting(masters: Masters) -> None:
     """Promote waiting masters after a removal, if that makes the number of voters odd."""
     try:
-        voting, waiting = _voting_and_waiting(masters)
+        voting, waiting = find_voting_and_waiting(masters)
     except (ClusterError, Failed):
         return  # Only administrators may list waiting masters. The removal has succeeded.
     if new := _for_odd_number(voting, waiting):
@@ -125,7 +125,7 @@ def admit_waiting(masters: Masters) -> None:
         _print_members([member["id"] for member in done["members"]])
 
 
-def _voting_and_waiting(masters: Masters, own_id: str = "") -> tuple[set[str], list[Member]]:
+def find_voting_and_waiting(masters: Masters, own_id: str = "") -> tuple[set[str], list[Member]]:
     """Return the ids of the voters, and the waiting masters other than `own_id`."""
     voting = set(fetch_members(masters))
     others = [
