@@ -25,6 +25,8 @@ from trimast.net.http_peer import detail_in
 from trimast.net.responses import DrillState
 
 POLL_S: Final = 0.2
+SETTLE_S: Final = 3.0
+"""How long a master may be unready, as just after its start, before a drill is refused."""
 _ACTIONS: Final = {
     None: "kill",
     TimedFault.FREEZE: "freeze (for {} s)",
@@ -65,21 +67,28 @@ class LeaderFault:
         self._state: DrillState  # `check` sets it.
 
     async def check(self, canary: str) -> str:
-        deadline_s = time.monotonic() + self._masters.timeout_s
-        while True:
-            try:
-                self._state = await self._request("GET", canary)
-                break
-            except _NoResponse as error:
-                if time.monotonic() >= deadline_s:
-                    raise LeaderMissing(str(error)) from error
-                await asyncio.sleep(POLL_S)
+        self._state = await self._fetch_state(canary)
+        settled_at_s = time.monotonic() + SETTLE_S
+        while self._state["quorum_risk"] and time.monotonic() < settled_at_s:
+            await asyncio.sleep(POLL_S)
+            self._state = await self._fetch_state(canary)
         cluster = self._state["cluster"]
         if error_text := self._state["quorum_risk"] or self._state["obstacle"]:
             raise Failed(f"the cluster {cluster} refuses the drill: {error_text}")
         action = _ACTIONS[self._fault].format(self._duration_s)
         where = self._masters.directory or ", ".join(self._masters.addresses)
         return f"{action} the leader of the cluster {cluster} ({where})"
+
+    async def _fetch_state(self, canary: str) -> DrillState:
+        """Wait for a leader that responds, and return its state. Raises LeaderMissing."""
+        deadline_s = time.monotonic() + self._masters.timeout_s
+        while True:
+            try:
+                return await self._request("GET", canary)
+            except _NoResponse as error:
+                if time.monotonic() >= deadline_s:
+                    raise LeaderMissing(str(error)) from error
+                await asyncio.sleep(POLL_S)
 
     async def cause(self, canary: str) -> Recovery:
         # Under load, a master may be unready for a moment, such as while it copies a file.
