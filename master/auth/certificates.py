@@ -23,8 +23,10 @@ from trimast.auth.authority import (
 from trimast.auth.certificates import key_digest
 from trimast.auth.identity_directory import (
     AUTHORITY_FILE,
+    CERTIFICATE_FILE,
     TlsFilesRefused,
     masters_in,
+    read_authorities,
     write_identity,
     write_private,
 )
@@ -176,7 +178,11 @@ def refresh_certificate(
         certificate = authority.certify(
             master.identity, master.public_key, now=now, days=days, hosts=hosts
         )
-        write_identity(master.directory, authorities_pem=trusted, certificate_pem=certificate)
+        if trusted == read_authorities(master.directory):
+            # The authorities must keep their modification time; see `CA_FILE`.
+            write_private(master.directory / CERTIFICATE_FILE, certificate)
+        else:
+            write_identity(master.directory, authorities_pem=trusted, certificate_pem=certificate)
         stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
         write_private(master.directory / AUTHORITY_FILE, stored)
     except (TlsFilesRefused, NoAuthority, OSError) as error:

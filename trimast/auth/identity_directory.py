@@ -167,6 +167,8 @@ def masters_in(directory: Path) -> dict[str, dict[str, str]]:
 
 
 CA_FILE: Final = "ca.pem"
+"""The trusted authorities. The file is written only when they come from the cluster, so commands
+use its modification time to choose between a login and a local master that disagree."""
 CERTIFICATE_FILE: Final = "cert.pem"
 KEY_FILE: Final = "key.pem"
 MASTERS_FILE: Final = "masters.json"

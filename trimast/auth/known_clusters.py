@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from trimast.auth.identity_directory import (
+    CA_FILE,
     CERTIFICATE_FILE,
     KEY_FILE,
     MASTERS_FILE,
@@ -194,26 +195,22 @@ def _is_same_cluster(cluster: KnownCluster, other: KnownCluster) -> bool:
 
 
 def _is_superseded(cluster: KnownCluster, *, by: KnownCluster) -> bool:
-    """Return whether both name the same masters, but the first has the older certificate.
+    """Return whether both name the same masters, but the first got its authorities earlier.
 
-    They share no authority, so one of them has missed a rotation or a restore. The dates of the
-    authorities cannot tell which, because both of these may lead to an older authority.
+    They share no authority, so one of them has missed a rotation or a restore. The dates in the
+    certificates cannot tell which: the current authority may be the older one, and a master that is
+    locked out still renews its own certificate.
     """
     if cluster.name != by.name:
         return False
     if set(cluster.list_addresses("grpc")).isdisjoint(by.list_addresses("grpc")):
         return False
     try:
-        return _read_issue_time(cluster) < _read_issue_time(by)
-    except (OSError, ValueError):
+        received_at_s = (cluster.directory / CA_FILE).stat().st_mtime
+        other_received_at_s = (by.directory / CA_FILE).stat().st_mtime
+    except OSError:
         return False
-
-
-def _read_issue_time(cluster: KnownCluster) -> float:
-    from cryptography import x509  # Importing it takes 50 ms.
-
-    pem = (cluster.directory / CERTIFICATE_FILE).read_bytes()
-    return x509.load_pem_x509_certificate(pem).not_valid_before_utc.timestamp()
+    return received_at_s < other_received_at_s
 
 
 def identity_for(address: str) -> "OwnIdentity | None":

@@ -10,14 +10,21 @@ from pathlib import Path
 import pytest
 
 from tests.harness.clients.command import ROOT
-from trimast.auth.authority import Authority
-from trimast.auth.identity_directory import masters_in, write_identity, write_masters
+from trimast.auth.authority import Authority, Seal, authority_to_json, sealed_authority
+from trimast.auth.identity_directory import (
+    AUTHORITY_FILE,
+    masters_in,
+    write_identity,
+    write_masters,
+)
 from trimast.auth.known_clusters import link_master, list_master_addresses
+from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.connection import Target, resolve_masters
 from trimast.cli.errors import InvalidUsage
 from trimast.jobs.masters import ClusterNotChosen, choose_cluster
 from trimast.local.cluster_file import plan_cluster, save
 from trimast.local.processes import identify_process
+from trimast.master.auth.certificates import refresh_certificate
 from trimast.model.identity import Identity, IdentityKind
 
 
@@ -154,17 +161,31 @@ def test_a_master_that_missed_a_rotation_does_not_hide_the_login(tmp_path: Path)
     identity = a_master(tmp_path / "machine", "prod")
     login = a_login(tmp_path / "clusters" / "prod", "master:1")
     write_masters(login, masters_in(login) | {"m4": {"grpc": "joined:10", "http": "joined:1"}})
-    certify(identity, age_days=9, authority_age_days=10)
+    retired = certify(identity, age_days=20, authority_age_days=30)
     certify(login, age_days=1, authority_age_days=2)
     assert resolve_masters(Target()).identity == login
 
+    # Although it is locked out, the master renews its certificate with the retired authority.
+    seal = Seal(b"k" * 32)
+    (identity / AUTHORITY_FILE).write_bytes(authority_to_json(*sealed_authority(retired, seal)))
+    master = OwnIdentity(identity)
+    refresh_certificate(master, seal, ())
+    assert master.version == 1
+    assert resolve_masters(Target()).identity == login
 
-def certify(directory: Path, *, age_days: int, authority_age_days: int) -> None:
-    """Give the identity directory a certificate from an authority of its own."""
+
+def certify(directory: Path, *, age_days: int, authority_age_days: int) -> Authority:
+    """Give the identity directory a certificate from an authority of its own, and return that."""
     now = datetime.now(UTC)
-    authority = Authority.create("prod", now=now - timedelta(days=authority_age_days), days=99)
-    holder = Identity("prod", IdentityKind.USER, "holder")
-    issued = authority.issue(holder, now=now - timedelta(days=age_days), days=30)
+    issued_at = now - timedelta(days=age_days)
+    authority = Authority.create("prod", now=now - timedelta(days=authority_age_days), days=999)
+    issued = authority.issue(Identity("prod", IdentityKind.USER, "holder"), now=issued_at, days=30)
     write_identity(
-        directory, authorities_pem=authority.certificate_pem, certificate_pem=issued.certificate_pem
+        directory,
+        authorities_pem=authority.certificate_pem,
+        certificate_pem=issued.certificate_pem,
+        key_pem=issued.key_pem,
     )
+    for path in directory.iterdir():
+        os.utime(path, (issued_at.timestamp(), issued_at.timestamp()))
+    return authority
