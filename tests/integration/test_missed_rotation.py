@@ -83,6 +83,7 @@ def test_a_waiting_master_is_named_and_joins_again(cluster: JoinedCluster) -> No
     first, waiting = cluster.machines
     printed = [take_step(cluster, [first]) for _ in range(3)]
     assert "m2 does not vote yet" in printed[0]
+    assert "does not vote yet, run `trimast join`" in printed[2]
     join_again(cluster, waiting)
     add_master(cluster)
 

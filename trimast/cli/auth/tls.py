@@ -138,6 +138,8 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
         change_access(masters, "POST", "/v1/authority/finish")
         done = "3 of 3: certificates of the old authority are no longer accepted"
         done += "\nJoin tokens name the old authority. Replace those that you have stored."
+        # Waiting masters refuse our new certificate, so this step cannot find their names.
+        done += "\nIf a master has joined but does not vote yet, run `trimast join` on it again."
     print(f"step {done}")
     if not is_switched:
         print(
