@@ -192,7 +192,7 @@ class Update:
 def frameworks(old: Build, directory: Path) -> Iterator[None]:
     """Frameworks of the earlier build that launch tasks meanwhile."""
     command = (*old.command("tests.upgrade.frameworks"), directory)
-    environment = old.environment(ROOT) | {"GRPC_VERBOSITY": "NONE"}
+    environment = old.environment(ROOT)
     pipe = subprocess.PIPE
     with subprocess.Popen(command, env=environment, text=True, stdin=pipe, stdout=pipe) as process:
         try:
