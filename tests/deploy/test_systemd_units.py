@@ -55,6 +55,23 @@ def test_tasks_outlive_the_unit_of_their_agent() -> None:
     assert unit["OOMPolicy"] == "continue"
 
 
+def test_a_shutdown_sends_no_sigterm_until_the_agent_has_exited(tmp_path: Path) -> None:
+    """systemd sends SIGTERM when ExecStop returns, and that signal could overtake SIGUSR1."""
+    systemctl = tmp_path / "systemctl"
+    systemctl.write_text("#!/bin/sh\necho stopping")
+    systemctl.chmod(0o755)
+    exec_stop = settings("trimast-agent.service")["ExecStop"].removeprefix("-").replace("$$", "$")
+    slow_agent = "trap 'sleep 0.2; touch stopped; kill $!' USR1; sleep 30 & echo ready; wait"
+    with subprocess.Popen(["sh", "-c", slow_agent], cwd=tmp_path, stdout=subprocess.PIPE) as agent:
+        assert agent.stdout is not None
+        agent.stdout.readline()
+        variables = {"PATH": f"{tmp_path}:{os.defpath}", "MAINPID": str(agent.pid)}
+        command = ["sh", "-c", f"{exec_stop}; test -e stopped"]
+        with subprocess.Popen(command, cwd=tmp_path, env=variables) as shutdown:
+            agent.wait()
+    assert shutdown.returncode == 0
+
+
 def test_the_unit_of_agents_does_not_restrict_their_tasks() -> None:
     hindrances = ("Protect", "Private", "NoNewPrivileges", "SystemCall", "Restrict", "Capability")
     assert [key for key in settings("trimast-agent.service") if key.startswith(hindrances)] == []
