@@ -37,6 +37,8 @@ chmod +x /usr/local/bin/blocked-sync
 mount --bind /usr/local/bin/blocked-sync /usr/bin/sync
 """
 """Keeps a pull from reaching the disk, until the next boot."""
+PULL_TIMEOUT_S: Final = 300
+"""A repair may pull the image twice, and each pull takes 45 s on a busy host."""
 
 
 class Site:
@@ -82,12 +84,14 @@ class Site:
 def check_power_cuts_around_pull(cluster: MachineCluster, site: Site, agent: Machine) -> None:
     agent.run(BLOCK_SYNC)
     site.submit(site.push("a"), count=1, waits=False)
-    cluster.wait_until(lambda: agent.try_run("test -e /run/syncing").code == 0, "it is pulled")
+    cluster.wait_until(
+        lambda: agent.try_run("test -e /run/syncing").code == 0, "it is pulled", PULL_TIMEOUT_S
+    )
     for moment in ("before", "after"):
         agent.cut_power()
         agent.boot()
         description = f"the site runs despite a power cut {moment} the sync"
-        cluster.wait_until(lambda: site.read("release") == ["a"], description)
+        cluster.wait_until(lambda: site.read("release") == ["a"], description, PULL_TIMEOUT_S)
 
 
 def check_image_of_registry(site: Site) -> None:
