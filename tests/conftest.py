@@ -48,6 +48,7 @@ ConsoleRenderer.get_active().exception_formatter = plain_traceback
 _OF_PROCESSES = ("tests/conformance/", "tests/incident/", "tests/integration/")
 """Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
 _NEEDS_PRIVILEGES = re.compile(r"Skipped: (only root|needs root|needs cgroups)")
+_LONG_TIMEOUT_S = 600
 
 
 def _parse_without_collection(*arguments: Any, parse: Any = ast.parse, **options: Any) -> Any:
@@ -186,6 +187,13 @@ def pytest_collection(session: pytest.Session) -> Generator[None, object, object
         if is_xdist_worker(session) or session.config.option.collectonly:
             gc.freeze()
         gc.enable()
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Give long tests more time by default, since a timeout must catch a hang, not a busy host."""
+    has_timeout = item.get_closest_marker("timeout") or item.config.getoption("timeout") is not None
+    if item.get_closest_marker("long") and not has_timeout:
+        item.add_marker(pytest.mark.timeout(_LONG_TIMEOUT_S))
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
