@@ -33,6 +33,8 @@ STOPPED_MAX: Final = 500
 """The most instances to stop in one event loop iteration."""
 EXAMINED_MAX: Final = 500
 """The most unresponsive agents to examine in one event loop iteration."""
+EXAMINED_TASKS_MAX: Final = 2_500
+"""A batch of unresponsive agents ends once this many of their tasks have been examined."""
 _NEVER_MS: Final = 1 << 40
 
 
@@ -158,21 +160,20 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     This does not wait until an agent is marked unreachable. Unlike most frameworks, a job tolerates
     two concurrent attempts for a while.
     """
-    state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
-    lost = _give_up_instances(state, now_ms)
-    if len(lost) >= STOPPED_MAX:
-        state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=True)
+    lost, is_more = _give_up_instances(state, now_ms)
+    state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=is_more)
     return stop_attempts(state, state.registry.jobs, lost, StopReason.LOST, now_ms)
 
 
-def _give_up_instances(state: brake.BrakeContext, now_ms: int) -> list[InstanceId]:
-    """Return a batch of overdue instances, as far as the brake lets their agents be given up."""
+def _give_up_instances(state: brake.BrakeContext, now_ms: int) -> tuple[list[InstanceId], bool]:
+    """Return a batch of overdue instances that the brake lets go, and whether work may be left."""
     # This comes first, because agents that are given up no longer engage the brake.
     _record_given_up(state.registry, state.agents, state.jobs.lost)
     listening_ms = state.listening_ms(now_ms)
     if brake.is_engaged(state) or listening_ms < state.agents.grace_until_ms:
-        return []
+        return [], False
     lost: list[InstanceId] = []
+    examined_tasks = 0
     for agent_id, since_ms in state.jobs.lost.since_ms.items():
         if not state.jobs.lost.is_check_due(agent_id, listening_ms):
             continue
@@ -186,9 +187,11 @@ def _give_up_instances(state: brake.BrakeContext, now_ms: int) -> list[InstanceI
         if overdue and not brake.try_to_give_up(state, agent_id, now_ms):
             break
         lost += overdue
-        if len(lost) >= STOPPED_MAX:
-            break
-    return lost
+        if not overdue:  # The next batch skips only such agents, so others must not use it up.
+            examined_tasks += state.registry.number_holding_on(agent_id)
+        if len(lost) >= STOPPED_MAX or examined_tasks >= EXAMINED_TASKS_MAX:
+            return lost, True
+    return lost, False
 
 
 def stop_attempts(
@@ -214,6 +217,7 @@ def stop_attempts(
 
 def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostAgents) -> None:
     """Record the unresponsive agents that have no wanted tasks, block quotas or need no brake."""
+    examined_tasks = 0
     for agent_id in lost.take_unexamined(EXAMINED_MAX):
         if agent_id not in registry.agents and agent_id not in agents.link_of:
             lost.forget(agent_id)
@@ -226,6 +230,9 @@ def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostA
                 lost.given_up.add(agent_id)
             if not brake.is_suspect(registry, agent_id):
                 lost.unsuspected.add(agent_id)
+            examined_tasks += len(tasks)
+            if examined_tasks >= EXAMINED_TASKS_MAX:
+                break
 
 
 def _awaits_replacement(registry: RegistryState, task: TaskRecord) -> bool:

@@ -247,6 +247,26 @@ def test_no_iteration_takes_long_while_agents_are_reserved(monkeypatch: pytest.M
     check_iterations(cluster)
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("without_gc")
+def test_no_iteration_takes_long_after_the_loss_of_many_large_agents() -> None:
+    agents, each = 2_000, 60
+    cluster = TimedLeader(crowded_registry(agents * each, each))
+    for number in range(agents):
+        digest = inventory_digest(held_by(number, each))
+        info = agent_info(number)
+        cluster.feed(agent_link.Hello(LinkId(number), agent_id_of(number), info, digest, 0))
+    cluster.wait(30_000)
+    cluster.longest_s.clear()
+
+    lost_count = agents // 2  # One more would engage the brake.
+    for number in range(lost_count):
+        cluster.feed(ev.AgentDisconnected(LinkId(number)))
+    cluster.wait(5_000)
+    assert len(cluster.leader.state.jobs.lost.check_at_ms) == lost_count
+    check_iterations(cluster)
+
+
 def check_iterations(cluster: TimedLeader) -> None:
     too_long = {name: s for name, s in cluster.longest_s.items() if s[0] > ITERATION_S_MAX}
     assert not too_long, f"longer than {ITERATION_S_MAX} s: {too_long}"

@@ -1,10 +1,10 @@
 """The instances that are due to be stopped, and the unresponsive agents that may cause more."""
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import islice
 
-from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.model.ids import AgentId, JobName
 
 
@@ -53,11 +53,16 @@ class LostAgents:
     def is_check_due(self, agent_id: AgentId, listening_ms: int) -> bool:
         return agent_id not in self.given_up and self.check_at_ms.get(agent_id, 0) <= listening_ms
 
-    def take_unexamined(self, limit: int) -> list[AgentId]:
-        """Return the next agents to examine for `given_up`. Some may have returned meanwhile."""
+    def take_unexamined(self, limit: int) -> Iterator[AgentId]:
+        """Yield the next agents to examine for `given_up`. Some may have returned meanwhile.
+
+        If the caller stops early, the remaining agents come first in the next call.
+        """
         if not self._unexamined:
             self._unexamined = dict.fromkeys(self.since_ms)
-        return take_batch(self._unexamined, limit)
+        for agent_id in list(islice(self._unexamined, limit)):
+            del self._unexamined[agent_id]
+            yield agent_id
 
     def forget(self, agent_id: AgentId) -> None:
         """Stop tracking an agent that responds again or was removed."""
