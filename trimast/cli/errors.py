@@ -11,6 +11,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.errors import JobFailed
 from trimast.model.strings import printable_lines
 from trimast.net import errors
+from trimast.net.coroutine_thread import run_on_new_loop
 
 INTERRUPTED: Final = 130
 TERMINATED: Final = 143
@@ -68,10 +69,8 @@ def interrupt_on_signals() -> Iterator[None]:
 
 def run_async(work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
     """Run a command's coroutine. Ctrl-C cancels it, and the exit code is 130."""
-    import asyncio
-
     with cli_errors():
-        return asyncio.run(work())
+        return run_on_new_loop(work())
 
 
 @contextmanager

@@ -2,14 +2,35 @@
 
 from collections.abc import Coroutine
 from threading import Thread
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from trimast.net.errors import NoLeader
+
+if TYPE_CHECKING:  # Most commands do without the slow import of asyncio.
+    from asyncio import AbstractEventLoop
 
 OVERRUN_MAX_S: Final = 2.0
 """The grace period after a timeout, in which a coroutine can report a specific error."""
 
 ResultT = TypeVar("ResultT")
+
+
+def run_on_new_loop(work: Coroutine[Any, Any, ResultT]) -> ResultT:
+    """Run a coroutine like `asyncio.run`, in a process whose earlier loops may have used gRPC."""
+    import asyncio
+
+    with asyncio.Runner() as runner:
+        runner.get_loop().set_exception_handler(_report_loop_error)
+        return runner.run(work)
+
+
+def _report_loop_error(loop: "AbstractEventLoop", context: dict[str, Any]) -> None:
+    # A cancelled call may complete after its loop was closed, and gRPC has no way to wait for that.
+    # The next loop then fails to deliver a result that nobody awaits. No other call is affected.
+    is_from_grpc = "PollerCompletionQueue" in context["message"]
+    is_for_closed_loop = str(context.get("exception")) == "Event loop is closed"
+    if not (is_from_grpc and is_for_closed_loop):
+        loop.default_exception_handler(context)
 
 
 def run_in_thread(work: Coroutine[Any, Any, ResultT], timeout_s: float) -> ResultT:
@@ -28,7 +49,7 @@ def run_in_thread(work: Coroutine[Any, Any, ResultT], timeout_s: float) -> Resul
 
     def run() -> None:
         try:
-            result.set_result(asyncio.run(asyncio.wait_for(work, timeout_s + OVERRUN_MAX_S)))
+            result.set_result(run_on_new_loop(asyncio.wait_for(work, timeout_s + OVERRUN_MAX_S)))
         except TimeoutError:
             result.set_exception(NoLeader("the masters have not responded within the timeout"))
         except BaseException as error:

@@ -1,0 +1,39 @@
+"""Blocking clients run coroutines on short-lived event loops."""
+
+import asyncio
+import socket
+
+import pytest
+
+from trimast.net import coroutine_thread
+from trimast.net.compat.grpc_addresses import fetch_http_addresses
+from trimast.net.coroutine_thread import run_in_thread
+from trimast.net.errors import NoLeader
+
+LOOKUPS = 30
+"""About every second cancelled call completes only after its event loop has been closed."""
+
+
+def test_a_call_that_outlives_its_loop_causes_no_traceback(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(coroutine_thread, "OVERRUN_MAX_S", 0)
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        address = f"127.0.0.1:{frozen.getsockname()[1]}"
+        for _ in range(LOOKUPS):
+            lookup = fetch_http_addresses([address], None, timeout_s=60)
+            with pytest.raises(NoLeader):
+                run_in_thread(lookup, timeout_s=0.01)
+    assert "Event loop is closed" not in caplog.text
+
+
+def test_errors_of_other_callbacks_are_logged(caplog: pytest.LogCaptureFixture) -> None:
+    def fail() -> None:
+        raise RuntimeError("Event loop is closed")
+
+    async def schedule_failure() -> None:
+        asyncio.get_running_loop().call_soon(fail)
+        await asyncio.sleep(0)
+
+    run_in_thread(schedule_failure(), timeout_s=60)
+    assert "Event loop is closed" in caplog.text
