@@ -210,7 +210,9 @@ def test_no_iteration_takes_long_with_agents_in_standby_or_new_rules() -> None:
         hellos.append(replace(hello, incarnation=incarnation_of(number)))
     for first in range(0, AGENTS, PRESENTED_MAX):
         cluster.feed(ev.AgentsStandingBy(tuple(hellos[first : first + PRESENTED_MAX])))
-        cluster.wait(1)
+        # An allocation indexes the agents that have arrived since the last one, so the simulated
+        # time must pass about as fast as a real leader handles these batches.
+        cluster.wait(4)
     agents = cluster.leader.state.agents
     assert len(agents.uninvited) == AGENTS
     while agents.uninvited:
