@@ -32,9 +32,9 @@ from trimast.model.refusal import Refused
 STOPPED_MAX: Final = 500
 """The most instances to stop in one event loop iteration."""
 EXAMINED_MAX: Final = 500
-"""The most unresponsive agents to examine in one event loop iteration."""
+"""The most unresponsive agents to examine in one tick."""
 EXAMINED_TASKS_MAX: Final = 2_500
-"""A batch of unresponsive agents ends once this many of their tasks have been examined."""
+"""After this many of their tasks, the examination continues in another event loop iteration."""
 _NEVER_MS: Final = 1 << 40
 
 
@@ -160,15 +160,16 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     This does not wait until an agent is marked unreachable. Unlike most frameworks, a job tolerates
     two concurrent attempts for a while.
     """
-    lost, is_more = _give_up_instances(state, now_ms)
+    # This comes first, because agents that are given up no longer engage the brake.
+    _record_given_up(state.registry, state.agents, state.jobs.lost)
+    lost, has_unchecked = _give_up_instances(state, now_ms)
+    is_more = has_unchecked or bool(state.jobs.lost.batch)
     state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=is_more)
     return stop_attempts(state, state.registry.jobs, lost, StopReason.LOST, now_ms)
 
 
 def _give_up_instances(state: brake.BrakeContext, now_ms: int) -> tuple[list[InstanceId], bool]:
     """Return a batch of overdue instances that the brake lets go, and whether work may be left."""
-    # This comes first, because agents that are given up no longer engage the brake.
-    _record_given_up(state.registry, state.agents, state.jobs.lost)
     listening_ms = state.listening_ms(now_ms)
     if brake.is_engaged(state) or listening_ms < state.agents.grace_until_ms:
         return [], False
@@ -217,8 +218,11 @@ def stop_attempts(
 
 def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostAgents) -> None:
     """Record the unresponsive agents that have no wanted tasks, block quotas or need no brake."""
+    if not lost.batch:
+        lost.begin_batch(EXAMINED_MAX)
     examined_tasks = 0
-    for agent_id in lost.take_unexamined(EXAMINED_MAX):
+    while lost.batch and examined_tasks < EXAMINED_TASKS_MAX:
+        agent_id = lost.batch.popleft()
         if agent_id not in registry.agents and agent_id not in agents.link_of:
             lost.forget(agent_id)
             agents.forget_absence(agent_id)
@@ -231,8 +235,6 @@ def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostA
             if not brake.is_suspect(registry, agent_id):
                 lost.unsuspected.add(agent_id)
             examined_tasks += len(tasks)
-            if examined_tasks >= EXAMINED_TASKS_MAX:
-                break
 
 
 def _awaits_replacement(registry: RegistryState, task: TaskRecord) -> bool:

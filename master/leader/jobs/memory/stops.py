@@ -1,10 +1,10 @@
 """The instances that are due to be stopped, and the unresponsive agents that may cause more."""
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from itertools import islice
 
+from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.model.ids import AgentId, JobName
 
 
@@ -42,27 +42,24 @@ class LostAgents:
         check_at_ms: When to check each agent again for instances to replace.
         given_up: The agents that have no wanted tasks left.
         unsuspected: The unresponsive agents that do not count toward the brake.
+        batch: The agents to examine for these two sets in this tick. Some may have returned.
     """
 
     since_ms: dict[AgentId, int] = field(default_factory=dict)
     check_at_ms: dict[AgentId, int] = field(default_factory=dict)
     given_up: set[AgentId] = field(default_factory=set)
     unsuspected: set[AgentId] = field(default_factory=set)
+    batch: deque[AgentId] = field(default_factory=deque)
     _unexamined: dict[AgentId, None] = field(default_factory=dict)
 
     def is_check_due(self, agent_id: AgentId, listening_ms: int) -> bool:
         return agent_id not in self.given_up and self.check_at_ms.get(agent_id, 0) <= listening_ms
 
-    def take_unexamined(self, limit: int) -> Iterator[AgentId]:
-        """Yield the next agents to examine for `given_up`. Some may have returned meanwhile.
-
-        If the caller stops early, the remaining agents come first in the next call.
-        """
+    def begin_batch(self, limit: int) -> None:
+        """Put the next agents into `batch`, and start over when all have had their turn."""
         if not self._unexamined:
             self._unexamined = dict.fromkeys(self.since_ms)
-        for agent_id in list(islice(self._unexamined, limit)):
-            del self._unexamined[agent_id]
-            yield agent_id
+        self.batch.extend(take_batch(self._unexamined, limit))
 
     def forget(self, agent_id: AgentId) -> None:
         """Stop tracking an agent that responds again or was removed."""

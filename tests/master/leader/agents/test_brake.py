@@ -8,6 +8,7 @@ from tests.harness.leader.led_cluster import AGENT, SETTINGS
 from tests.harness.leader.machine_cluster import MachineCluster, with_job
 from trimast.master.leader.agents import brake
 from trimast.master.leader.events import BrakeReleased
+from trimast.master.leader.jobs import stops
 
 
 def after_loss(lost: int, working: int, **fields: Any) -> MachineCluster:
@@ -39,6 +40,13 @@ def test_it_takes_a_large_majority_or_all_agents(lost: int, working: int, is_eng
 
 def test_tasks_that_are_never_replaced_are_no_evidence_of_a_partition() -> None:
     cluster = after_loss(2, 0, at_most_once=True)
+    assert brake.count_unresponsive(cluster.leader.state) == 0
+
+
+def test_agents_with_many_such_tasks_stop_counting_as_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stops, "EXAMINED_TASKS_MAX", 1)
+    cluster = after_loss(brake.MASS_LOSS_MIN, 0, at_most_once=True)
+    cluster.wait(100)
     assert brake.count_unresponsive(cluster.leader.state) == 0
 
 
