@@ -255,8 +255,11 @@ def test_all_machines_lose_power(site: Site) -> None:
     in_parallel(Machine.power_on, machines)
     in_parallel(lambda each: each.run(remedy("TrimastNoLeader").command("start")), machines)
     site.alerts.wait_for("TrimastTasksLost")
-    assert re.search(r"web\..*agent restarted", site.take_first_look("TrimastTasksLost"))
-    site.settle(restarts=INSTANCES, repeats_max=INSTANCES)
+    events = site.take_first_look("TrimastTasksLost")
+    assert re.search(r"web\..*agent restarted", events)
+    # An instance that had just finished also runs again if its checksum was not written yet.
+    lost_results = sum(map(int, re.findall(r"job batch results lost +(\d+)", events)))
+    site.settle(restarts=INSTANCES, repeats_max=INSTANCES + lost_results)
 
 
 def test_three_of_five_masters_are_lost_for_good(site: Site) -> None:
