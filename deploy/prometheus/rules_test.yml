@@ -725,3 +725,17 @@ tests:
               summary: "Master m2 is running out of file descriptors."
               runbook_url: "docs/runbook.md#trimastopenfilesshort"
       - {eval_time: 11m, alertname: TrimastOpenFilesShort}
+  # A burst, as at a reboot, stays in the window of a quantile for five minutes after it has ended.
+  - interval: 15s
+    input_series:
+      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="h1", le="0.25"}', values: "0x4 150+150x60"}
+      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="h1", le="0.5"}', values: "0+40x4 310+150x60"}
+      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="h1", le="+Inf"}', values: "0+40x4 310+150x60"}
+      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="h1", le="0.1"}', values: "0x4 150+150x60"}
+      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="h1", le="0.5"}', values: "0+40x4 310+150x60"}
+      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="h1", le="+Inf"}', values: "0+40x4 310+150x60"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x65"}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname=~"TrimastEventLoopLate|TrimastSlowDisk", alertstate="firing"}[15m])
+        eval_time: 15m
+        exp_samples: []

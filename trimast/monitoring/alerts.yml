@@ -205,7 +205,8 @@ groups:
           * on (cluster, instance) group_left (master) trimast_master_info
       - alert: TrimastSlowDisk
         expr: trimast:problem{alertname="TrimastSlowDisk"} or trimast:held{alertname="TrimastSlowDisk"}
-        for: 5m
+        # This is longer than the window, so that a single burst does not fire the alert.
+        for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} waits {{ $value | humanizeDuration }} for its disk."
@@ -582,7 +583,8 @@ groups:
           * on (cluster, instance) group_left (master) trimast:process:info
       - alert: TrimastEventLoopLate
         expr: trimast:problem{alertname="TrimastEventLoopLate"} or trimast:held{alertname="TrimastEventLoopLate"}
-        for: 5m
+        # This is longer than the window, so that a single burst does not fire the alert.
+        for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "The {{ $labels.role }} {{ or $labels.master $labels.instance }} reacts {{ $value | humanizeDuration }} late."
