@@ -267,6 +267,11 @@ class RegistryState:
         """Whether the rules of release 1.1 are adopted, so that no master runs release 1.0."""
         return self.rules_version >= 2
 
+    @property
+    def has_rules_of_1_2(self) -> bool:
+        """Whether the rules of release 1.2 are adopted, so that no master runs an earlier one."""
+        return self.rules_version >= 3
+
     def grant_of(self, user: str) -> Grant | None:
         """Return the user's permissions, with the meaning that the adopted rules give to roles."""
         grant = self.access.grant_of(user)

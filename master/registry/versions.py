@@ -18,7 +18,7 @@ from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
-COMMAND_VERSION: Final = 2
+COMMAND_VERSION: Final = 3
 """A release that adds a command or a stored field, or changes a rule, raises this by one."""
 
 
@@ -31,10 +31,12 @@ class AdoptRules(Command):
         if self.version <= state.rules_version:
             detail = f"version {state.rules_version} of the rules already applies"
             return refused(RefusalReason.NOTHING_TO_DO, detail)
+        had_rules_of_1_1 = state.has_rules_of_1_1
         state.rules_version = self.version
-        record_earlier_attempts(state)
-        for name in sorted(state.jobs.finished):  # Release 1.0 wrote no manifests.
-            state.jobs.queue_manifest(state.jobs.records[name], commit.at_ms)
+        if not had_rules_of_1_1:
+            record_earlier_attempts(state)
+            for name in sorted(state.jobs.finished):  # Release 1.0 wrote no manifests.
+                state.jobs.queue_manifest(state.jobs.records[name], commit.at_ms)
         return APPLIED
 
     def __str__(self) -> str:

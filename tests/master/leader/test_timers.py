@@ -10,17 +10,18 @@ from tests.harness.leader.led_cluster import (
 from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.timers import remove_absent_frameworks
-from trimast.master.registry.versions import AdoptRules
+from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 
 
 def test_the_newest_rules_are_adopted_once_every_master_knows_them() -> None:
     cluster = LedCluster(holds_log=True)
     cluster.registry.rules_version = 1
     cluster.wait(5_500)
-    adoptions = [held for held in cluster.held_back if held.entry.command == AdoptRules(2)]
+    adoption = AdoptRules(COMMAND_VERSION)
+    adoptions = [held for held in cluster.held_back if held.entry.command == adoption]
     assert len(adoptions) == 2, "until they are adopted, they are proposed again"
     cluster.release_log()
-    assert cluster.registry.rules_version == 2
+    assert cluster.registry.rules_version == COMMAND_VERSION
     before = len(cluster.log)
     cluster.elect("m2")
     cluster.wait(11_000)
