@@ -78,6 +78,7 @@ from trimast.master.server.leader_check import transfer_before_shutdown
 from trimast.master.server.leadership import Leadership
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.partitioned_agents import transfer_when_partitioned
+from trimast.master.server.pause_detector import PauseDetector
 from trimast.master.server.replication_settings import persist_members
 from trimast.master.server.running_jobs import RunningJobsService
 from trimast.master.server.streams import Streams
@@ -140,6 +141,7 @@ class _LeaderParts:
     operator_requests: OperatorRequests
     admission: Admission
     deaf_time: DeafTime
+    pauses: PauseDetector
     cluster: ClusterService
     watch: ClusterWatch
     description: MasterDescription
@@ -315,6 +317,7 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
         operator_requests=operator_requests,
         admission=admission,
         deaf_time=deaf_time,
+        pauses=PauseDetector(monotonic_ms),
         cluster=cluster,
         watch=watch,
         description=description,
@@ -545,7 +548,10 @@ def _mount_api(
         )
         route_owners.append(join_routes)
     route_owners.append(OpenApiRoutes(route_owners))
-    Router(leader_check, registry_log.state, leader.operator_requests).mount(app, route_owners)
+    router = Router(
+        leader_check, registry_log.state, leader.operator_requests, leader.pauses.has_just_resumed
+    )
+    router.mount(app, route_owners)
 
 
 def _mount_web_ui(app: web.Application, config: MasterConfig, replica: Replica) -> None:
@@ -611,6 +617,7 @@ def _start_background_tasks(
         start_critical_task(replica.access.run(replica.leadership.submit, replica.replicated_log)),
         start_critical_task(servers.replicator.run()),
         start_critical_task(leader.deaf_time.run(replica.throttle)),
+        start_critical_task(leader.pauses.run()),
     ]
     if config.identity is not None:
         epoch_begun = asyncio.Event()

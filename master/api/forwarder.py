@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Final
 
@@ -16,7 +16,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.addresses import host_in, is_loopback
 from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER, ErrorCode
 from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import abort_connection, json_error
+from trimast.net.http_server import abort_connection, is_client_connected, json_error
 from trimast.process.fair_slots import FairSlots
 
 CONNECT_TIMEOUT_S: Final = 2.0
@@ -37,9 +37,14 @@ class _ResponseLost(Exception):
 
 
 class RequestForwarder:
-    """Responds to the requests that need another master, which is usually the leader."""
+    """Responds to the requests that need another master, which is usually the leader.
 
-    def __init__(self, leader_check: LeaderCheck) -> None:
+    Args:
+        has_just_resumed: See `PauseDetector`.
+    """
+
+    def __init__(self, leader_check: LeaderCheck, has_just_resumed: Callable[[], bool]) -> None:
+        self._has_just_resumed = has_just_resumed
         self._leader_check = leader_check
         self._slots = FairSlots("forwarded requests", IN_PROGRESS_MAX)
 
@@ -55,6 +60,11 @@ class RequestForwarder:
         leader = directory.master_at(addresses.http)
         if _wants_redirect(request) or _would_change_user(leader):
             return _redirect(request, leader)
+        # A client that has given up may have made later changes, which this one would undo. A proxy
+        # can keep the connection of such a client open, so a long pause counts as well.
+        if not is_read and (self._has_just_resumed() or not is_client_connected(request)):
+            problem = "the request may have waited too long at this master"
+            return _try_again(problem, ErrorCode.NO_LEADER)
         deadline = self._while_leading(leader_id)
         return await self._forward(request, body, leader, deadline, is_read=is_read)
 

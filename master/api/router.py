@@ -259,12 +259,16 @@ class Router:
     """Serves declared routes: parses requests, forwards to the leader, pages, and blocks."""
 
     def __init__(
-        self, leader_check: LeaderCheck, registry: RegistryState, requests: OperatorRequests
+        self,
+        leader_check: LeaderCheck,
+        registry: RegistryState,
+        requests: OperatorRequests,
+        has_just_resumed: Callable[[], bool] = lambda: False,
     ) -> None:
         self._leader_check = leader_check
         self._registry = registry
         self._requests = requests
-        self._forwarder = RequestForwarder(leader_check)
+        self._forwarder = RequestForwarder(leader_check, has_just_resumed)
         # One listing runs at a time, which bounds both their memory and each loop iteration.
         self._listing_turn = FairSlots("listings", 1)
         self._changes = ChangeWatch(lambda: leader_check.replicated_log.status().applied_index)

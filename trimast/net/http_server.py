@@ -1,6 +1,7 @@
 """An HTTP server with JSON errors, and limits on connections and request bodies."""
 
 import asyncio
+import select
 import socket
 import ssl
 from collections.abc import Callable
@@ -174,7 +175,17 @@ def add_recent_log_route(app: web.Application) -> None:
 
 def is_client_connected(request: web.BaseRequest) -> bool:
     """Return whether the connection is open. aiohttp does not tell a waiting handler of its end."""
-    return request.transport is not None and not request.transport.is_closing()
+    transport = request.transport
+    if transport is None or transport.is_closing():
+        return False
+    connection = transport.get_extra_info("socket")
+    if connection is None or connection.fileno() < 0:  # TLS learns of the end an iteration later.
+        return False
+    # The event loop reads a request before the end of its connection, even if both arrived long
+    # ago. The kernel knows of the end already.
+    poller = select.poll()
+    poller.register(connection, select.POLLRDHUP)
+    return not poller.poll(0)
 
 
 def abort_connection(request: web.Request) -> None:

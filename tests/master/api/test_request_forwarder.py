@@ -28,6 +28,7 @@ class Masters:
     def __init__(self) -> None:
         self.user = name_of(os.geteuid())
         self.received: list[web.BaseRequest] = []
+        self.has_just_resumed = False
         self._log = Log(M2)
 
     async def _lead(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -68,9 +69,9 @@ class Masters:
             if path == "/down":
                 await leader.close()
             with acting_for(unrestricted(self.user)):
-                return await forwarder.RequestForwarder(check).respond(
-                    request, b"body", is_read=False
-                )
+                return await forwarder.RequestForwarder(
+                    check, lambda: self.has_just_resumed
+                ).respond(request, b"body", is_read=False)
 
         async with (
             RawTestServer(self._lead) as leader,
@@ -129,3 +130,11 @@ def test_another_unix_user_does_not_become_the_owner_of_the_cluster() -> None:
     masters = Masters()
     masters.user = "another-user"
     assert masters.ask("/", {}) == (307, "")
+
+
+def test_a_change_that_may_have_waited_through_a_pause_is_not_forwarded() -> None:
+    masters = Masters()
+    masters.has_just_resumed = True
+    status, text = masters.ask("/", {})
+    assert (status, masters.received) == (503, [])
+    assert '"no_leader"' in text

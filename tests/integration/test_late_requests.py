@@ -1,0 +1,57 @@
+"""Requests wait at a frozen master, while their clients go on without it."""
+
+import asyncio
+import json
+import signal
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from socket import SHUT_WR
+from typing import Any
+
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.failover import leader_of
+from trimast.local.processes import send
+from trimast.net.api_client import ApiClient
+
+
+def release(name: str, number: int) -> dict[str, Any]:
+    """Return a service that fits on no agent, and so leaves no task behind."""
+    return {"name": name, "service": True, "cpus": 999, "command": f"serve {number}"}
+
+
+@contextmanager
+def frozen(master: Master) -> Iterator[None]:
+    assert master.process is not None
+    send(master.process, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        send(master.process, signal.SIGCONT)
+
+
+def find_roles(cluster: ClusterFile) -> tuple[Master, list[Master]]:
+    leader = asyncio.run(leader_of(cluster, 30))
+    return leader, [master for master in cluster.masters if master.id != leader.id]
+
+
+def connect(master: Master) -> "closing[HTTPConnection]":
+    return closing(HTTPConnection(master.http, timeout=30))
+
+
+def test_an_abandoned_request_does_not_undo_a_later_update(quorum: ClusterFile) -> None:
+    leader, [follower, _] = find_roles(quorum)
+    with ApiClient([leader.http], 30) as api, connect(follower) as late:
+        with frozen(follower):
+            late.request("POST", "/v1/jobs", json.dumps(release("abandoned", 1)))
+            late.sock.shutdown(SHUT_WR)
+            api.write("POST", "/v1/jobs", release("abandoned", 1))
+            api.write("POST", "/v1/jobs", release("abandoned", 2))
+        late.sock.recv(1)
+        # This change takes the same path behind the abandoned one.
+        with connect(follower) as barrier:
+            barrier.request("POST", "/v1/jobs/abandoned/hold")
+            barrier.getresponse().read()
+        version = api.get("/v1/jobs/abandoned")["job"]["version"]
+        api.write("POST", "/v1/jobs/abandoned/cancel")
+    assert version == 2
