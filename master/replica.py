@@ -63,7 +63,11 @@ async def start_replica(config: MasterConfig) -> Replica:
     leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
     registry_log.request_failed = leadership.refused_requests.add
     warm_up = WarmUp(monotonic_ms, lambda: registry_log.state.count_reachable_agents())
-    raft = replace(replication_config(config), is_cold=warm_up.is_cold)
+    raft = replace(
+        replication_config(config),
+        is_cold=warm_up.is_cold,
+        is_upgrade_complete=lambda: registry_log.state.has_rules_of_1_2,
+    )
     if raft.tls is not None:
         raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))
     replicated_log = await RaftLog.start(

@@ -77,6 +77,9 @@ class ReplicationConfig:
     is_cold: Callable[[], bool] = lambda: False
     """Returns whether the application would be slow to take over, so that others campaign first."""
 
+    is_upgrade_complete: Callable[[], bool] = lambda: True
+    """Returns whether no release before 1.2 will read this replica's snapshots anymore."""
+
     advertised: PeerAddress | None = None
     """The address at which peers reach this replica. None means the listening address."""
 

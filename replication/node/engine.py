@@ -432,7 +432,10 @@ class Engine:
             self._tick()
         if commit_index < self._instance.core.commit_index and last_index == self._wal.last_index:
             self._instance.replicator.commit_advanced()
-        self._compactor.run(self._applier.applied_index)
+        if not self._participation.is_between_configurations:
+            # A replica that starts from a snapshot never applies the seal in it. So this disk, and
+            # every peer that may receive the snapshot, must have the next configuration first.
+            self._compactor.run(self._applier.applied_index, self._membership.configuration)
         self._notifier.update()
         self._instance.reads.run(applied_index=self._applier.applied_index)
         if self._can_go_on:

@@ -5,8 +5,9 @@ from collections.abc import Callable, Iterator
 import structlog
 
 from trimast.replication.config import ReplicationConfig
+from trimast.replication.membership import Configuration
 from trimast.replication.observer import LogObserver
-from trimast.replication.state_machine import Capture, StateMachine
+from trimast.replication.state_machine import StateMachine
 from trimast.replication.storage.files import Directory
 from trimast.replication.storage.job_queue import Job, JobQueue
 from trimast.replication.storage.snapshot_file import SnapshotInfo
@@ -58,8 +59,12 @@ class Compactor:
         self._entries += 1
         self._bytes += size_bytes
 
-    def run(self, applied_index: int) -> None:
-        """Start a snapshot of the state after `applied_index`, if one is due."""
+    def run(self, applied_index: int, configuration: Configuration) -> None:
+        """Start a snapshot of the state after `applied_index`, if one is due.
+
+        Args:
+            configuration: The configuration on disk, which must follow every applied seal.
+        """
         is_due = (
             self._bytes >= self._config.snapshot_after_bytes
             or self._entries >= self._config.snapshot_after_entries
@@ -71,7 +76,9 @@ class Compactor:
         self._is_writing = True
         counted = self._entries, self._bytes
         self._entries = self._bytes = 0
-        self._jobs.add(self._job(self._state_machine.capture(), applied_index, term, counted))
+        carried = configuration if self._config.is_upgrade_complete() else None
+        writes = self._store.write(self._state_machine.capture(), applied_index, term, carried)
+        self._jobs.add(self._job(writes, applied_index, counted))
 
     def compact_before(self, info: SnapshotInfo) -> None:
         """Compact the log before a durable snapshot, and remove older snapshots.
@@ -87,12 +94,14 @@ class Compactor:
         self._unneeded_names += self._wal.compact(keep_from)
         self._clean_up({*self._being_sent(), self._store.newest})
 
-    def _job(self, capture: Capture, index: int, term: int, counted: tuple[int, int]) -> Job:
+    def _job(
+        self, writes: Iterator[SnapshotInfo | None], index: int, counted: tuple[int, int]
+    ) -> Job:
         began_s = self._now_s()
         written: list[SnapshotInfo] = []
 
         def steps() -> Iterator[None]:
-            for info in self._store.write(capture, index, term):
+            for info in writes:
                 if info is not None:
                     written.append(info)
                 yield

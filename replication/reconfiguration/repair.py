@@ -34,9 +34,10 @@ def open_log(
 
     Raises:
         WalDamaged, SnapshotDamaged, TermFileDamaged: The cluster has no other member.
+        ConfigurationUnreadable: The stored configuration is older than that of the snapshot.
     """
     try:
-        return _open(directory, segment_bytes_max)
+        return _open(directory, membership, segment_bytes_max)
     except (WalDamaged, SnapshotDamaged, TermFileDamaged) as error:
         if len(membership.configuration.members) == 1:
             raise
@@ -44,11 +45,14 @@ def open_log(
     membership.replace_disk_id(new_disk_id())
     _set_aside(directory)
     TermFile.create(directory)
-    return _open(directory, segment_bytes_max)
+    return _open(directory, membership, segment_bytes_max)
 
 
-def _open(directory: Directory, segment_bytes_max: int) -> tuple[SnapshotStore, Wal]:
+def _open(
+    directory: Directory, membership: MembershipStore, segment_bytes_max: int
+) -> tuple[SnapshotStore, Wal]:
     store = SnapshotStore(directory)
+    store.check_configuration(membership.configuration)
     wal = Wal(directory, segment_bytes_max=segment_bytes_max, snapshot=store.newest)
     return store, wal
 

@@ -375,6 +375,9 @@ def _open_log(findings: Findings, view: ReadOnlyDirectory) -> None:
     store = _try_read(findings, "the snapshots", lambda: SnapshotStore(view))
     if store is None:
         return
+    _try_read(
+        findings, CONFIGURATION_FILE, lambda: store.check_configuration(findings.configuration)
+    )
     wal = _try_read(
         findings, "the log", lambda: Wal(view, segment_bytes_max=2**62, snapshot=store.newest)
     )

@@ -4,6 +4,9 @@ All numbers are little-endian. The header `magic, crc, format, index, term` is f
 `length, crc, bytes`, and by the trailer `0, crc, number of chunks, total chunk bytes`. Each
 checksum continues the previous one. That detects a chunk that is missing, changed, moved or from
 another file, and the last checksum identifies the whole file.
+
+In format 2, the first chunk is the configuration of the writer, which has followed every seal that
+the snapshot replaces. Releases before 1.2 read only format 1, which lacks that chunk.
 """
 
 import struct
@@ -12,11 +15,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from trimast.replication.membership import BLANK, Configuration
+from trimast.replication.storage import configuration_codec
 from trimast.replication.storage.files import AppendOnlyFile, ChunkReader
 
 _HEADER: Final = struct.Struct("<4sIIQQ")
 _MAGIC: Final = b"TmS1"
-_FORMAT: Final = 1
+_PLAIN_FORMAT: Final = 1
+_FORMAT: Final = 2
 _CHECKED_FROM: Final = 8
 _CHUNK: Final = struct.Struct("<II")
 _END: Final = struct.Struct("<QQ")
@@ -45,8 +51,15 @@ class SnapshotInfo:
 
 
 class SnapshotWriter:
-    def __init__(self, file: AppendOnlyFile, index: int, term: int) -> None:
-        checked = _HEADER.pack(_MAGIC, 0, _FORMAT, index, term)[_CHECKED_FROM:]
+    def __init__(
+        self,
+        file: AppendOnlyFile,
+        index: int,
+        term: int,
+        configuration: Configuration | None = None,
+    ) -> None:
+        file_format = _PLAIN_FORMAT if configuration is None else _FORMAT
+        checked = _HEADER.pack(_MAGIC, 0, file_format, index, term)[_CHECKED_FROM:]
         self._file = file
         self._index = index
         self._term = term
@@ -56,6 +69,8 @@ class SnapshotWriter:
         self._waiting: list[bytes] = [_MAGIC + self._crc.to_bytes(4, "little") + checked]
         self._waiting_bytes = self._size_bytes = _HEADER.size
         self._synced_bytes = 0
+        if configuration is not None:
+            self.append(configuration_codec.encode(configuration))
 
     def append(self, chunk: bytes) -> None:
         assert 0 < len(chunk) <= CHUNK_BYTES_MAX, f"a chunk of {len(chunk)} bytes"
@@ -95,6 +110,7 @@ class SnapshotReader:
 
     Attributes:
         info: None until the whole file has been read and verified.
+        configuration: `BLANK` until it has been read, and in format 1.
     """
 
     def __init__(self, directory: ChunkReader, name: str) -> None:
@@ -104,14 +120,15 @@ class SnapshotReader:
         self._buffer = b""
         self._at = 0
         self.info: SnapshotInfo | None = None
+        self.configuration = BLANK
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the chunks. `SnapshotDamaged` may come late, so read all before using any."""
         magic, crc, file_format, index, term = _HEADER.unpack(header := self._take(_HEADER.size))
         if magic != _MAGIC or zlib.crc32(header[_CHECKED_FROM:]) != crc:
             raise self._damaged("its header is invalid")
-        if file_format != _FORMAT:
-            raise self._damaged(f"it has format {file_format}, not {_FORMAT}")
+        if file_format not in (_PLAIN_FORMAT, _FORMAT):
+            raise self._damaged(f"it has format {file_format}, not {_PLAIN_FORMAT} or {_FORMAT}")
         chunks = chunk_bytes = 0
         while True:
             length, expected = _CHUNK.unpack(self._take(_CHUNK.size))
@@ -125,10 +142,19 @@ class SnapshotReader:
                 break
             chunks += 1
             chunk_bytes += length
-            yield body
+            if chunks == 1 and file_format == _FORMAT:
+                self._read_configuration(body)
+            else:
+                yield body
         if _END.unpack(body) != (chunks, chunk_bytes) or self._has_more():
             raise self._damaged("its trailer does not match its contents")
         self.info = SnapshotInfo(index, term, self._position, crc)
+
+    def _read_configuration(self, chunk: bytes) -> None:
+        try:
+            self.configuration = configuration_codec.decode(chunk)
+        except configuration_codec.ConfigurationUnreadable as error:
+            raise self._damaged(f"its first chunk is {error}") from error
 
     def _is_intact(self, checksum: int, expected: int) -> bool:
         return checksum == expected

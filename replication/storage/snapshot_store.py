@@ -9,7 +9,9 @@ called from the job thread.
 from collections.abc import Iterator
 from typing import Final
 
+from trimast.replication.membership import BLANK, Configuration
 from trimast.replication.state_machine import Capture
+from trimast.replication.storage.configuration_codec import ConfigurationUnreadable
 from trimast.replication.storage.files import AppendOnlyFile, Directory
 from trimast.replication.storage.snapshot_file import (
     SnapshotDamaged,
@@ -38,6 +40,7 @@ class SnapshotStore:
         """
         self._directory = directory
         self._incoming_file: AppendOnlyFile | None = None
+        self._configuration_at_start = BLANK
         present = directory.names()
         for name in (_UNFINISHED, _INCOMING):
             if name in present:
@@ -45,20 +48,34 @@ class SnapshotStore:
         names = [name for name in present if name.endswith(SNAPSHOT_SUFFIX)]
         self.newest = self._check(names[-1]) if names else None
 
+    def check_configuration(self, stored: Configuration) -> None:
+        """Raise `ConfigurationUnreadable` if the snapshot at startup is ahead of `stored`.
+
+        The replica would never apply the seal in between, and would count the votes of old members.
+        """
+        number = self._configuration_at_start.number
+        if number > stored.number:
+            raise ConfigurationUnreadable(
+                f"the snapshot belongs to configuration {number}, but the file `configuration` is "
+                "missing or older; keep this directory, and start with an empty one"
+            )
+
     def chunks(self, info: SnapshotInfo) -> Iterator[bytes]:
         return SnapshotReader(self._directory, _name(info)).chunks()
 
     def read(self, info: SnapshotInfo, start: int, size_bytes: int) -> bytes:
         return self._directory.read_part(_name(info), start, size_bytes)
 
-    def write(self, capture: Capture, index: int, term: int) -> Iterator[SnapshotInfo | None]:
+    def write(
+        self, capture: Capture, index: int, term: int, configuration: Configuration | None = None
+    ) -> Iterator[SnapshotInfo | None]:
         """Write a snapshot in short steps, the last of which yields the durable snapshot.
 
         An `OSError` leaves no file behind.
         """
         file = self._create(_UNFINISHED)
         try:
-            writer = SnapshotWriter(file, index, term)
+            writer = SnapshotWriter(file, index, term, configuration)
             for chunk in capture.chunks():
                 writer.append(chunk)
                 yield None
@@ -123,6 +140,7 @@ class SnapshotStore:
         assert reader.info is not None
         if _name(reader.info) != name:
             raise SnapshotDamaged(f"snapshot {name} holds {_name(reader.info)}")
+        self._configuration_at_start = reader.configuration
         return reader.info
 
 

@@ -1,6 +1,7 @@
 """Members are added, removed and replaced, and come back with other disks. No commit is lost."""
 
 import dataclasses
+from typing import Any
 
 import pytest
 
@@ -12,6 +13,10 @@ from trimast.replication.membership import (
     ChangeRefusalCause,
     ChangeRefused,
     MembershipChanged,
+)
+from trimast.replication.storage.configuration_codec import (
+    ConfigurationUnreadable,
+    store_configuration,
 )
 
 
@@ -242,3 +247,54 @@ def test_a_member_that_knows_no_current_member_finds_one_by_its_settings() -> No
         c.start()
         assert world.run(20.0, until=have_all(world, "cde"))
         assert world.run(5.0, until=lambda: c.engine.membership().is_voter)
+
+
+@pytest.mark.parametrize("is_upgrade_complete", [False, True])
+@pytest.mark.parametrize("snapshot_index", range(8, 11))
+def test_a_snapshot_at_the_seal_does_not_revive_the_old_members(
+    snapshot_index: int, is_upgrade_complete: bool
+) -> None:
+    settings: dict[str, Any] = {"snapshot_after_entries": snapshot_index - 1, "trailing_entries": 0}
+    if not is_upgrade_complete:
+        settings["is_upgrade_complete"] = lambda: False
+    with simulated(1, **settings) as world:
+        leader = world.elect("a")
+        world.replicas["b"].crash(power=False)
+        for number in range(5):
+            commit(world, b"%d" % number + bytes(25_000))  # So that b will need the snapshot.
+        world.add_spares("d")
+        world.replicas["c"].sync_s = 0.02
+        world.change_members(leader, add="d", remove="b")
+        assert world.run(5.0, until=lambda: not leader.engine.is_leading)
+        leader.is_disk_frozen = True
+        leader.wal.add_small_write("hangs", lambda: None)
+        world.run(1.0)
+        leader.crash(power=True)
+        leader.is_disk_frozen = False
+        world.partition("ab", "cd")
+        for name in "ab":
+            world.replicas[name].start()
+        world.run(5.0)
+        assert not any(world.replicas[name].engine.is_leading for name in "ab")
+
+
+def test_a_configuration_that_is_older_than_the_snapshot_is_refused() -> None:
+    with simulated(1, snapshot_after_entries=1) as world:
+        leader = world.elect("a")
+        change(world, remove="c")
+        world.run(1.0)
+        leader.crash(power=False)
+        store_configuration(leader.disk, world.ledger.configurations[1])
+        with pytest.raises(ConfigurationUnreadable, match="belongs to configuration 2"):
+            leader.start()
+
+
+@pytest.mark.parametrize(("is_complete", "file_format"), [(False, 1), (True, 2)])
+def test_snapshots_keep_their_format_while_a_rollback_is_possible(
+    is_complete: bool, file_format: int
+) -> None:
+    with simulated(1, snapshot_after_entries=1, is_upgrade_complete=lambda: is_complete) as world:
+        store = world.elect("a").store
+        world.run(0.5)
+        assert store.newest is not None
+        assert store.read(store.newest, 8, 1)[0] == file_format
