@@ -85,7 +85,7 @@ class ChangeRefusalCause(StrEnum):
     """The reason why a membership change was refused.
 
     * UNREADY: a new member was unreachable or did not catch up in time.
-    * NO_QUORUM: too few members of the next configuration are connected and up to date.
+    * NO_QUORUM: too few members of the next configuration can write and reach each other.
     * UNKNOWN: leadership was lost. The change may have been committed, and is safe to retry.
     """
 

@@ -501,7 +501,8 @@ class Engine:
         configuration = member_changer.run(is_leading=self.is_leading)
         if configuration is not None:
             self._instance.core.append(entry.pack_seal(configuration))
-            self._tick()
+        if member_changer.is_in_progress:
+            self._tick()  # This logs the seal, or the probe before it.
         member_changer.deliver_outcomes()
         self._participation.update_learners()
 

@@ -130,6 +130,9 @@ class LeadershipTransfer:
         else:
             self._short_peers.discard(peer)
 
+    def is_peer_short_of_space(self, peer: str) -> bool:
+        return peer in self._short_peers
+
     @property
     def has_quorum_with_space(self) -> bool:
         """Whether a majority has disk space. If not, no leader can commit anything."""

@@ -17,8 +17,10 @@ from typing import Final
 import structlog
 
 from trimast.model.addresses import join_host_port
+from trimast.model.impairment import Impairment
 from trimast.model.strings import describe_lag
 from trimast.replication.config import ReplicationConfig
+from trimast.replication.health import ElectionCause, HealthReport
 from trimast.replication.membership import (
     ChangeListener,
     ChangeOutcome,
@@ -30,10 +32,12 @@ from trimast.replication.membership import (
     MembershipChanged,
     NewMember,
     intersects_every_majority,
-    is_majority,
 )
 from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.health_monitor import HealthMonitor
 from trimast.replication.raft.leader import Replicator
+from trimast.replication.raft.leadership_transfer import LeadershipTransfer
+from trimast.replication.reconfiguration.quorum_check import NextMember, QuorumCheck
 from trimast.replication.reconfiguration.store import MembershipStore
 from trimast.replication.storage.configuration_codec import MEMBERS_MAX
 from trimast.replication.storage.wal import Wal
@@ -44,6 +48,11 @@ log = structlog.get_logger(__name__)
 _LAG_MAX: Final = 64
 """A replica that lacks at most this many entries counts as up to date."""
 _READMIT_PAUSE_S: Final = 1.0
+_RECONNECT_S: Final = 1.0
+"""The time in which members open their sessions again when a configuration has begun."""
+_PROBE_TIMEOUT_S: Final = 10.0
+_HANDOVER_AFTER_S: Final = 2.5
+"""The time in which healthy members store the probe and report their links."""
 
 
 @dataclass(slots=True)
@@ -55,6 +64,8 @@ class _Change:
         term: The term in which this replica leads.
         lacking: The smallest lag of the new members so far, in entries.
         progress_s: When that lag last decreased.
+        probe_index, probe_s: The empty entry of `quorum_check.py`, and when it was appended.
+        is_handed_over: Whether another member was asked to lead, and so to make the change.
         is_sealed: Whether the seal is in this replica's log.
     """
 
@@ -64,6 +75,9 @@ class _Change:
     progress_s: float
     on_outcome: ChangeListener
     lacking: float = float("inf")
+    probe_index: int | None = None
+    probe_s: float = 0.0
+    is_handed_over: bool = False
     is_sealed: bool = False
 
 
@@ -80,11 +94,17 @@ class MembershipChanger:
     core: RaftCore
     wal: Wal
     replicator: Replicator
+    transfer: LeadershipTransfer
+    health: HealthMonitor
     peer_infos: Mapping[str, ReplicaInfo]
     now_s: Callable[[], float]
     _change: _Change | None = None
     _readmit_not_before_s: float = float("-inf")
     _outcomes: deque[tuple[ChangeListener, ChangeOutcome]] = field(default_factory=deque)
+    _started_s: float = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._started_s = self.now_s()
 
     @property
     def is_holding(self) -> bool:
@@ -103,6 +123,8 @@ class MembershipChanger:
     def deadline_s(self) -> float:
         if self._change is None or self._change.is_sealed:
             return float("inf")
+        if self._change.probe_index is not None:
+            return self._change.probe_s + _PROBE_TIMEOUT_S
         return self._change.progress_s + self.config.change_timeout_ms / 1000
 
     @property
@@ -144,7 +166,10 @@ class MembershipChanger:
         """Advance the change. Return the next configuration once, when it must be sealed."""
         change = self._change
         if change is not None and self.core.term != change.term:
-            self._fail(ChangeRefusalCause.UNKNOWN, "leadership was lost meanwhile")
+            cause = ChangeRefusalCause.UNKNOWN
+            if change.is_handed_over and not change.is_sealed:
+                cause = ChangeRefusalCause.NOT_LEADING
+            self._fail(cause, "leadership was lost meanwhile")
         elif change is None and is_leading:
             self._readmit()
         if change is None or self._change is not change or change.is_sealed or not is_leading:
@@ -154,12 +179,11 @@ class MembershipChanger:
             change.lacking = lacking
             change.progress_s = self.now_s()
         if lacking > 0:
+            change.probe_index = None
             if self.now_s() >= self.deadline_s:
                 self._fail(ChangeRefusalCause.UNREADY, self._unready_detail(change))
             return None
-        error = self._validate_quorum(change)
-        if error is not None:
-            self._fail(ChangeRefusalCause.NO_QUORUM, error)
+        if not self._probe_quorum(change):
             return None
         change.is_sealed = True
         return self._next_configuration(change)
@@ -291,20 +315,46 @@ class MembershipChanger:
                 unready.append(f"{name} is still {describe_lag(lacks)}")
         return "; ".join(unready)
 
-    def _validate_quorum(self, change: _Change) -> str | None:
-        """Return an error if too few members of the next configuration are ready, or None."""
-        ready = {
-            name
-            for name in change.targets
-            if name == self.membership.replica_id or self._is_ready(name)
-        }
-        if is_majority(len(ready), len(change.targets)):
-            return None
-        missing = ", ".join(sorted(change.targets - ready))
-        return (
-            f"{missing} of the next members {', '.join(sorted(change.targets))} are not connected "
-            "or not up to date; without them nothing could be committed"
+    def _probe_quorum(self, change: _Change) -> bool:
+        """Return whether the next members can commit, and refuse the change if they cannot."""
+        if change.probe_index is None:
+            change.probe_index = self.wal.last_index + 1
+            change.probe_s = self.now_s()
+            self.core.append(b"")
+        members = {name: self._assess(name, change.probe_index) for name in sorted(change.targets)}
+        check = QuorumCheck(members, self.membership.replica_id)
+        if check.has_passed:
+            return True
+        have_reconnected = self.now_s() >= self._started_s + _RECONNECT_S
+        if (check.is_hopeless and have_reconnected) or self.now_s() >= self.deadline_s:
+            self._fail(ChangeRefusalCause.NO_QUORUM, check.describe_failure())
+            return False
+        successor = check.find_better_judge()
+        is_due = self.now_s() >= change.probe_s + _HANDOVER_AFTER_S
+        if successor is not None and is_due and not change.is_handed_over:
+            change.is_handed_over = True
+            cause = ElectionCause.MEMBERS_CHANGED
+            self.transfer.begin(successor, lambda _outcome: None, cause=cause, is_leading=True)
+        return False
+
+    def _assess(self, name: str, probe_index: int) -> NextMember:
+        if name == self.membership.replica_id:
+            has_probe = self.wal.durable_index >= probe_index
+            return NextMember(
+                is_up_to_date=True, has_probe=has_probe, is_new=False, report=self.health.report
+            )
+        return NextMember(
+            is_up_to_date=self._is_ready(name),
+            has_probe=self.replicator.follower(name).matched_index >= probe_index,
+            is_new=name not in self.membership.configuration.members,
+            report=self._report_of(name),
         )
+
+    def _report_of(self, peer: str) -> HealthReport | None:
+        if self.transfer.is_peer_short_of_space(peer):
+            # Every message says this, also those of release 1.0 and those before the first report.
+            return HealthReport(impairment=Impairment.DISK_FULL)
+        return self.health.report_of(peer)
 
     def _is_ready(self, name: str) -> bool:
         lacks = self.lag_of(name)

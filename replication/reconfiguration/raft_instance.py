@@ -173,6 +173,8 @@ class RaftInstance:
             core=self.core,
             wal=wal,
             replicator=self.replicator,
+            transfer=self.transfer,
+            health=parts.health,
             peer_infos=peer_infos,
             now_s=now_s,
         )

@@ -17,6 +17,7 @@ from trimast.replication.membership import (
     MembershipChanged,
     NewMember,
 )
+from trimast.replication.raft.health_monitor import HealthMonitor
 from trimast.replication.raft.leader import Progress
 from trimast.replication.reconfiguration.member_changes import MembershipChanger
 from trimast.replication.storage.configuration_codec import MEMBERS_MAX
@@ -34,7 +35,7 @@ class Leader:
     """
 
     def __init__(self, names: str = "abc") -> None:
-        self.now_s = 0.0
+        self.now_s = -60.0
         self.outcomes: list[ChangeOutcome] = []
         self.matched: dict[str, int] = {}
         self.healing: set[str] = set()
@@ -43,9 +44,11 @@ class Leader:
         membership: Any = SimpleNamespace(
             configuration=Configuration(4, members), replica_id="a", disk_id="a1"
         )
-        core: Any = SimpleNamespace(term=7)
+        core: Any = SimpleNamespace(term=7, append=self._store_everywhere)
         self.membership, self.core = membership, core
-        wal: Any = SimpleNamespace(last_index=LAST_INDEX)
+        wal: Any = SimpleNamespace(last_index=LAST_INDEX, durable_index=LAST_INDEX)
+        self.wal = wal
+        transfer: Any = SimpleNamespace(is_peer_short_of_space=lambda _peer: False)
         leading: Any = SimpleNamespace(
             follower=lambda peer: Progress(matched_index=self.matched.get(peer, 0)),
             is_learner=lambda peer: peer in self.healing,
@@ -59,16 +62,25 @@ class Leader:
             core=core,
             wal=wal,
             replicator=leading,
+            transfer=transfer,
+            health=HealthMonitor("a", real_s=lambda: self.now_s, listening_s=lambda: self.now_s),
             peer_infos=self.peer_infos,
             now_s=lambda: self.now_s,
         )
+        self.now_s = 0.0
         for name in names:
             if name != "a":
                 self.meet(name)
 
+    def _store_everywhere(self, _payload: bytes) -> None:
+        self.wal.last_index += 1
+        self.wal.durable_index += 1
+        for name in self.peer_infos:
+            self.matched[name] += 1
+
     def meet(self, name: str, *, lacks: int = 0, disk: int = 1) -> None:
         self.peer_infos[name] = ReplicaInfo(4, f"{name}{disk}", 1, 1)
-        self.matched[name] = LAST_INDEX - lacks
+        self.matched[name] = self.wal.last_index - lacks
 
     def lose(self, name: str) -> None:
         del self.peer_infos[name]
@@ -202,7 +214,8 @@ def test_a_change_that_would_stop_writes_is_refused() -> None:
     leader.run()
     assert leader.refusal().cause is ChangeRefusalCause.NO_QUORUM
     assert (
-        "b of the next members a, b are not connected or not up to date;" in leader.refusal().detail
+        "a, b could not commit (b: it is not connected or not up to date)"
+        in leader.refusal().detail
     )
 
 

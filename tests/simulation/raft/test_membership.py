@@ -7,6 +7,7 @@ import pytest
 
 from tests.simulation.raft import replica
 from tests.simulation.raft.forgetful_disk import check_forgetful_disk, commit, have_all, leader_of
+from tests.simulation.raft.lasting_faults import LASTING_FAULTS
 from tests.simulation.raft.world import World, address_of, simulated
 from trimast.replication.membership import (
     ChangeOutcome,
@@ -298,3 +299,58 @@ def test_snapshots_keep_their_format_while_a_rollback_is_possible(
         world.run(0.5)
         assert store.newest is not None
         assert store.read(store.newest, 8, 1)[0] == file_format
+
+
+@pytest.mark.parametrize(
+    ("fault_name", "age_s", "reason"),
+    [
+        ("frozen_disk", 0.0, "c: its disk is stalled"),
+        ("frozen_disk", 5.0, "c: its disk is stalled"),
+        ("full_disk", 0.0, "c: its disk is nearly full"),
+        ("no_files", 5.0, "c: it has run out of file descriptors"),
+        ("sigstop", 0.0, "c: it has not stored a new log entry"),
+    ],
+)
+def test_a_healthy_member_is_not_removed_beside_a_faulty_one(
+    fault_name: str, age_s: float, reason: str
+) -> None:
+    with simulated(1) as world:
+        leader = world.elect("a")
+        LASTING_FAULTS[fault_name].inject(world.replicas["c"])
+        world.run(age_s)
+        outcome = wait_for(world, world.change_members(leader, remove="b"))
+        assert isinstance(outcome, ChangeRefused)
+        assert reason in outcome.detail
+        change(world, remove="c")
+        commit(world, b"x")
+
+
+def test_a_replica_that_cannot_write_is_not_added_to_a_single_one() -> None:
+    with simulated(1, "a") as world:
+        world.add_spares("b")
+        world.replicas["b"].is_disk_frozen = True
+        outcome = wait_for(world, world.change_members(leader_of(world), add="b"))
+        assert isinstance(outcome, ChangeRefused)
+        commit(world, b"x")
+
+
+def test_a_leader_stays_if_the_others_cannot_reach_each_other() -> None:
+    with simulated(1) as world:
+        leader = world.elect("a")
+        world.partition("b", "c")
+        outcome = wait_for(world, world.change_members(leader, remove="a"))
+        assert isinstance(outcome, ChangeRefused)
+        assert "b, c cannot reach each other" in outcome.detail
+
+
+def test_a_leader_is_not_replaced_by_a_replica_that_only_it_reaches() -> None:
+    with simulated(1) as world:
+        world.elect("a")
+        world.add_spares("d")
+        world.replicas["b"].crash(power=False)
+        world.partition("c", "d")
+        for cause in (ChangeRefusalCause.NOT_LEADING, ChangeRefusalCause.UNREADY):
+            outcome = wait_for(world, world.change_members(leader_of(world), add="d", remove="a"))
+            assert isinstance(outcome, ChangeRefused)
+            assert outcome.cause is cause
+        commit(world, b"x")

@@ -51,8 +51,10 @@ def change_membership(
         with replace(masters, addresses=addresses, timeout_s=left_s).api() as api:
             api.write("POST", "/v1/leader/confirm")
     except (NoLeader, OutcomeUnknown) as error:
+        # The error says what became of the confirmation, which would be mistaken for the change.
         raise LeaderMissing(
-            f"the change was made, but the new masters have not committed yet: {error}"
+            "the change was made, but the new masters have not committed yet; keep the old "
+            "masters running, and see: trimast status"
         ) from error
     _wait_until_ready(masters, (member for member in add if member["id"] != own_id), end_s)
     return done
@@ -75,6 +77,7 @@ def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float)
 
     Only leaders that fail before any progress may have crashed because of the request.
     """
+    is_retry = False
     while True:
         printed = list[str]()
         is_done = Event()
@@ -87,6 +90,14 @@ def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float)
             if not printed or time.monotonic() >= end_s:
                 raise Failed(f"{error}; see: trimast master list") from error
             click.echo("retrying with the next leader", err=True)
+            is_retry = True
+        except NoLeader as error:
+            if not is_retry:
+                raise
+            raise LeaderMissing(
+                "no master leads, and the previous leader may have made the change; "
+                "see: trimast status"
+            ) from error
         finally:
             is_done.set()
 

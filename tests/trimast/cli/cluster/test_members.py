@@ -14,6 +14,7 @@ from tests.harness.clients.command import invoke
 from tests.harness.clients.fake_api import Received
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.cli.cluster import member_changes
+from trimast.net.errors import ErrorCode
 from trimast.net.http_server import json_error
 
 
@@ -121,6 +122,25 @@ def test_a_change_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
             assert "m2" in members.addresses
         assert result.code == 1
         assert "m1 failed during this request" in result.err
+
+    run(story())
+
+
+def test_a_change_that_was_made_is_not_said_to_have_had_no_effect() -> None:
+    async def story() -> None:
+        async with FakeMaster() as master:
+            members = Members(master)
+
+            def confirm(_request: Received) -> Any:
+                if "m2" in members.addresses:
+                    return {}
+                return json_error(503, "no master leads", code=ErrorCode.NO_LEADER)
+
+            master.api.responses["POST /v1/leader/confirm"] = confirm
+            options = ("--retry-timeout", "1", "--master", master.address)
+            result = await invoke("master", "remove", "m2", *options)
+        assert "the change was made" in result.err
+        assert "no effect" not in result.err
 
     run(story())
 
