@@ -186,6 +186,7 @@ class AgentPresence:
         to_exclude: Lost agents whose tasks must stop counting in the fair shares.
         marking: Agents with a pending `MarkAgentUnreachable` proposal.
         stalled: The connected agents that cannot start tasks, each with the reason.
+        registering: The other connected agents that are not ready for tasks yet.
         announced_stalls: The reasons that operators were last told. They survive a reconnection.
         stalls_held_until_ms: The listening time until which the brake protects stalled agents.
         grace_until_ms: The listening time before which no instance is replaced, because agents are
@@ -216,6 +217,7 @@ class AgentPresence:
     is_brake_reported: bool = False
     skipped: int = 0
     stalled: dict[AgentId, str] = field(default_factory=dict)
+    registering: set[AgentId] = field(default_factory=set)
     announced_stalls: dict[AgentId, str] = field(default_factory=dict)
     stalls_held_until_ms: int = -(1 << 62)
     grace_until_ms: int = -(1 << 62)
@@ -245,7 +247,7 @@ class AgentPresence:
         self.stalled.pop(agent_id, None)
         self.announced_stalls.pop(agent_id, None)
         self.unconfirmed_moves.pop(agent_id, None)
-        for agents in (self.awaited, self.past_brake, self.confirmed_lost):
+        for agents in (self.awaited, self.registering, self.past_brake, self.confirmed_lost):
             agents.discard(agent_id)
 
     def disconnect(self, link_id: LinkId, lost_at_ms: int) -> AgentLink | None:
@@ -255,6 +257,7 @@ class AgentPresence:
             return None
         del self.link_of[link.agent_id]
         self.stalled.pop(link.agent_id, None)
+        self.registering.discard(link.agent_id)
         self.lost_at_ms.setdefault(link.agent_id, lost_at_ms)  # A stalled agent has a deadline.
         return link
 
@@ -289,8 +292,8 @@ class AgentPresence:
 
     @property
     def working_count(self) -> int:
-        """The number of agents that are connected and not stalled."""
-        return len(self.link_of) - len(self.stalled)
+        """The number of agents that are registered and not stalled."""
+        return len(self.link_of) - len(self.stalled) - len(self.registering)
 
     def is_in_standby(self, link_id: LinkId) -> bool:
         return link_id in self.uninvited or link_id in self.held_orders

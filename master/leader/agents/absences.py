@@ -24,6 +24,26 @@ RESTART_GRACE_MS: Final = 30_000
 """The time for an orderly restart of an agent, after which `lost_after` begins to count."""
 
 
+def begin_absence(state: LeaderState, agent_id: AgentId, since_ms: int, now_ms: int) -> None:
+    """Start the deadlines of an agent that has stopped working, from a listening time."""
+    # Earlier deadlines stay, or an agent that keeps reconnecting would keep its work forever.
+    state.jobs.lost.since_ms.setdefault(agent_id, since_ms)
+    lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
+    state.agents.lost_at_ms.setdefault(agent_id, lost_at_ms)
+    note_absence_changed(state, agent_id, now_ms)
+
+
+def end_absence(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
+    """Cancel the deadlines of an agent that is ready for tasks and not stalled."""
+    if agent_id in state.jobs.lost.since_ms:
+        note_absence_changed(state, agent_id, now_ms)
+    state.agents.forget_absence(agent_id)
+    state.jobs.lost.forget(agent_id)
+    account = state.ledger.accounts.get(agent_id)
+    if account is not None and account.lost is not None:
+        state.ledger.mark_reachable(agent_id)
+
+
 def note_absence_changed(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
     """Have the registry learn that an agent has stopped working, or works again."""
     due_ms = state.agent_deadline_ms(state.listening_ms(now_ms), RECORD_AFTER_MS)

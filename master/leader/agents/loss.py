@@ -199,7 +199,8 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
     agent = state.registry.agents.get(agent_id)
     if agent is None or state.ledger.accounts[agent_id].lost is not None:
         return
-    if not agent.is_reachable or agent_id in state.jobs.lost.since_ms:
+    is_absent = agent_id in state.jobs.lost.since_ms and agent_id not in state.agents.registering
+    if is_absent or not agent.is_reachable:
         state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
 
 

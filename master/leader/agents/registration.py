@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from trimast.master.leader.agents.absences import begin_absence, end_absence
 from trimast.master.leader.agents.access_rules import send_access_rules
 from trimast.master.leader.agents.drain import resend_kills
 from trimast.master.leader.agents.job_volumes import adopt_volumes, send_volumes
@@ -57,6 +58,8 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     former = state.agents.connect(link)
     state.agents.schedule_ping(link, now_ms + state.settings.agent_ping_ms)
     effects += follow_stall(state, link, event.stall, now_ms)
+    if record is not None:
+        begin_absence(state, agent_id, state.listening_ms(now_ms), now_ms)
     if former is not None:
         link.displaced_ms = now_ms
         state.allocator.remove_agent(agent_id)
@@ -139,6 +142,7 @@ def _close_link(
     state: LeaderState, link: AgentLink, reason: str, now_ms: int
 ) -> list[LeaderEffect]:
     state.agents.disconnect(link.link_id, _reconnect_deadline_ms(state, now_ms))
+    begin_absence(state, link.agent_id, state.listening_ms(now_ms), now_ms)
     state.allocator.remove_agent(link.agent_id)
     return [*withdraw_offers_of_agent(state, link.agent_id), CloseAgentLink(link.link_id, reason)]
 
@@ -225,6 +229,10 @@ def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffe
 def _activate(
     state: LeaderState, link: AgentLink, tasks: list[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
+    if link.agent_id in state.agents.registering:
+        if state.is_marked_unreachable(link.agent_id):  # Only another admission reverses that.
+            return _close_link(state, link, "it became unreachable while it registered", now_ms)
+        end_absence(state, link.agent_id, now_ms)
     link.stage = LinkStage.ACTIVE
     if not link.is_presumed:
         offer_resources_of(state, link.agent_id, now_ms)

@@ -7,7 +7,7 @@ See docs/decisions/0072-stalled-agents.md.
 
 from typing import Final
 
-from trimast.master.leader.agents.absences import note_absence_changed
+from trimast.master.leader.agents.absences import begin_absence, end_absence
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, LogAgentStall, propose
 from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
 from trimast.master.leader.presence import AgentLink
@@ -36,26 +36,21 @@ def on_stall_reported(state: LeaderState, event: Stall, now_ms: int) -> list[Lea
 def follow_stall(
     state: LeaderState, link: AgentLink, reason: str, now_ms: int
 ) -> list[LeaderEffect]:
-    """Count a connected agent as lost if `reason` names a stall, and as present if it is ""."""
+    """Count a connected agent as lost if `reason` names a stall, or else end its stall."""
     agent_id = link.agent_id
     effects = _announce(state, link, reason, now_ms)
-    if reason or agent_id in state.jobs.lost.since_ms:
-        note_absence_changed(state, agent_id, now_ms)
+    if not reason and state.agents.active_link(agent_id) is None:
+        # Its deadlines keep running, since it may be rejected or never finish its handshake.
+        state.agents.stalled.pop(agent_id, None)
+        state.agents.registering.add(agent_id)
+        return effects
     if not reason:
-        state.agents.forget_absence(agent_id)
-        state.jobs.lost.forget(agent_id)
-        account = state.ledger.accounts.get(agent_id)
-        is_excluded = account is not None and account.lost is not None
-        if is_excluded and not state.is_marked_unreachable(agent_id):
-            state.ledger.mark_reachable(agent_id)  # No admission follows that would do it.
+        end_absence(state, agent_id, now_ms)
         offer_resources_of(state, agent_id, now_ms)
         return effects
+    state.agents.registering.discard(agent_id)
     state.agents.stalled[agent_id] = reason
-    # Earlier deadlines stay, or an agent that keeps reconnecting would keep its work forever.
-    since_ms = state.listening_ms(now_ms) + COMMON_CAUSE_MS
-    state.jobs.lost.since_ms.setdefault(agent_id, since_ms)
-    lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
-    state.agents.lost_at_ms.setdefault(agent_id, lost_at_ms)
+    begin_absence(state, agent_id, state.listening_ms(now_ms) + COMMON_CAUSE_MS, now_ms)
     state.allocator.remove_agent(agent_id)
     return effects + withdraw_offers_of_agent(state, agent_id)
 

@@ -3,12 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.led_cluster import AGENT, SETTINGS
-from tests.harness.leader.machine_cluster import MachineCluster, with_job
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, SETTINGS, orders_in
+from tests.harness.leader.machine_cluster import FIRST, MachineCluster, with_job
 from trimast.master.leader.agents.absences import RECORDED_MAX, RESTART_GRACE_MS, TAKEOVER_GRACE_MS
 from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.records import Absence
-from trimast.model.agent_link import Goodbye
+from trimast.model.agent_link import AgentRejected, Goodbye, Hello, Inventory
 from trimast.model.ids import AgentId
 
 RECORDED_MS = 2_100
@@ -114,3 +115,30 @@ def test_absences_wait_for_the_new_rules_and_are_stored_once_in_batches() -> Non
     cluster.wait(5_000)
     sizes = [len(command.absences) for command in cluster.committed(RecordAbsences)]
     assert sizes == [RECORDED_MAX, 1]
+
+
+def test_an_agent_that_is_rejected_again_and_again_loses_its_work_in_time() -> None:
+    cluster = with_job(cpus=2, lost_after="10s")
+    cluster.connect("spare")
+    cluster.disconnect(AGENT)
+    for elapsed_s in range(3, 40, 3):
+        assert orders_in(cluster.hello(info=an_agent(cpus=1)), AgentRejected)
+        cluster.wait(3_000)
+        assert is_replaced(cluster) is (elapsed_s > 10)
+    assert not cluster.record().is_reachable
+
+
+def test_an_agent_that_never_finishes_its_handshake_loses_its_work_in_time() -> None:
+    cluster = with_job(lost_after="10s")
+    cluster.connect("spare")
+    cluster.disconnect(AGENT)
+    cluster.feed(
+        Hello(cluster.newest_link, AGENT, AGENT_INFO, b"other tasks", 0, incarnation=FIRST)
+    )
+    cluster.wait(12_000)
+    assert is_replaced(cluster)
+    cluster.wait(30_000)
+    cluster.feed(Inventory(cluster.newest_link, ()))
+    assert AGENT not in cluster.leader.state.agents.link_of, "it has to be admitted again"
+    cluster.hello()
+    assert cluster.record().is_reachable
