@@ -72,8 +72,10 @@ def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEf
     link = state.agents.links.get(event.link_id)
     if link is None:
         return [CloseAgentLink(event.link_id, "the agent has stopped")]
+    # An agent that did not work before gets no more time, or restarts would keep its work forever.
+    since_ms = state.listening_ms(now_ms) + RESTART_GRACE_MS
+    state.jobs.lost.since_ms.setdefault(link.agent_id, since_ms)
     effects = disconnect(state, link, "it has stopped, and left its tasks running", now_ms)
-    state.jobs.lost.since_ms[link.agent_id] = state.listening_ms(now_ms) + RESTART_GRACE_MS
     return [*effects, CloseAgentLink(link.link_id, f"{link.agent_id} has stopped")]
 
 

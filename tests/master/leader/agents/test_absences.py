@@ -9,7 +9,7 @@ from tests.harness.leader.machine_cluster import FIRST, MachineCluster, with_job
 from trimast.master.leader.agents.absences import RECORDED_MAX, RESTART_GRACE_MS, TAKEOVER_GRACE_MS
 from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.records import Absence
-from trimast.model.agent_link import AgentRejected, Goodbye, Hello, Inventory
+from trimast.model.agent_link import AgentRejected, Goodbye, Hello, Inventory, Stall
 from trimast.model.ids import AgentId
 
 RECORDED_MS = 2_100
@@ -142,3 +142,14 @@ def test_an_agent_that_never_finishes_its_handshake_loses_its_work_in_time() -> 
     assert AGENT not in cluster.leader.state.agents.link_of, "it has to be admitted again"
     cluster.hello()
     assert cluster.record().is_reachable
+
+
+def test_restarts_of_a_stalled_agent_postpone_no_deadline() -> None:
+    cluster = with_job(lost_after="60s")
+    cluster.connect("spare")
+    cluster.feed(Stall(cluster.current_link, "it hangs"))
+    for elapsed_s in (30, 60, 90):
+        cluster.feed(Goodbye(cluster.current_link))
+        cluster.hello(stall="it hangs")
+        cluster.wait(30_000)
+        assert is_replaced(cluster) is (elapsed_s > 60)
