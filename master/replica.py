@@ -47,6 +47,7 @@ async def start_replica(config: MasterConfig) -> Replica:
     own_id = MasterId(config.id)
     prometheus = new_registry()
     registry_log = RegistryLog()
+    registry_log.clock.load(config.data_dir)
     access = MasterAccess(config, lambda: registry_log.state.access, prometheus)
     registry_log.applied = access.on_applied
     registry_log.launched = access.launch_log.record_launch

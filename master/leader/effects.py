@@ -278,5 +278,6 @@ def propose(
         is_enrolled=is_enrolled,
         budget=budget,
         is_refusal_folded=is_refusal_folded,
+        skew_ms=state.wall_ms(now_ms) - state.clock_ms(now_ms),
     )
     return Propose(entry, correlation_id)

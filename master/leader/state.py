@@ -18,6 +18,7 @@ from trimast.master.leader.pools.memory import PoolMemory
 from trimast.master.leader.presence import AgentPresence, FrameworkPresence, StreamId
 from trimast.master.leader.settings import MS_PER_AGENT, LeaderSettings
 from trimast.master.leader.steps import Step
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command
 from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
@@ -71,6 +72,7 @@ class LeaderState:
         id_prefix: The prefix of all generated ids. The epoch follows and makes them unique.
         wall_offset_ms: The wall clock minus the monotonic clock at election. It is fixed, so the
             leader's timestamps never go backwards.
+        clock_offset_ms: The cluster clock minus the monotonic clock. It is fixed for the epoch.
         calendar_offset_ms: The current offset, including clock adjustments, for cron jobs.
         uncounted_ms: The time during which this leader could not hear its clients, and which
             deadlines do not count. The server sets it.
@@ -94,6 +96,7 @@ class LeaderState:
     epoch: int
     id_prefix: str
     wall_offset_ms: int
+    clock_offset_ms: int
     ledger: OfferLedger = field(default_factory=OfferLedger)
     agents: AgentPresence = field(default_factory=AgentPresence)
     frameworks: FrameworkPresence = field(default_factory=FrameworkPresence)
@@ -148,6 +151,9 @@ class LeaderState:
     def agent_deadline_ms(self, since_ms: int, timeout_ms: int) -> int:
         """Return the end of a timeout for an agent. It is later if many others must reconnect."""
         return since_ms + timeout_ms + MS_PER_AGENT * (1 + len(self.agents.lost_at_ms))
+
+    def clock_ms(self, now_ms: int) -> ClusterMs:
+        return ClusterMs(now_ms + self.clock_offset_ms)
 
     def wall_ms(self, now_ms: int) -> int:
         return now_ms + self.wall_offset_ms

@@ -13,6 +13,7 @@ from trimast.master.leader.jobs.stored_reservations import resume_reservation
 from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
@@ -28,6 +29,7 @@ def take_over(
     id_prefix: str,
     wall_offset_ms: int,
     now_ms: int,
+    clock_ms: ClusterMs | None = None,
     resumes_jobs: bool = True,
     waiting_agents: int = 0,
 ) -> LeaderState:
@@ -38,6 +40,7 @@ def take_over(
     when their receivers connect.
 
     Args:
+        clock_ms: The present time on the cluster clock, or None to begin at the wall clock.
         resumes_jobs: False to leave jobs alone, because they made a previous leader fail.
         waiting_agents: The number of agents that already have a stream to this master.
     """
@@ -47,6 +50,7 @@ def take_over(
         epoch=registry.epoch,
         id_prefix=id_prefix,
         wall_offset_ms=wall_offset_ms,
+        clock_offset_ms=wall_offset_ms if clock_ms is None else clock_ms - now_ms,
     )
     for periodic_task in PeriodicTask:
         if periodic_task not in ON_DEMAND:

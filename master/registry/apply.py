@@ -5,6 +5,7 @@ order, and must arrive at the same state. That holds for a command that raises, 
 changes remains. See docs/decisions/0026-commands-that-fail.md.
 """
 
+from trimast.master.registry.clock import ClockReading, ClusterMs
 from trimast.master.registry.command import Commit, Entry
 from trimast.master.registry.epochs import BeginEpoch, stale_epoch
 from trimast.master.registry.outcome import Outcome, refused
@@ -25,6 +26,9 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     # Raft may still commit the proposal of a deposed leader, which was decided on an old state.
     if entry.epoch != state.epoch and not isinstance(command, BeginEpoch):
         return stale_epoch(state, entry.epoch)
+    # A new leader proposes its epoch before it has applied the whole log, and so has no clock yet.
+    if not isinstance(command, BeginEpoch):
+        _advance_clock(state, entry)
     # Start a new undo log, so that a rollback undoes only this command.
     state.changes.commit()
     try:
@@ -37,7 +41,14 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
             error = validate_access(state, command, entry.by, state.grant_of(entry.by))
             if error is not None:
                 return refused(RefusalReason.NOT_ALLOWED, error)
-        commit = Commit(index, entry.at_ms, entry.by, entry.budget, entry.is_enrolled)
+        commit = Commit(
+            index,
+            entry.at_ms,
+            entry.by,
+            entry.budget,
+            entry.is_enrolled,
+            skew_ms=state.clock.skew_ms,
+        )
         return command.apply(state, commit)
     except Exception:
         state.changes.rollback()
@@ -45,3 +56,11 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
         state.command_version = version
         state.slurm_ids = slurm_ids
         raise
+
+
+def _advance_clock(state: RegistryState, entry: Entry) -> None:
+    """Take the time from an entry. It has passed even if the command is refused or raises."""
+    clock_ms = entry.at_ms
+    if state.has_rules_of_1_2:
+        clock_ms = max(state.clock_ms, entry.at_ms - entry.skew_ms)
+    state.clock = ClockReading(entry.epoch, ClusterMs(clock_ms), entry.at_ms - clock_ms)

@@ -2,6 +2,7 @@
 
 from typing import ClassVar, Final
 
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.state import RegistryState
@@ -17,10 +18,11 @@ class Commit(Value):
     Attributes:
         index: The index of its log entry, which other commands may share. It is the fence of the
             tasks that the command launches, and is unique only together with a task id.
-        at_ms: The leader's wall clock. Tokens expire by it; otherwise it is for display.
+        at_ms: The leader's wall clock, for calendars and display.
         by: The user who requested the command, or "" if no user did.
         budget: The limits on jobs, or None for no limits.
         is_enrolled: See `Entry`.
+        skew_ms: The leader's wall clock minus the cluster clock.
     """
 
     index: int
@@ -28,6 +30,12 @@ class Commit(Value):
     by: str
     budget: JobBudget | None = None
     is_enrolled: bool = False
+    skew_ms: int = 0
+
+    @property
+    def clock_ms(self) -> ClusterMs:
+        """The cluster clock, for deadlines. Before the rules of release 1.2, it equals `at_ms`."""
+        return ClusterMs(self.at_ms - self.skew_ms)
 
 
 class Command(Value, tag=True):
@@ -66,7 +74,7 @@ class Entry(Value):
 
     Attributes:
         epoch: The epoch of the proposing leader. For `BeginEpoch`, the last epoch that it knew.
-        at_ms, by, budget: See `Commit`.
+        at_ms, by, budget, skew_ms: See `Commit`.
         is_enrolled: Whether `by` is a user with a certificate. The registry stores the permissions
             of such users and checks them again when it applies the command. For others, such as
             local users of the leader's machine, only the leader checks.
@@ -81,3 +89,4 @@ class Entry(Value):
     is_enrolled: bool = False
     budget: JobBudget | None = None
     is_refusal_folded: bool = False
+    skew_ms: int = 0

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.master.registry.backups import HELD_BY_RESTORE
+from trimast.master.registry.clock import ClockReading, ClusterMs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.slurm_ids import skip_unknown_ids
 from trimast.master.registry.records import BackupRecord, IdCounter, TaskRecord
@@ -30,9 +31,16 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
     slurm_ids = kept.slurm_ids
     if slurm_ids != IdCounter():  # An unused counter begins at the clock anyway.
         slurm_ids = skip_unknown_ids(slurm_ids, now_ms)
+    epoch = max(kept.epoch + 1, now_ms // EPOCH_MS)
+    clock = kept.clock
+    if clock is not None:
+        # The age of the backup counts, or tokens and logins that have expired would work again.
+        clock_ms = max(clock.clock_ms, now_ms - clock.skew_ms)
+        clock = ClockReading(epoch, ClusterMs(clock_ms), now_ms - clock_ms)
     return dataclasses.replace(
         kept,
-        epoch=max(kept.epoch + 1, now_ms // EPOCH_MS),
+        epoch=epoch,
+        clock=clock,
         leader_id=None,
         survivors=[],
         slurm_ids=slurm_ids,

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field, fields
 
 from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
@@ -52,6 +53,7 @@ class RegistrySnapshot:
     machines: list[MachineRecord] = field(default_factory=list)
     backups: BackupRecord = field(default_factory=BackupRecord)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
+    clock: ClockReading | None = None
     slurm_ids: IdCounter = field(default_factory=IdCounter)
     attempts: list[JobAttempts] = field(default_factory=list)
     manifests: list[PendingManifest] = field(default_factory=list)
@@ -89,6 +91,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         machines=list(state.machines.values()),
         backups=state.backups,
         restore=state.restore,
+        clock=state.clock if state.has_rules_of_1_2 else None,
         slurm_ids=state.slurm_ids,
         attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
         manifests=list(state.jobs.manifests.pending.values()),

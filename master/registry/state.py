@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import astuple, replace
 
 from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.clock import ClockReading, ClusterMs
 from trimast.master.registry.collections import (
     UndoLog,
     add,
@@ -81,6 +82,7 @@ class RegistryState:
         usage: The resource usage of finished tasks.
         states_of: The number of tasks in each reported state, by framework.
         at_ms: The leader's wall clock for the current command.
+        clock: The cluster clock at the latest command; see `clock.py`.
         extra_bytes: The memory of large tasks and unacknowledged operations, by framework; see
             `retention.py`. Jobs are accounted for separately.
         backups, restore: Replacing these cannot be rolled back, so a command does it last.
@@ -114,6 +116,7 @@ class RegistryState:
     pool_machines: dict[AgentId, PoolMachine] = field(default_factory=dict)
     usage: Usage = field(default_factory=dict)
     at_ms: int = field(default=0, repr=False, compare=False)
+    clock: ClockReading = field(default_factory=ClockReading, repr=False, compare=False)
     extra_bytes: Counter[FrameworkId] = field(default_factory=Counter)
     jobs: JobsState = field(default_factory=JobsState)
     access: AccessState = field(default_factory=AccessState)
@@ -271,6 +274,11 @@ class RegistryState:
     def has_rules_of_1_2(self) -> bool:
         """Whether the rules of release 1.2 are adopted, so that no master runs an earlier one."""
         return self.rules_version >= 3
+
+    @property
+    def clock_ms(self) -> ClusterMs:
+        """The cluster clock at the latest command. With the rules of 1.2, it never decreases."""
+        return self.clock.clock_ms
 
     def grant_of(self, user: str) -> Grant | None:
         """Return the user's permissions, with the meaning that the adopted rules give to roles."""

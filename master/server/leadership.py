@@ -28,8 +28,9 @@ from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import take_over
 from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command, Entry
-from trimast.master.registry.epochs import BeginEpoch, RecordInternalError
+from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.versions import validate_supported
 from trimast.master.server.election_causes import explain_election
@@ -165,6 +166,9 @@ class RefusedRequests:
 
 JOB_SUSPENSION_S: Final = 600
 """A leader that fails twice within this time suspends job placement for the same time."""
+CLOCK_CHECK_MS: Final = 1_000
+CLOCK_PUBLISHED_MS: Final = 30_000
+"""The longest time without a log entry. A master that leads right after its reboot loses this."""
 CLOCK_CHANGE_MAX_MS: Final = 60_000
 """A larger step of the wall clock begins a new epoch. Smaller steps affect only cron jobs."""
 
@@ -195,6 +199,10 @@ class ActiveLeader:
     runner: CoreRunner[ev.LeaderEvent, LeaderEffect]
     submit: Callable[[ev.LeaderEvent], None]
     began_at_ms: int
+
+    def clock_ms(self) -> ClusterMs:
+        """Return the present time on the cluster clock."""
+        return self.state.clock_ms(monotonic_ms())
 
 
 @dataclass(slots=True)
@@ -258,6 +266,18 @@ class Leadership:
         if self.leader is not None:
             self.leader.submit(event)
 
+    async def publish_clock(self) -> None:
+        """Keep the clock in an idle log recent while this master leads, until cancelled."""
+        registry = self.registry_log.state
+        while True:
+            await asyncio.sleep(CLOCK_CHECK_MS / 1000)
+            if self.leader is None or not registry.has_rules_of_1_2:
+                continue
+            clock_ms = self.leader.clock_ms()
+            has_other_skew = abs(registry.clock.to_wall(clock_ms) - wall_ms()) >= CLOCK_CHECK_MS
+            if has_other_skew or clock_ms - registry.clock_ms >= CLOCK_PUBLISHED_MS:
+                self.submit(ev.CommandRequested(0, ConfirmQuorum()))
+
     def _begin_epoch(self, cause: str) -> None:
         assert self._log is not None
         self._attempt += 1
@@ -289,6 +309,7 @@ class Leadership:
             log.info(event, **fields)
 
     def _take_over(self) -> None:
+        clock_ms = self.registry_log.clock.read()
         started_ms = monotonic_ms()
         settings = self.settings
         if not self._places_jobs:
@@ -299,6 +320,7 @@ class Leadership:
                 settings,
                 id_prefix=self.id_prefix,
                 wall_offset_ms=wall_ms() - started_ms,
+                clock_ms=clock_ms,
                 now_ms=started_ms,
                 resumes_jobs=self._places_jobs,
                 waiting_agents=self.count_waiting(),

@@ -14,6 +14,7 @@ from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
 from trimast.master.registry.auth_state import BrowserSession
+from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.jobs.attempts import JobAttempts
@@ -150,6 +151,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "header": list[_Header],
     "backups": list[BackupRecord],
     "restore": list[RestoreRecord],
+    "clock": list[ClockReading],
     "agents": list[AgentRecord],
     "frameworks": list[FrameworkRecord],
     "tasks": list[TaskRecord],
@@ -224,6 +226,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "header": [header],
         "backups": [snapshot.backups],
         "restore": [snapshot.restore],
+        "clock": {snapshot.clock} - {None},
         "agents": snapshot.agents,
         "frameworks": snapshot.frameworks,
         "tasks": _drain(snapshot.tasks),
@@ -333,7 +336,7 @@ class SnapshotDecoder:
                 access.authorities = record.authorities
                 access.revoked_masters = record.revoked_masters
                 access.retired_masters = record.retired_masters
-            case "backups" | "restore" | "slurm_ids":
+            case "backups" | "restore" | "clock" | "slurm_ids":
                 setattr(state, section, record)
             case "instances":
                 state.jobs.set_instance(*record)

@@ -15,6 +15,7 @@ from trimast.master.registry.reservations import ConvertResources
 from trimast.master.registry.snapshot import RegistrySnapshot, capture, replace_all
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask
+from trimast.master.server.cluster_clock import ClusterClock
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
     command_from_bytes,
@@ -36,6 +37,7 @@ class RegistryLog:
 
     def __init__(self) -> None:
         self.state = RegistryState()
+        self.clock = ClusterClock(self.state)
         self.history = ClusterHistory()
         self.epoch_begun: Callable[[], None] = lambda: None
         """Called after a new epoch has begun in `state`."""
@@ -86,6 +88,7 @@ class RegistryLog:
             raise  # The error is local to this process, which applies the command after a restart.
         except Exception as error:
             outcome = self._refuse_failed(index, entry, error)
+        self.clock.on_applied()
         try:
             self._announce(index, entry, outcome, is_new_epoch=self.state.epoch != epoch)
         except Exception as error:
@@ -131,6 +134,7 @@ class RegistryLog:
 
     def restore(self, index: int) -> "RestoredRegistry":
         def on_installed() -> None:
+            self.clock.on_applied()
             self.replaced(index)
             self.history.ring.restart_at(index)
             self.epoch_begun()

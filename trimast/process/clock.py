@@ -11,3 +11,9 @@ def monotonic_ms() -> int:
 def wall_ms() -> int:
     """Return milliseconds since 1970. The value may jump, so use it only for display and logs."""
     return time.time_ns() // 1_000_000
+
+
+def read_boot_id() -> str:
+    """Return the id of this boot, within which monotonic times are comparable. Raises OSError."""
+    with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
+        return file.read().strip()

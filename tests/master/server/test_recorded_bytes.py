@@ -67,6 +67,7 @@ from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask, RequestKill, UpdateTaskStatus
 from trimast.master.registry.usage import UsageKey, record_usage
+from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server.agent_service import messages_from_orders
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
@@ -340,6 +341,7 @@ def a_full_registry() -> RegistryState:
     state.roles["eng"] = RoleRecord("eng", 2_000, cpus, cpus, "ann")
     machine_id = MachineId("host", "10.0.0.1")
     state.machines[machine_id] = MachineRecord(machine_id, 1, 5, 6, is_down=True)
+    state.rules_version = COMMAND_VERSION
     return state
 
 
