@@ -10,6 +10,7 @@ from trimast.master.leader.agents.drain import validate_activation
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.records import AgentRecord, Drain
+from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.views.cluster_counts import agent_state_of
 from trimast.master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
 from trimast.master.views.rows import AgentRow, agent_row
@@ -193,10 +194,15 @@ class AgentRoutes:
         Each is given up when its timeouts have passed, without a rate limit. If the leader changes
         before that, the brake may engage again.
         """
+        await call.claim()
         await call.audit("release the brake")
         call.leader.submit(BrakeReleased())
 
-    @route("POST", "/v1/agents/{agent_id}/trust", Verb.OPERATE)
+    async def _replay_trust(self, call: Call, _outcome: RequestOutcome) -> Trust:
+        trusted = _find_trusted(call, call.request.match_info["agent_id"])
+        return Trust(str(trusted.resources), format_attributes(trusted.attributes))
+
+    @route("POST", "/v1/agents/{agent_id}/trust", Verb.OPERATE, replay=_replay_trust)
     async def trust_agent(self, call: Call, agent_id: str, body: Trust) -> Trust:
         """Set the resources and attributes that an agent may claim, and return them.
 
@@ -206,13 +212,10 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        identity = call.registry.access.identities.get((IdentityKind.AGENT, agent_id))
         if not (body.resources or body.attributes):
             known = _find(call, agent_id).claimed_info.traits
-        elif identity is not None and identity.trusted is not None:
-            known = identity.trusted
         else:
-            known = AgentTraits()
+            known = _find_trusted(call, agent_id)
         resources = known.resources
         attributes = known.attributes
         try:
@@ -232,3 +235,10 @@ def _find(call: Call, agent_id: str) -> AgentRecord:
     if found is None:
         raise ApiError(404, f"no agent {agent_id!r} is registered; see: trimast agents")
     return found
+
+
+def _find_trusted(call: Call, agent_id: str) -> AgentTraits:
+    identity = call.registry.access.identities.get((IdentityKind.AGENT, agent_id))
+    if identity is None or identity.trusted is None:
+        return AgentTraits()
+    return identity.trusted

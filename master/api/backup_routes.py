@@ -102,7 +102,7 @@ class BackupRoutes:
     leader_check: LeaderCheck
     sender: BackupSender
 
-    @route("POST", "/v1/backups", Verb.ADMIN, content_type=JSON_LINES)
+    @route("POST", "/v1/backups", Verb.ADMIN, is_repeatable=True, content_type=JSON_LINES)
     async def make_backup(self, call: Call) -> web.StreamResponse:
         """Stream a backup with every write that was acknowledged before this request.
 
@@ -177,6 +177,6 @@ class BackupRoutes:
         names = [name for name, job in records.items() if job.held == HELD_BY_RESTORE]
         for start in range(0, len(names), JOBS_PER_BATCH):
             batch = tuple(names[start : start + JOBS_PER_BATCH])
-            await call.commit(ReleaseHold(batch, is_last=False))
+            await call.commit(ReleaseHold(batch, is_last=False), is_last=False)
         # The hold ends last, so that a repeated request completes an interrupted one.
         await call.commit(ReleaseHold((), is_last=True))

@@ -18,6 +18,7 @@ from trimast.auth.principal import current_principal
 from trimast.master.api.router import ApiError, Call, Count, route
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.failovers import BeginDiskDrill, BeginDrill, BeginIsolationDrill
+from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.registry.versions import validate_supported
 from trimast.master.server.health import MasterHealth
 from trimast.master.server.leader_changes import LeaderChanges
@@ -141,7 +142,10 @@ class DrillRoutes:
         obstacle = await self._validate(call.leader, drill)
         return self._describe(call.leader, obstacle, await self._validate_masters())
 
-    @route("POST", DRILL_PATH, Verb.OPERATE)
+    async def _replay_drill(self, call: Call, _outcome: RequestOutcome) -> DrillState:
+        return self._describe(call.leader, None, None)
+
+    @route("POST", DRILL_PATH, Verb.OPERATE, replay=_replay_drill)
     async def begin_drill(
         self,
         call: Call,

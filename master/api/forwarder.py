@@ -14,7 +14,7 @@ from trimast.auth.http_guard import identity_headers
 from trimast.auth.principal import current_principal, current_user
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.addresses import host_in, is_loopback
-from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER, ErrorCode
+from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER, REQUEST_HEADERS, ErrorCode
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import abort_connection, is_client_connected, json_error
 from trimast.process.fair_slots import FairSlots
@@ -157,10 +157,11 @@ async def _relay(
     request: web.Request, body: bytes, leader: HttpPeer, response: web.StreamResponse
 ) -> None:
     """Send the request to the leader, and stream what it returns into `response`."""
+    options = {name: request.headers[name] for name in REQUEST_HEADERS if name in request.headers}
     # Connections are not reused: the leader closes them when their user's permissions change, and
     # only the failure to open a new one proves that a request has not arrived.
     session = aiohttp.ClientSession(
-        headers={**identity_headers(request), **DO_NOT_FORWARD},
+        headers={**identity_headers(request), **options, **DO_NOT_FORWARD},
         timeout=aiohttp.ClientTimeout(total=None, connect=CONNECT_TIMEOUT_S),
         auto_decompress=False,
         skip_auto_headers=["Accept-Encoding"],

@@ -12,6 +12,13 @@ import structlog
 from trimast.auth.principal import current_principal
 from trimast.master.api.framework_routes import Explanation
 from trimast.master.api.job_parser import keep_grace_of_1_0, parse_job
+from trimast.master.api.job_responses import (
+    JobActionResult,
+    Submission,
+    describe_submission,
+    replay_action,
+    replay_submission,
+)
 from trimast.master.api.job_waiters import JobWaiters
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
 from trimast.master.api.redaction import may_read_output, redact_details, redact_job, without_output
@@ -24,6 +31,8 @@ from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.ownership import bind_stored_files
+from trimast.master.registry.request_outcomes import JobRevision
+from trimast.master.registry.requests import revision_of
 from trimast.master.views.attempts import (
     LOCATED_MAX,
     AttemptRow,
@@ -35,7 +44,7 @@ from trimast.master.views.attempts import (
 )
 from trimast.master.views.failure_groups import item_of, select_like
 from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
-from trimast.master.views.job_explanations import explanation, survey_agents, warnings_about
+from trimast.master.views.job_explanations import explanation, survey_agents
 from trimast.master.views.job_rows import (
     InstanceRow,
     JobDetails,
@@ -65,27 +74,6 @@ log = structlog.get_logger()
 _Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX + TIME_CHARS)]
 _UNFINISHED: Final = (None, JobState.WAITING, JobState.RUNNING)
 _SUGGESTED_JOBS_MAX: Final = 1_000
-
-
-@dataclass(frozen=True, slots=True)
-class Submission:
-    """An accepted job.
-
-    Attributes:
-        name: The name of the job.
-        index: The job's `index`, which tells it from a later job of the same name.
-        version: The version that the job has after this submission.
-        is_changed: False if an identical job was already waiting or running.
-        warnings: Why no agent can ever run the job. It is empty if one can.
-        notes: Warnings about fields that probably do not have the intended effect.
-    """
-
-    name: str
-    index: int
-    version: int
-    is_changed: bool
-    warnings: list[str]
-    notes: tuple[str, ...] = ()
 
 
 class JobActionRequest(Body, frozen=True):
@@ -139,21 +127,6 @@ class OutputLocations:
     next: int | None
     end: int
     refusal: str
-
-
-@dataclass(frozen=True, slots=True)
-class JobActionResult:
-    """The result of an action.
-
-    Attributes:
-        name: The name of the job, also if the request said `last`.
-        is_changed: False if there was nothing to do, as when a finished job is cancelled.
-        item: The array index or item of the instance that the action applied to, or "".
-    """
-
-    name: str
-    is_changed: bool
-    item: str = ""
 
 
 class JobStatesRequest(Body, frozen=True):
@@ -233,13 +206,9 @@ class JobRoutes:
             ),
         )
 
-    @route("POST", "/v1/jobs", Verb.RUN)
+    @route("POST", "/v1/jobs", Verb.RUN, replay=replay_submission)
     async def submit_job(
-        self,
-        call: Call,
-        body: Annotated[str, JobSpec],
-        *,
-        request_id: Annotated[str, msgspec.Meta(max_length=64)] = "",
+        self, call: Call, body: Annotated[str, JobSpec], *, check_index: Count | None = None
     ) -> Submission:
         """Submit a job, or update the job of that name.
 
@@ -247,8 +216,8 @@ class JobRoutes:
         409 until that job is forgotten, unless the request only adds instances to it.
 
         Args:
-            request_id: A random string. If the response is lost, repeat the request with the same
-                id: it then succeeds without effect, even if the job has finished meanwhile.
+            check_index: Respond with 412 unless the job has this `modify_index`. With 0, the job
+                must not exist.
         """
         try:
             job = await read_input(len(body), parse_job, body, self._default_store)
@@ -262,7 +231,7 @@ class JobRoutes:
             job = await keep_grace_of_1_0(job, known.info, body)
             if job != known.info:
                 await check_revival(self._obtain_file, known, job)
-        return await commit_job(call, SubmitJob(job, request_id))
+        return await commit_job(call, SubmitJob(job, call.request_id, check_index=check_index))
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
     async def get_job_states(
@@ -386,7 +355,7 @@ class JobRoutes:
         job = refresh_job(call, job)
         return Explanation(explanation(state, job, surveys, with_messages=may_read))
 
-    @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL, replay=replay_action)
     async def cancel_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
         """Stop all instances of a job.
 
@@ -395,7 +364,7 @@ class JobRoutes:
         """
         return await _control(call, name, JobAction.CANCEL, body)
 
-    @route("POST", "/v1/jobs/{name}/hold", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/hold", Verb.CONTROL, replay=replay_action)
     async def hold_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
         """Stop starting instances of a job. Running instances continue.
 
@@ -404,7 +373,7 @@ class JobRoutes:
         """
         return await _control(call, name, JobAction.HOLD, body)
 
-    @route("POST", "/v1/jobs/{name}/release", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/release", Verb.CONTROL, replay=replay_action)
     async def release_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
         """Resume starting the instances of a held job.
 
@@ -413,7 +382,7 @@ class JobRoutes:
         """
         return await _control(call, name, JobAction.RELEASE, body)
 
-    @route("POST", "/v1/jobs/{name}/retry", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/retry", Verb.CONTROL, replay=replay_action)
     async def retry_job(self, call: Call, name: str, body: RetryRequest) -> JobActionResult:
         """Start the failed and cancelled instances of a job again.
 
@@ -425,7 +394,7 @@ class JobRoutes:
             await check_retry(self._obtain_file, call.registry.jobs, job)
         return await _control(call, job.info.name, JobAction.RETRY, body)
 
-    @route("POST", "/v1/jobs/{name}/restart", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/restart", Verb.CONTROL, replay=replay_action)
     async def restart_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
         """Restart the running instances of a job. A service gets a rolling restart.
 
@@ -434,21 +403,22 @@ class JobRoutes:
         """
         return await _control(call, name, JobAction.RESTART, body)
 
-    @route("POST", "/v1/jobs/{name}/scale", Verb.CONTROL)
-    async def scale_job(self, call: Call, name: str, body: ScaleRequest) -> Submission:
+    @route("POST", "/v1/jobs/{name}/scale", Verb.CONTROL, replay=replay_submission)
+    async def scale_job(
+        self, call: Call, name: str, body: ScaleRequest, *, check_index: Count | None = None
+    ) -> Submission:
         """Change the number of instances of a service. The others keep running.
 
         Args:
             name: The name of the job, or `last`.
+            check_index: Respond with 412 unless the job has this `modify_index`.
         """
-        job = find_job(call, name)
-        state = call.leader.state
-        name = job.info.name
-        response = await call.commit(ScaleJob(name, body.count))
+        name = find_job(call, name).info.name
+        response = await call.commit(ScaleJob(name, body.count, check_index=check_index))
         is_changed = not isinstance(response.outcome, Refused)
-        return Submission(name, job.index, job.version, is_changed, warnings_about(state, name))
+        return describe_submission(call, _find_revision(call, name), is_changed=is_changed)
 
-    @route("POST", "/v1/jobs/{name}/forget", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/forget", Verb.CONTROL, replay=replay_action)
     async def forget_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
         """Remove a finished job, so that its name can be used again.
 
@@ -468,7 +438,7 @@ class JobRoutes:
         job = find_job(call, name)
         return without_output(job, [instance_row(call.registry, job, parse_number(job, number))])[0]
 
-    @route("POST", "/v1/jobs/{name}/instances/{number}/cancel", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/instances/{number}/cancel", Verb.CONTROL, replay=replay_action)
     async def cancel_instance(self, call: Call, name: str, number: str) -> JobActionResult:
         """Stop one instance, or keep it from starting. The other instances continue.
 
@@ -491,7 +461,7 @@ class JobRoutes:
         await call.commit(StopInstances(name, (index,), StopReason.WITHDRAWN))
         return JobActionResult(name, is_changed=True, item=item_of(job, index))
 
-    @route("POST", "/v1/jobs/{name}/instances/{number}/move", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/instances/{number}/move", Verb.CONTROL, replay=replay_action)
     async def move_instance(self, call: Call, name: str, number: str) -> JobActionResult:
         """Restart a running instance on another agent.
 
@@ -514,17 +484,15 @@ class JobRoutes:
                 f"no other agent can take {name}.{index} now, so it keeps running; to restart the "
                 f"job where it can run: trimast job restart {name}",
             )
-        await call.commit(StopInstances(name, (index,), StopReason.MOVED))
-        return JobActionResult(
-            name, instance is not None and instance.is_running, item_of(job, index)
-        )
+        response = await call.commit(StopInstances(name, (index,), StopReason.MOVED))
+        is_changed = not isinstance(response.outcome, Refused) and bool(response.outcome.tasks)
+        return JobActionResult(name, is_changed, item_of(job, index))
 
 
 async def commit_job(call: Call, command: SubmitJob) -> Submission:
     """Submit a parsed job in the name of the caller."""
     job = command.info
     request_id = command.request_id
-    state = call.leader.state
     before = call.registry.jobs.records.get(job.name)
     try:
         response = await call.commit(command)
@@ -535,22 +503,23 @@ async def commit_job(call: Call, command: SubmitJob) -> Submission:
             raise ApiError(error.status, f"{error}; {advice}") from None
         raise
     log.info("job_submitted", job=job.name, instances=job.count)
-    stored = find_job(call, job.name)
+    stored = call.registry.jobs.find(job.name)
     notes = list(list_notes(job))
-    if before is not None and before.info.runs_like(job) and not command.pulls:
+    if before is not None and stored is not None:
         is_repeated = bool(request_id) and before.request_id == request_id
-        if not is_repeated:
+        if before.info.runs_like(job) and not (command.pulls or is_repeated):
             notes += warn_about_kept_image(stored)
-    if before is not None:
         notes += warn_about_unpinned_image(before, stored)
-    return Submission(
-        name=job.name,
-        index=stored.index,
-        version=stored.version,
-        is_changed=not isinstance(response.outcome, Refused),
-        warnings=warnings_about(state, job.name),
-        notes=tuple(notes),
-    )
+    revision = _find_revision(call, job.name)
+    is_changed = not isinstance(response.outcome, Refused)
+    return describe_submission(call, revision, is_changed=is_changed, notes=tuple(notes))
+
+
+def _find_revision(call: Call, name: JobName) -> JobRevision:
+    """Return the job as this request has left it. A later command may be applied already."""
+    if call.outcome is None or call.outcome.job is None:  # A master runs release 1.0 or 1.1.
+        return revision_of(find_job(call, name))
+    return call.outcome.job
 
 
 async def _control(

@@ -126,7 +126,7 @@ class JoinRoutes:
         """Return the certificates of the authorities, which a client verifies against its token."""
         return web.Response(body=self._access().authorities_pem, content_type="text/plain")
 
-    @route("POST", JOIN_PATH, None)
+    @route("POST", JOIN_PATH, None, is_repeatable=True)
     async def join(self, call: Call, body: JoinRequest) -> Enrollment:
         """Exchange a token for a certificate, as `trimast join` and `trimast login` do."""
         with self._limit_failures(current_peer()):
@@ -134,7 +134,7 @@ class JoinRoutes:
             kind, name = await self._enroll(call.leader, body, signing.key_digest)
             return self._certify(kind, name, signing)
 
-    @route("POST", RENEW_PATH, None)
+    @route("POST", RENEW_PATH, None, is_repeatable=True)
     async def renew(
         self, call: Call, body: RenewRequest, *, next_authority: bool = False
     ) -> Enrollment:

@@ -7,6 +7,7 @@ from typing import Final
 
 from trimast.master.api.router import ApiError, Body, Call, NotLeader, route
 from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.server.leader_check import LeaderCheck, await_callback, transfer_leadership
 from trimast.master.server.operator_requests import LeadershipLost
 from trimast.master.server.peers import MasterAddress
@@ -123,13 +124,20 @@ class MasterRoutes:
         status = self.leader_check.replicated_log.membership()
         return self._describe(status.configuration, status.learners)
 
-    @route("POST", "/v1/masters/changes", Verb.OPERATE)
+    async def _replay_change(self, call: Call, _outcome: RequestOutcome) -> Membership:
+        return await self.show_membership(call)
+
+    @route("POST", "/v1/masters/changes", Verb.OPERATE, replay=_replay_change)
     async def change_members(self, call: Call, body: MemberChange) -> Membership:
         """Add and remove masters. The response comes when the new ones have caught up and vote."""
         change = _parse_change(body)
+        replicated_log = self.leader_check.replicated_log
+        configuration = replicated_log.membership().configuration
+        if _was_made(call.outcome, change, configuration):
+            return self._describe(configuration, {})
+        await call.claim(configuration.number)
         actions = [f"add master {name}" for name in change.add]
         await call.audit(", ".join(actions + [f"remove master {name}" for name in body.remove]))
-        replicated_log = self.leader_check.replicated_log
         outcome: ChangeOutcome = await await_callback(
             partial(replicated_log.change_members, change)
         )
@@ -152,18 +160,24 @@ class MasterRoutes:
             members.append(Member(name, at.raft, at.grpc, at.http, member.disk_id))
         return Membership(configuration.number, members, dict(learners))
 
-    @route("POST", "/v1/leader/confirm", Verb.OPERATE)
+    @route("POST", "/v1/leader/confirm", Verb.OPERATE, is_repeatable=True)
     async def confirm_quorum(self, call: Call) -> Leader:
         """Commit an empty command, which proves that a majority of the masters can write."""
         await call.commit(ConfirmQuorum())
         return Leader(self.leader_check.directory.own_id)
 
-    @route("POST", "/v1/leader/transfer", Verb.OPERATE)
+    async def _replay_transfer(self, call: Call, _outcome: RequestOutcome) -> Leader:
+        return Leader(self.leader_check.directory.own_id)
+
+    @route("POST", "/v1/leader/transfer", Verb.OPERATE, replay=_replay_transfer)
     async def transfer_leader(self, call: Call, body: TransferRequest) -> Leader:
         """Transfer the leadership to another master, and wait for it. No request is lost."""
         own_id = self.leader_check.directory.own_id
         replicated_log = self.leader_check.replicated_log
-        if body.to != own_id:
+        is_repeated = call.outcome is not None and call.outcome.fence != call.registry.epoch
+        is_transferred = body.to == own_id or (is_repeated and not body.to)
+        if not is_transferred:
+            await call.claim()
             await call.audit(f"transfer leadership to {body.to[:64] or 'anybody'}")
             outcome = await transfer_leadership(replicated_log, to=body.to or None)
             if outcome is TransferOutcome.NOT_LEADING:
@@ -172,6 +186,16 @@ class MasterRoutes:
                 status = 404 if outcome is TransferOutcome.UNKNOWN_REPLICA else 409
                 raise ApiError(status, f"{own_id} still leads: {_TRANSFER_FAILURES[outcome]}")
         return Leader(replicated_log.status().leader_id or "")
+
+
+def _was_made(
+    earlier: RequestOutcome | None, change: MembershipChange, configuration: Configuration
+) -> bool:
+    """Return whether an earlier attempt has made the change, but could not record that."""
+    if earlier is None or earlier.fence == configuration.number:
+        return False
+    members = configuration.members.keys()
+    return members >= change.add.keys() and members.isdisjoint(change.remove - change.add.keys())
 
 
 def _parse_change(body: MemberChange) -> MembershipChange:

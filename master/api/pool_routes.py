@@ -12,6 +12,7 @@ from trimast.master.api.pages import Listing
 from trimast.master.api.router import SETTINGS_BYTES_MAX, ApiError, Body, Call, route
 from trimast.master.registry.pool_records import MACHINE_ATTRIBUTE, POOL_ATTRIBUTE, PoolInfo
 from trimast.master.registry.pools import RemovePool, SetPool
+from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.server.hooks import BUILT_IN_HOOKS
 from trimast.master.views.pools import PoolRow, pool_row
 from trimast.model.access import Verb
@@ -97,7 +98,16 @@ class PoolRoutes:
             row=lambda pool: pool_row(pool, machines, call.state),
         )
 
-    @route("PUT", "/v1/pools/{name}", Verb.ADMIN, body_bytes_max=SETTINGS_BYTES_MAX)
+    async def _replay_change(self, call: Call, _outcome: RequestOutcome) -> PoolChange:
+        return PoolChange([])
+
+    @route(
+        "PUT",
+        "/v1/pools/{name}",
+        Verb.ADMIN,
+        replay=_replay_change,
+        body_bytes_max=SETTINGS_BYTES_MAX,
+    )
     async def set_pool(self, call: Call, name: str, body: PoolSettings) -> PoolChange:
         """Create or change a pool. This also ends its backoff or pause.
 

@@ -26,21 +26,32 @@ from aiohttp import web
 from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.auth.principal import current_user
 from trimast.master.api.change_watch import ChangeWatch
+from trimast.master.api.changes import AttemptLocks, Change, ChangeOptions, identify_request
+from trimast.master.api.errors import ApiError as ApiError
+from trimast.master.api.errors import NotLeader as NotLeader
 from trimast.master.api.forwarder import RequestForwarder
 from trimast.master.api.pages import Listing, PageRequest, encode_page
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
+from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.registry.state import RegistryState
-from trimast.master.server.grpc_status import http_status_of
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.access import Verb
 from trimast.model.encodable import is_encodable
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.net.errors import ADDRESSEE_HEADER, INDEX_HEADER, ErrorCode, MasterOutdated
+from trimast.net.errors import (
+    ADDRESSEE_HEADER,
+    INDEX_HEADER,
+    LOG_INDEX_HEADER,
+    REQUEST_ID_HEADER,
+    REQUEST_SINCE_HEADER,
+    REQUEST_WITHDRAW_HEADER,
+    ErrorCode,
+)
 from trimast.net.http_server import BODIES, BodyRefused, json_error
 from trimast.net.large_input import read_input
 from trimast.process.fair_slots import FairSlots
@@ -54,6 +65,13 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 """A non-negative integer that JSON and the log can both represent."""
 
 HandlerT = TypeVar("HandlerT", bound=Callable[..., Awaitable[Any]])
+Replay = Callable[[Any, "Call", RequestOutcome], Awaitable[Any]]
+
+_OPTION_HEADERS: Final = {
+    "request_id": REQUEST_ID_HEADER,
+    "request_since": REQUEST_SINCE_HEADER,
+    "request_withdraw": REQUEST_WITHDRAW_HEADER,
+}
 
 
 class Body(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -66,37 +84,6 @@ def has_labels(labels: Iterable[tuple[str, str]], wanted: Sequence[str]) -> bool
         return True
     present = {text for key, value in labels for text in (key, f"{key}={value}")}
     return present.issuperset(wanted)
-
-
-class ApiError(Exception):
-    """A request is refused. The message names the problem and the remedy."""
-
-    def __init__(
-        self, status: int, message: str, code: ErrorCode | None = None, *, retry_after_s: int = 0
-    ) -> None:
-        super().__init__(message)
-        self.retry_after_s = retry_after_s
-        self.status = status
-        self.code = code
-        self.refusal: Refused | None = None
-
-    @classmethod
-    def from_refusal(cls, refusal: Refused) -> "ApiError":
-        code = ErrorCode.OVERLOADED if refusal.reason is RefusalReason.OVERLOADED else None
-        error = cls(http_status_of(refusal.reason), refusal.detail, code)
-        error.refusal = refusal
-        return error
-
-    @property
-    def reason(self) -> str:
-        """The `reason` of the error response, or "" if it has none."""
-        if self.refusal is not None and self.refusal.reason is RefusalReason.MASTER_OUTDATED:
-            return MasterOutdated.reason
-        return ""
-
-
-class NotLeader(Exception):
-    """The request needs the leader, so it is passed on. It must have had no effect yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +114,15 @@ class Route:
     content_type: str
     body_type: str
     body_bytes_max: int
+    is_repeatable: bool
+    has_secret: bool
+    replay: Replay | None
     handler: Callable[..., Awaitable[Any]]
+
+    @cached_property
+    def is_change(self) -> bool:
+        """Whether a request must take effect at most once; see `changes.py`."""
+        return not (self.is_read or self.is_local or self.is_repeatable)
 
     @cached_property
     def has_addressee(self) -> bool:
@@ -155,7 +150,11 @@ class Route:
         """The groups of query parameters that the router handles for this route."""
         can_block = self.method == "GET" and not self.is_local and not self.content_type
         is_listing = get_origin(self.types["return"]) is Listing
-        return (*[ReadOptions] * can_block, *[PageRequest] * is_listing)
+        return (
+            *[ReadOptions] * can_block,
+            *[PageRequest] * is_listing,
+            *[ChangeOptions] * self.is_change,
+        )
 
     @cached_property
     def query_types(self) -> Mapping[str, Any]:
@@ -176,6 +175,9 @@ def route(
     content_type: str = "",
     body_type: str = "",
     body_bytes_max: int = BODY_BYTES_MAX,
+    is_repeatable: bool = False,
+    has_secret: bool = False,
+    replay: Replay | None = None,
 ) -> Callable[[HandlerT], HandlerT]:
     """Declare a route. The handler's docstring and its `Args` describe it in OpenAPI.
 
@@ -189,6 +191,10 @@ def route(
         content_type: The handler returns its own response, of this type.
         body_type: The handler reads the body itself, which has this content type.
         body_bytes_max: A larger JSON body is refused.
+        is_repeatable: A second effect is harmless at any later time, so no outcome is remembered.
+        has_secret: Not even a digest of the body may be stored.
+        replay: The method that builds the response to a change that has succeeded before. Every
+            change needs one, unless its handler returns None.
     """
 
     assert is_local or not body_type, "a body that the handler reads cannot be forwarded"
@@ -204,8 +210,13 @@ def route(
             content_type=content_type,
             body_type=body_type,
             body_bytes_max=body_bytes_max,
+            is_repeatable=is_repeatable,
+            has_secret=has_secret,
+            replay=replay,
             handler=handler,
         )
+        has_response = handler.__annotations__["return"] is not None
+        assert replay or not (declared.is_change and has_response), f"{path} needs `replay`"
         vars(handler)["route"] = declared
         return handler
 
@@ -230,6 +241,17 @@ class Call:
     state: LeaderState | None
     _leader: ActiveLeader | None = field(repr=False)
     _requests: OperatorRequests = field(repr=False)
+    _change: Change | None = field(default=None, repr=False)
+
+    @property
+    def request_id(self) -> str:
+        """The id that the client has given to a change, or ""."""
+        return "" if self._change is None else self._change.options.request_id
+
+    @property
+    def outcome(self) -> RequestOutcome | None:
+        """What the registry remembers of this change, after a `commit` or any attempt's `claim`."""
+        return None if self._change is None else self._change.outcome
 
     @property
     def leader(self) -> ActiveLeader:
@@ -238,17 +260,41 @@ class Call:
             raise NotLeader
         return self._leader
 
-    async def commit(self, command: Command) -> RespondToOperator:
-        """Commit a command, or raise ApiError. A command that changes nothing succeeds."""
-        return await self.submit(lambda number: CommandRequested(number, command))
+    async def commit(self, command: Command, *, is_last: bool = True) -> RespondToOperator:
+        """Commit a command, or raise ApiError. A command that changes nothing succeeds.
 
-    async def submit(self, event: Callable[[int], LeaderEvent]) -> RespondToOperator:
+        Args:
+            is_last: The command decides the request. A retry may repeat the commands before it.
+        """
+        return await self.submit(lambda number: CommandRequested(number, command), is_last=is_last)
+
+    async def submit(
+        self, event: Callable[[int], LeaderEvent], *, is_last: bool = True
+    ) -> RespondToOperator:
         """Pass a request to the leader's core, like `commit`; see `OperatorRequests.execute`."""
-        response = await self._requests.execute(self.leader, event)
+        if self._change is None:
+            response = await self._requests.execute(self.leader, event)
+        else:
+            response = await self._change.submit(event, is_last=is_last)
         outcome = response.outcome
         if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
             raise ApiError.from_refusal(outcome)
         return response
+
+    async def claim(self, fence: int | None = None) -> None:
+        """Call this before an action that is not a command, so that it happens at most once.
+
+        Args:
+            fence: A number that changes once the action may have happened without a record of its
+                outcome. By default, it is the epoch.
+
+        Raises:
+            ApiError: An earlier attempt has claimed the action under another fence.
+        """
+        assert self._change is not None
+        if fence is None:
+            fence = self.registry.epoch
+        await self._change.claim(fence)
 
     async def audit(self, action: str) -> None:
         """Record an action that is not a command; see `OperatorRequests.record`."""
@@ -268,10 +314,11 @@ class Router:
         self._leader_check = leader_check
         self._registry = registry
         self._requests = requests
+        self._attempts = AttemptLocks()
         self._forwarder = RequestForwarder(leader_check, has_just_resumed)
         # One listing runs at a time, which bounds both their memory and each loop iteration.
         self._listing_turn = FairSlots("listings", 1)
-        self._changes = ChangeWatch(lambda: leader_check.replicated_log.status().applied_index)
+        self._changes = ChangeWatch(self._applied_index)
 
     def mount(self, app: web.Application, owners: Iterable[object]) -> None:
         """Serve the routes that the classes of these objects declare."""
@@ -293,6 +340,7 @@ class Router:
                 return await self._forwarder.respond(request, data, is_read=declared.is_read)
             except ApiError as error:
                 response = json_error(error.status, str(error), error.code, reason=error.reason)
+                response.headers[LOG_INDEX_HEADER] = str(self._applied_index())
                 if error.retry_after_s:
                     response.headers["Retry-After"] = str(error.retry_after_s)
                 return response
@@ -310,16 +358,21 @@ class Router:
         arguments = _parse_query(declared, request)
         reading = _pop_options(declared, ReadOptions, arguments)
         page = _pop_options(declared, PageRequest, arguments)
+        changing = _pop_options(declared, ChangeOptions, arguments)
         arguments |= {name: _convert(name, text, str) for name, text in request.match_info.items()}
         needs_leader = not (declared.is_local or reading.stale)
         if needs_leader and self._leader_check.leadership.leader is None:
             raise NotLeader
         if "body" in declared.types:
             arguments["body"] = await _parse_body(data, declared.types["body"])
-        if needs_leader and declared.is_read and not await self._leader_check.is_confirmed():
+        if needs_leader and not declared.is_change and not await self._leader_check.is_confirmed():
             raise NotLeader
 
         async def call_handler() -> Any:
+            if declared.is_change:
+                return await self._change(
+                    owner, declared, request, data=data, options=changing, arguments=arguments
+                )
             leader = self._leader_check.leadership.leader
             if needs_leader and leader is None:
                 raise NotLeader
@@ -343,10 +396,51 @@ class Router:
         deadline_s = asyncio.get_running_loop().time() + reading.wait_ms / 1000
         while _index_of(body) == reading.index and await self._changes.wait_until(deadline_s):
             body = await self._changes.throttle(evaluate)
-        headers = {INDEX_HEADER: str(_index_of(body))}
+        headers = {INDEX_HEADER: str(_index_of(body)), LOG_INDEX_HEADER: str(self._applied_index())}
         if declared.permission is not None:
             headers[MASTERS_HEADER] = self._describe_masters()
         return web.Response(body=body, content_type="application/json", headers=headers)
+
+    async def _change(
+        self,
+        owner: object,
+        declared: Route,
+        request: web.Request,
+        *,
+        data: bytes,
+        options: ChangeOptions,
+        arguments: Mapping[str, Any],
+    ) -> Any:
+        """Return the result of the handler, which runs only if no earlier attempt was decided."""
+        if declared.has_secret:
+            data = b""
+        identity = identify_request(request, options, data)
+        async with self._attempts.hold(identity):
+            leader = self._leader_check.leadership.leader
+            if leader is None:
+                raise NotLeader
+            change = Change(
+                http_request=request,
+                request=identity,
+                options=options,
+                registry=self._registry,
+                leader=leader,
+                leader_check=self._leader_check,
+                operator_requests=self._requests,
+            )
+            call = Call(
+                request, self._registry, leader.state, leader, self._requests, _change=change
+            )
+
+            async def replay(outcome: RequestOutcome) -> Any:
+                if declared.replay is None:
+                    return None
+                return await declared.replay(owner, call, outcome)
+
+            return await change.run(lambda: declared.handler(owner, call, **arguments), replay)
+
+    def _applied_index(self) -> int:
+        return self._leader_check.replicated_log.status().applied_index
 
     def _describe_masters(self) -> str:
         masters = self._leader_check.directory.masters
@@ -374,6 +468,9 @@ def _parse_query(declared: Route, request: web.Request) -> dict[str, Any]:
             raise ApiError(400, f"{name}: may be given only once")
         else:
             arguments[name] = _convert(name, values[0], kind)
+    for name, header in _OPTION_HEADERS.items():
+        if declared.is_change and header in request.headers and name not in arguments:
+            arguments[name] = _convert(header, request.headers[header], declared.query_types[name])
     for name, parameter in declared.query.items():
         if parameter.default is parameter.empty and name not in arguments:
             raise ApiError(400, f"{name}: is required")

@@ -9,6 +9,7 @@ from trimast.master.api.pages import Listing
 from trimast.master.api.router import ApiError, Body, Call, route
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.registry.records import SecretKey, SecretRecord
+from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.registry.secrets import (
     DeleteSecret,
     SetSecret,
@@ -86,7 +87,11 @@ class SecretRoutes:
             matches=lambda secret: validate_secret_access(registry, user, secret.key) is None,
         )
 
-    @route("PUT", "/v1/secrets/{name}", Verb.RUN)
+    async def _replay_change(self, call: Call, _outcome: RequestOutcome) -> SecretChange:
+        key = _parse_key(call.request.match_info["name"], call.request.query.get("role", ""), "")
+        return SecretChange(await _find_jobs(call.registry, key))
+
+    @route("PUT", "/v1/secrets/{name}", Verb.RUN, has_secret=True, replay=_replay_change)
     async def set_secret(
         self, call: Call, name: str, body: SecretValue, *, role: str = ""
     ) -> SecretChange:

@@ -59,7 +59,7 @@ class SessionRoutes:
         # each command is validated after the previous one has been applied.
         self._proposing = FairSlots("session changes", 1)
 
-    @route("POST", "/v1/links", Verb.VIEW)
+    @route("POST", "/v1/links", Verb.VIEW, is_repeatable=True)
     async def create_link(self, call: Call) -> Link:
         """Create a single-use link that gives a browser the permissions of the caller."""
         certificate = caller_certificate_of(call.request)
@@ -77,7 +77,7 @@ class SessionRoutes:
         # Browsers do not send the fragment, so neither logs nor link previews get the secret.
         return Link(f"https://{address}{SESSION_PAGE}#link={secret}", LINK_MS)
 
-    @route("POST", "/v1/sessions", None)
+    @route("POST", "/v1/sessions", None, is_repeatable=True)
     async def open_session(self, call: Call, body: NewSession) -> None:
         """Exchange a link for a session, which all masters accept."""
         command = OpenSession(digest_of_secret(body.link), digest_of_secret(body.secret))

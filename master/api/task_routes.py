@@ -282,6 +282,7 @@ class TaskRoutes:
             task_id: The id of the task.
         """
         key = FrameworkId(framework_id), TaskId(task_id)
+        await call.claim()
         await call.submit(lambda number: PauseRequested(number, *key, paused=True))
 
     @route("POST", "/v1/tasks/{framework_id}/{task_id}/resume", Verb.CONTROL)
@@ -293,6 +294,7 @@ class TaskRoutes:
             task_id: The id of the task.
         """
         key = FrameworkId(framework_id), TaskId(task_id)
+        await call.claim()
         await call.submit(lambda number: PauseRequested(number, *key, paused=False))
 
 

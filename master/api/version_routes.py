@@ -7,7 +7,8 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
-from trimast.master.api.job_routes import Submission, commit_job, find_job, refresh_job
+from trimast.master.api.job_responses import Submission, replay_submission
+from trimast.master.api.job_routes import commit_job, find_job, refresh_job
 from trimast.master.api.redaction import may_read_output, without_output
 from trimast.master.api.router import ApiError, Body, Call, Count, route
 from trimast.master.api.stored_files import ObtainFile, obtain_files
@@ -104,14 +105,17 @@ class VersionRoutes:
         rows = [_version_row(call.registry, job, version) for version in reversed(history_of(job))]
         return ServiceVersions(job.info.name, rows, find_rollback_target(job))
 
-    @route("POST", "/v1/jobs/{name}/rollback", Verb.CONTROL)
-    async def roll_back_job(self, call: Call, name: str, body: RollbackRequest) -> Submission:
+    @route("POST", "/v1/jobs/{name}/rollback", Verb.CONTROL, replay=replay_submission)
+    async def roll_back_job(
+        self, call: Call, name: str, body: RollbackRequest, *, check_index: Count | None = None
+    ) -> Submission:
         """Submit an earlier version of a service again, with the current count.
 
         It becomes a new version, and needs the same permissions as any other update.
 
         Args:
             name: The name of the service, or `last`.
+            check_index: Respond with 412 unless the job has this `modify_index`.
         """
         job = _find_service(call, name)
         if error := current_principal().validate_permission(Verb.CONTROL, job.owner):
@@ -131,12 +135,13 @@ class VersionRoutes:
             info,
             keeps_count=call.registry.has_rules_of_1_1,
             pinned_image=pinned_image_of(job, version.number),
+            check_index=check_index,
         )
         submission = await commit_job(call, command)
         warnings = [*submission.warnings, *warn_about_unpinned_rollback(job, version)]
         return dataclasses.replace(submission, warnings=warnings)
 
-    @route("POST", "/v1/jobs/{name}/pull", Verb.CONTROL)
+    @route("POST", "/v1/jobs/{name}/pull", Verb.CONTROL, replay=replay_submission)
     async def pull_image(self, call: Call, name: str, body: PullRequest) -> Submission:
         """Roll out the image that the tag of a service stands for now, as a new version.
 

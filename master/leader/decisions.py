@@ -137,6 +137,7 @@ def on_command_requested(
         is_enrolled=is_enrolled,
         budget=budget,
         is_refusal_folded=is_folded,
+        client_request=event.client_request,
     )
     return [proposal]
 

@@ -6,6 +6,7 @@ from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pool_records import PoolInfo, PoolMachine
+from trimast.master.registry.request_outcomes import ClientRequest
 from trimast.model.agent_link import LinkId, Order
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
@@ -263,12 +264,13 @@ def propose(
     is_enrolled: bool = False,
     budget: JobBudget | None = None,
     is_refusal_folded: bool = False,
+    client_request: ClientRequest | None = None,
 ) -> Propose:
     """Return the effect that proposes a command.
 
     Args:
         by: The user who requested the command.
-        is_enrolled, budget, is_refusal_folded: See `Entry`.
+        is_enrolled, budget, is_refusal_folded, client_request: See `Entry`.
     """
     entry = Entry(
         epoch=state.epoch,
@@ -279,5 +281,6 @@ def propose(
         budget=budget,
         is_refusal_folded=is_refusal_folded,
         skew_ms=state.wall_ms(now_ms) - state.clock_ms(now_ms),
+        client_request=client_request,
     )
     return Propose(entry, correlation_id)

@@ -7,6 +7,7 @@ from trimast.master.leader.steps import Step
 from trimast.master.registry.command import Command
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pool_records import PoolMachine
+from trimast.master.registry.request_outcomes import ClientRequest
 from trimast.model.agent_link import AgentMessage, Hello, LinkId
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId
@@ -226,7 +227,7 @@ class CommandRequested:
     Attributes:
         request: The request id for the response.
         by: The user, for the audit log.
-        is_enrolled, is_refusal_folded: See `Entry`.
+        is_enrolled, is_refusal_folded, client_request: See `Entry`.
     """
 
     request: int
@@ -234,6 +235,7 @@ class CommandRequested:
     by: str = ""
     is_enrolled: bool = False
     is_refusal_folded: bool = False
+    client_request: ClientRequest | None = None
 
 
 @dataclass(frozen=True, slots=True)

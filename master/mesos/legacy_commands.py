@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from trimast.master.mesos import operator_queries
 from trimast.master.mesos.operator_commands import OperatorCommands, log_command
 from trimast.master.mesos.operator_queries import quota_status, weight_infos
-from trimast.master.mesos.redirects import confirmed_leader, leader_or_redirect
+from trimast.master.mesos.redirects import confirmed_leader
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
@@ -92,11 +92,10 @@ class MaintenanceEndpoints:
             methods.append("POST")
 
         async def serve(request: web.Request) -> web.StreamResponse:
-            leader = leader_or_redirect(self._leader_check, request)
+            leader = await confirmed_leader(self._leader_check, request)
             check_method(request, *methods)
             if document is None or request.method == "POST":
                 return await execute_body(request, leader, self._commands, command)
-            leader = await confirmed_leader(self._leader_check, request)
             return await text_response(request, message_to_json(document(leader.state.registry)))
 
         return serve
@@ -112,7 +111,7 @@ class RoleEndpoints:
         add_endpoint(app, MASTER, "/weights", self._weights)
 
     async def _quota(self, request: web.Request) -> web.StreamResponse:
-        leader = leader_or_redirect(self._leader_check, request)
+        leader = await confirmed_leader(self._leader_check, request)
         check_method(request, "GET", "POST", "DELETE")
         if request.method == "POST":
             return await execute_body(request, leader, self._commands, "SET_QUOTA")
@@ -121,14 +120,12 @@ class RoleEndpoints:
             call.remove_quota.role = request.match_info.get("rest", "")
             log_command(request, "REMOVE_QUOTA")
             return await self._commands.execute(leader, call)
-        leader = await confirmed_leader(self._leader_check, request)
         return await text_response(request, message_to_json(quota_status(leader.state.registry)))
 
     async def _weights(self, request: web.Request) -> web.StreamResponse:
-        leader = leader_or_redirect(self._leader_check, request)
+        leader = await confirmed_leader(self._leader_check, request)
         check_method(request, "GET", "PUT")
         if request.method == "PUT":
             return await execute_body(request, leader, self._commands, "UPDATE_WEIGHTS")
-        leader = await confirmed_leader(self._leader_check, request)
         infos = map(message_to_json, weight_infos(leader.state.registry))
         return await text_response(request, b"[" + b",".join(infos) + b"]")

@@ -79,6 +79,7 @@ class OperatorApi:
         name = name_of(call)
         self._count("operator", name)
         if call.type in COMMANDS:
+            leader = await confirmed_leader(self._leader_check, request)
             log_command(request, name)
             return await self._commands.execute(leader, call)
         if call.type == _Call.SET_LOGGING_LEVEL:

@@ -9,7 +9,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from trimast.master.mesos.operator_commands import OperatorCommands, log_command
-from trimast.master.mesos.redirects import leader_or_redirect
+from trimast.master.mesos.redirects import confirmed_leader
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.mesos.calls import Refusal, check_method, read_body
@@ -62,7 +62,7 @@ class OperatorForms:
 
     async def _read_form(self, request: web.Request) -> tuple[ActiveLeader, Mapping[str, str]]:
         """Return the leader and the form's fields. Raises `Redirect` or `Refusal`."""
-        leader = leader_or_redirect(self._leader_check, request)
+        leader = await confirmed_leader(self._leader_check, request)
         check_method(request, "POST")
         body = await read_body(request)
         return leader, await read_input(len(body), _parse_form, body)

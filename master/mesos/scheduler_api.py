@@ -29,7 +29,7 @@ from trimast.master.mesos.call_permissions import check_framework, record_refuse
 from trimast.master.mesos.forwarder import CallForwarder, hang_up, refuse_if_gone
 from trimast.master.mesos.live_stream import LiveStream
 from trimast.master.mesos.master_info import master_info
-from trimast.master.mesos.redirects import Redirect, leader_or_redirect
+from trimast.master.mesos.redirects import Redirect, confirmed_leader, leader_or_redirect
 from trimast.master.mesos.scheduler_codec import (
     StreamEffect,
     error_event,
@@ -98,7 +98,12 @@ class SchedulerApi:
         call = await read_call(request, scheduler_pb2.Call)
         if call.type == _Call.SUBSCRIBE:
             return await self._subscribe(request, leader, call)
-        return await self._call(request, leader, call)
+        try:
+            return await self._call(request, leader, call)
+        except Refusal as refusal:
+            if refusal.status < 500:  # A deposed leader may not know the framework or its stream.
+                await confirmed_leader(self._leader_check, request)
+            raise
 
     # Calls
 

@@ -10,6 +10,7 @@ from trimast.master.registry.command import Commit, Entry
 from trimast.master.registry.epochs import BeginEpoch, stale_epoch
 from trimast.master.registry.outcome import Outcome, refused
 from trimast.master.registry.ownership import OWNED_COMMANDS, validate_access
+from trimast.master.registry.requests import remember_outcome, validate_request
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
@@ -36,20 +37,14 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
         state.at_ms = entry.at_ms
         state.jobs.commit_index = index
         state.jobs.has_rules_of_1_1 = state.has_rules_of_1_1
-        # The leader checked before it proposed, but owners and permissions may have changed since.
-        if entry.is_enrolled and isinstance(command, OWNED_COMMANDS):
-            error = validate_access(state, command, entry.by, state.grant_of(entry.by))
-            if error is not None:
-                return refused(RefusalReason.NOT_ALLOWED, error)
-        commit = Commit(
-            index,
-            entry.at_ms,
-            entry.by,
-            entry.budget,
-            entry.is_enrolled,
-            skew_ms=state.clock.skew_ms,
-        )
-        return command.apply(state, commit)
+        state.jobs.has_rules_of_1_2 = state.has_rules_of_1_2
+        request = entry.client_request
+        if request is not None and (refusal := validate_request(state, request)):
+            return refusal
+        outcome = _apply_if_allowed(state, index, entry)
+        if request is not None:
+            remember_outcome(state, index, request, command, outcome)
+        return outcome
     except Exception:
         state.changes.rollback()
         # The undo log covers only dicts.
@@ -64,3 +59,16 @@ def _advance_clock(state: RegistryState, entry: Entry) -> None:
     if state.has_rules_of_1_2:
         clock_ms = max(state.clock_ms, entry.at_ms - entry.skew_ms)
     state.clock = ClockReading(entry.epoch, ClusterMs(clock_ms), entry.at_ms - clock_ms)
+
+
+def _apply_if_allowed(state: RegistryState, index: int, entry: Entry) -> Outcome:
+    command = entry.command
+    # The leader checked before it proposed, but owners and permissions may have changed since.
+    if entry.is_enrolled and isinstance(command, OWNED_COMMANDS):
+        error = validate_access(state, command, entry.by, state.grant_of(entry.by))
+        if error is not None:
+            return refused(RefusalReason.NOT_ALLOWED, error)
+    commit = Commit(
+        index, entry.at_ms, entry.by, entry.budget, entry.is_enrolled, skew_ms=state.clock.skew_ms
+    )
+    return command.apply(state, commit)

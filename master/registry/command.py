@@ -5,6 +5,7 @@ from typing import ClassVar, Final
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.request_outcomes import ClientRequest
 from trimast.master.registry.state import RegistryState
 from trimast.model.value import Value
 
@@ -80,6 +81,7 @@ class Entry(Value):
             local users of the leader's machine, only the leader checks.
         is_refusal_folded: Whether a refusal stays out of the audit log, because the user has had
             too many. The leader decides that, so that all masters write the same lines.
+        client_request: The request that the command decides, whose outcome is then remembered.
     """
 
     epoch: int
@@ -90,3 +92,4 @@ class Entry(Value):
     budget: JobBudget | None = None
     is_refusal_folded: bool = False
     skew_ms: int = 0
+    client_request: ClientRequest | None = None

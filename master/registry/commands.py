@@ -12,6 +12,7 @@ from trimast.master.registry import (
     logins,
     maintenance,
     pools,
+    requests,
     reservations,
     roles,
     secrets,
@@ -38,6 +39,7 @@ _SUBJECTS: Final = (
     eviction,
     lost_results,
     progress,
+    requests,
     survivors,
     volume_commands,
 )

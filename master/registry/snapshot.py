@@ -21,6 +21,7 @@ from trimast.master.registry.records import (
     SecretRecord,
     TaskRecord,
 )
+from trimast.master.registry.request_outcomes import RequestRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.usage import UsageKey
 from trimast.model.agent import VolumeRecord
@@ -63,6 +64,8 @@ class RegistrySnapshot:
     secrets: list[SecretRecord] = field(default_factory=list)
     pools: list[PoolRecord] = field(default_factory=list)
     pool_machines: list[PoolMachine] = field(default_factory=list)
+    requests: list[RequestRecord] = field(default_factory=list)
+    forgotten_requests: list[tuple[str, int]] = field(default_factory=list)
 
 
 def capture(state: RegistryState) -> RegistrySnapshot:
@@ -101,6 +104,8 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         secrets=list(state.secrets.values()),
         pools=list(state.pools.values()),
         pool_machines=list(state.pool_machines.values()),
+        requests=list(state.requests.records.values()),
+        forgotten_requests=list(state.requests.forgotten_index.items()),
     )
 
 

@@ -39,6 +39,7 @@ from trimast.master.registry.records import (
     TaskRecord,
     visible_state,
 )
+from trimast.master.registry.request_outcomes import RequestOutcomes
 from trimast.master.registry.retention import (
     RECORD_BYTES,
     extra_size_of,
@@ -119,6 +120,7 @@ class RegistryState:
     clock: ClockReading = field(default_factory=ClockReading, repr=False, compare=False)
     extra_bytes: Counter[FrameworkId] = field(default_factory=Counter)
     jobs: JobsState = field(default_factory=JobsState)
+    requests: RequestOutcomes = field(default_factory=RequestOutcomes)
     access: AccessState = field(default_factory=AccessState)
     backups: BackupRecord = field(default_factory=BackupRecord)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
@@ -135,7 +137,7 @@ class RegistryState:
     changes: UndoLog = field(default_factory=UndoLog, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        for part in (self, self.jobs, self.jobs.attempts, self.jobs.manifests):
+        for part in (self, self.jobs, self.jobs.attempts, self.jobs.manifests, self.requests):
             for attribute in fields(part):
                 setattr(part, attribute.name, undoable(getattr(part, attribute.name), self.changes))
 

@@ -24,6 +24,9 @@ _STATUS: Final = {
     RefusalReason.NOTHING_TO_DO: StatusCode.ALREADY_EXISTS,
     RefusalReason.OUT_OF_ORDER: StatusCode.ABORTED,
     RefusalReason.OVERLOADED: StatusCode.RESOURCE_EXHAUSTED,
+    RefusalReason.PRECONDITION_FAILED: StatusCode.ABORTED,
+    RefusalReason.REQUEST_EXPIRED: StatusCode.ABORTED,
+    RefusalReason.REQUEST_WITHDRAWN: StatusCode.ABORTED,
     RefusalReason.STALE_EPOCH: StatusCode.ABORTED,
     RefusalReason.TASK_EXISTS: StatusCode.ALREADY_EXISTS,
     RefusalReason.TASK_UNKNOWN: StatusCode.NOT_FOUND,
@@ -49,6 +52,8 @@ def status_of(reason: RefusalReason) -> StatusCode:
 
 
 def http_status_of(reason: RefusalReason) -> int:
+    if reason is RefusalReason.PRECONDITION_FAILED:
+        return 412
     return _HTTP_STATUS[status_of(reason)]
 
 

@@ -148,6 +148,7 @@ def add_health_routes(
                 "last_index": status.last_index,
                 "configuration": membership.configuration.number,
                 "votes": membership.is_voter,
+                "remembers_requests": registry_log.state.has_rules_of_1_2,
             }
         )
 

@@ -373,6 +373,7 @@ class Leadership:
             # A stream of an earlier leader may deliver a last message, which must not reach the new
             # leader.
             if self.leader is None or self.leader.runner is not runner:
+                self._refuse_late_request(event)
                 return
             reason = self.refused_requests.validate_event(event)
             if reason is not None:
@@ -382,6 +383,13 @@ class Leadership:
             runner.submit(event)
 
         return submit
+
+    def _refuse_late_request(self, event: ev.LeaderEvent) -> None:
+        """Respond to a request for a leader that has stopped, since nothing else would."""
+        assert self._handler is not None
+        if number := request_number(event):
+            refusal = refused(RefusalReason.STALE_EPOCH, "the leader has changed")
+            self._handler.perform(RespondToOperator(number, refusal, 0))
 
     def _restart_core(self, event: ev.LeaderEvent, error: Exception) -> None:
         """Begin a new epoch with a new core, after `event` made the previous core raise."""

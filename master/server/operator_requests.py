@@ -17,6 +17,8 @@ from trimast.master.leader.events import (
     PauseRequested,
 )
 from trimast.master.registry.auth import RecordAction
+from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome
+from trimast.master.registry.requests import RecordOutcome
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.refusal_counts import RefusalCounts
 from trimast.model.refusal import RefusalReason, Refused
@@ -86,6 +88,14 @@ class OperatorRequests:
             record = CommandRequested(number, RecordAction(action), by)
             await self._submit_and_wait(leader, number, record)
 
+    async def record_outcome(
+        self, leader: ActiveLeader, request: ClientRequest, outcome: RequestOutcome
+    ) -> RespondToOperator:
+        """Commit a `RecordOutcome`, which needs no permission. Raises LeadershipLost."""
+        number = next(self._numbers)
+        event = CommandRequested(number, RecordOutcome(outcome), client_request=request)
+        return await self._submit_and_wait(leader, number, event)
+
     async def _submit_and_wait(
         self, leader: ActiveLeader, number: int, event: LeaderEvent
     ) -> RespondToOperator:
@@ -99,6 +109,9 @@ class OperatorRequests:
         finally:
             self._waiting.pop(number, None)
         if response is None:
+            raise LeadershipLost
+        outcome = response.outcome
+        if isinstance(outcome, Refused) and outcome.reason is RefusalReason.STALE_EPOCH:
             raise LeadershipLost
         return response
 

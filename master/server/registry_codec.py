@@ -36,6 +36,7 @@ from trimast.master.registry.records import (
     SecretRecord,
     TaskRecord,
 )
+from trimast.master.registry.request_outcomes import RequestRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
@@ -166,6 +167,8 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "secrets": list[SecretRecord],
     "pools": list[PoolRecord],
     "pool_machines": list[PoolMachine],
+    "requests": list[RequestRecord],
+    "forgotten_requests": list[tuple[str, int]],
     "usage": list[tuple[int, UsageKey, Resources]],
     "identities": list[IdentityRecord],
     "tokens": list[TokenRecord],
@@ -241,6 +244,8 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "secrets": snapshot.secrets,
         "pools": snapshot.pools,
         "pool_machines": snapshot.pool_machines,
+        "requests": snapshot.requests,
+        "forgotten_requests": snapshot.forgotten_requests,
         "usage": snapshot.usage,
         "identities": access.identities.values(),
         "tokens": access.tokens.values(),
@@ -367,6 +372,11 @@ class SnapshotDecoder:
                 state.pools[record.info.name] = record
             case "pool_machines":
                 state.pool_machines[record.id] = record
+            case "requests":
+                state.requests.restore(record)
+            case "forgotten_requests":
+                user, index = record
+                state.requests.forgotten_index[user] = index
             case "usage":
                 day, use, seconds = record
                 state.usage.setdefault(day, {})[use] = seconds

@@ -9,10 +9,12 @@ from http.client import HTTPConnection
 from socket import SHUT_WR
 from typing import Any
 
+from tests.harness.conditions import eventually
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.processes import send
 from trimast.net.api_client import ApiClient
+from trimast.net.errors import REQUEST_ID_HEADER
 
 
 def release(name: str, number: int) -> dict[str, Any]:
@@ -55,3 +57,33 @@ def test_an_abandoned_request_does_not_undo_a_later_update(quorum: ClusterFile) 
         version = api.get("/v1/jobs/abandoned")["job"]["version"]
         api.write("POST", "/v1/jobs/abandoned/cancel")
     assert version == 2
+
+
+def post(master: Master, path: str, body: Any, request_id: str) -> Any:
+    """Send a change until it has an outcome, and return the response."""
+    documents = []
+
+    def is_decided() -> bool:
+        with connect(master) as connection:
+            connection.request("POST", path, json.dumps(body), {REQUEST_ID_HEADER: request_id})
+            response = connection.getresponse()
+            documents.append(json.load(response))
+            return response.status != 503
+
+    assert eventually(is_decided, 30), documents[-1]
+    return documents[-1]
+
+
+def test_a_late_attempt_gets_the_first_outcome_from_any_leader(quorum: ClusterFile) -> None:
+    leader, [follower, _] = find_roles(quorum)
+    with ApiClient([leader.http], 30) as api:
+        assert eventually(lambda: api.get("/health")["remembers_requests"], 30)
+        first = post(leader, "/v1/jobs", release("late", 1), "one")
+        post(leader, "/v1/jobs", release("late", 2), "two")
+        assert post(follower, "/v1/jobs", release("late", 1), "one")["version"] == 1
+        successor = post(follower, "/v1/leader/transfer", {}, "three")
+        assert post(leader, "/v1/leader/transfer", {}, "three") == successor
+        repeated = post(leader, "/v1/jobs", release("late", 1), "one")
+        assert repeated["modify_index"] == first["modify_index"]
+        assert api.get("/v1/jobs/late")["job"]["version"] == 2
+        api.write("POST", "/v1/jobs/late/cancel")

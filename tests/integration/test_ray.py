@@ -53,6 +53,7 @@ def submit(cluster: ClusterFile, directory: Path, exit_code: int, **fields: obje
         ["sh", "rayrun.sh", "python3", "squares.py", str(directory / "gate"), str(exit_code)],
         masters=cluster.master_addresses,
         name="",
+        check_index=None,
         files=[str(directory / "rayrun.sh"), str(directory / "squares.py")],
         env={"PATH": f"{TOOLS}:/usr/bin:/bin", "RAY_AUTH_TOKEN": os.urandom(32).hex()},
         **{"count": 2, "gang": True, "ports": 8, "cpus": 1, "memory": "2G", **fields},

@@ -61,12 +61,17 @@ class JobApi:
         self.is_local: Final = is_local
 
     def submit(
-        self, fields: Mapping[str, Any], notify: Callable[[str], None] | None = None
+        self,
+        fields: Mapping[str, Any],
+        notify: Callable[[str], None] | None = None,
+        *,
+        check_index: int | None = None,
     ) -> Submission:
         """Upload the job's files and environment, submit it exactly once, and return the result.
 
         Args:
             notify: Receives a line about a project or requirements that the job does not name.
+            check_index: The `modify_index` that the job must have, or 0 if it must not exist.
 
         Raises:
             BadDescription: The job is invalid. It was not submitted.
@@ -78,18 +83,18 @@ class JobApi:
             notify(line)
         body = attach_sources(self.api, fields, sources, is_local=self.is_local)
         try:
-            return self._submit_once(body)
+            return self._submit_once(body, check_index)
         except MasterOutdated as error:
             if not body.get("environment"):
                 raise
             if not is_environment_optional(fields):
                 raise InvalidRequest(f"requirements: {error}") from None
             note = f"its packages are not installed ({error})"
-        submission = self._submit_once(detach_environment(body))
+        submission = self._submit_once(detach_environment(body), check_index)
         submission["notes"] = [*submission.get("notes", ()), note]
         return submission
 
-    def _submit_once(self, body: dict[str, Any]) -> Submission:
+    def _submit_once(self, body: dict[str, Any], check_index: int | None) -> Submission:
         name = body.get("name", "")
         request_id = os.urandom(12).hex()
 
@@ -105,7 +110,12 @@ class JobApi:
 
         try:
             submission: Submission = self.api.write(
-                "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id
+                "POST",
+                "/v1/jobs",
+                body,
+                find_outcome=find_outcome,
+                request_id=request_id,
+                check_index=check_index,
             )
         except InvalidRequest as error:
             # A leader of release 1.0 reports this only in its message.

@@ -20,7 +20,11 @@ from trimast.net.errors import (
     DO_NOT_FORWARD,
     FORWARD_HEADER,
     INDEX_HEADER,
+    LOG_INDEX_HEADER,
     NO_EFFECT,
+    REQUEST_ID_HEADER,
+    REQUEST_SINCE_HEADER,
+    REQUEST_WITHDRAW_HEADER,
     UNKNOWN_EFFECT,
     ClusterError,
     ErrorCode,
@@ -57,6 +61,33 @@ Document = Any
 
 class _Lost(Exception):
     """A master failed or was deposed after it received a request. The argument is its id."""
+
+
+class _Write:
+    """The attempts of one request that changes the cluster.
+
+    Attributes:
+        failed: The masters that have received an attempt, and whose response was lost.
+        is_remembered: The masters recognize a repeated attempt, as they do since release 1.2.
+        is_withdrawn: The next attempt only asks for the outcome, and rules out a later effect.
+    """
+
+    def __init__(self) -> None:
+        self.failed: list[str] = []
+        self.is_remembered = False
+        self.is_withdrawn = False
+        self._id = os.urandom(12).hex()
+        self._since_index = 0
+
+    def begin_attempt(self, link: MasterConnection) -> dict[str, str]:
+        """Return the headers for an attempt on this connection."""
+        if not self.failed:  # No earlier attempt can take effect, so the request begins now.
+            self._since_index = link.applied_index
+            self.is_remembered = link.health.get("remembers_requests", False)
+        headers = {REQUEST_ID_HEADER: self._id, REQUEST_SINCE_HEADER: str(self._since_index)}
+        if self.is_withdrawn:
+            headers[REQUEST_WITHDRAW_HEADER] = "true"
+        return headers
 
 
 def quote_name(name: str) -> str:
@@ -165,14 +196,16 @@ class ApiClient:
         find_outcome: Callable[["ApiClient"], Document] | None = None,
         **query: Any,
     ) -> Document:
-        """Send an idempotent request that changes the cluster, and return the response.
+        """Send a request that changes the cluster at most once, and return the response.
 
         If the leader fails before it responds, the request is repeated once. A third attempt could
-        cost the cluster its quorum, if the request is what crashes leaders.
+        cost the cluster its quorum, if the request is what crashes leaders, so the next leader is
+        only asked for the outcome.
 
         Args:
             find_outcome: Asks the next leader, through the given client, whether the request was
                 applied. It returns the response if so, False if not, and None if that is unknown.
+                It is needed only while a master runs release 1.0 or 1.1.
 
         Raises:
             NoLeader: The request had no effect.
@@ -180,27 +213,34 @@ class ApiClient:
         """
         with self._budget.spend(self._timeout_s) as timeout_s:
             deadline_s = time.monotonic() + timeout_s
-            failed: list[str] = []
+            write = _Write()
             outcome = None
             try:
                 while True:
                     try:
-                        return json.loads(
-                            self._exchange(method, path, query, body, deadline_s).body
+                        response = self._exchange(
+                            method, path, query, body, deadline_s, write=write
                         )
+                        return json.loads(response.body)
                     except _Lost as lost:
-                        failed.append(str(lost))
-                    if find_outcome is not None:
+                        write.failed.append(str(lost))
+                    if find_outcome is not None and not write.is_remembered:
                         outcome = find_outcome(self._until(deadline_s))
                     if outcome is not None and outcome is not False:
                         return outcome
-                    if len(failed) == LEADERS_MAX or time.monotonic() >= deadline_s:
+                    write.is_withdrawn = len(write.failed) >= LEADERS_MAX
+                    attempts_max = LEADERS_MAX + 1 if write.is_remembered else LEADERS_MAX
+                    if len(write.failed) == attempts_max or time.monotonic() >= deadline_s:
                         break
             except NoLeader as error:
-                if not failed:
+                if not write.failed:
                     raise NoLeader(f"{error}; {NO_EFFECT}") from None
-                raise _leaders_failed(failed, is_known=False) from error
-            raise _leaders_failed(failed, is_known=outcome is False)
+                raise _leaders_failed(write.failed, is_known=False) from error
+            except ClusterError as error:
+                if error.code is ErrorCode.REQUEST_WITHDRAWN:
+                    raise _leaders_failed(write.failed, is_known=True) from None
+                raise
+            raise _leaders_failed(write.failed, is_known=outcome is False)
 
     def upload(self, data: bytes) -> str:
         """Store a file on the masters, and return its URI; see `upload_all`."""
@@ -310,7 +350,14 @@ class ApiClient:
                 time.sleep(RETRY_S)
 
     def _exchange(
-        self, method: str, path: str, query: Mapping[str, Any], body: Document, deadline_s: float
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, Any],
+        body: Document,
+        deadline_s: float,
+        *,
+        write: _Write | None = None,
     ) -> HttpResponse:
         """Send a request until a master handles it. Raise _Lost if its response is lost."""
         given = {name: value for name, value in query.items() if value is not None}
@@ -329,7 +376,13 @@ class ApiClient:
                 link = self._locator.search(deadline_s, accepts_follower=True)
                 has_searched = True
             target = f"{path}?{urlencode(given, doseq=True)}".removesuffix("?")
-            response = self._send(link, method, target, data, wait_s=wait_s, deadline_s=deadline_s)
+            headers = {} if write is None else write.begin_attempt(link)
+            response = self._send(
+                link, method, target, data, headers=headers, wait_s=wait_s, deadline_s=deadline_s
+            )
+            link.applied_index = int(
+                response.headers.get(LOG_INDEX_HEADER.lower(), link.applied_index)
+            )
             if response.status == 307:
                 leader = response.headers["location"].split("/")[2]
                 if (reached := self._locator.connect([leader])) is not None:
@@ -354,6 +407,10 @@ class ApiClient:
             if error.code is ErrorCode.OUTCOME_UNKNOWN:
                 self._avoid(link)
                 raise _Lost(link.health["id"])
+            if error.code is ErrorCode.REQUEST_EXPIRED and write is not None and not write.failed:
+                if time.monotonic() < deadline_s:
+                    continue  # Only the log index was old, and the response has a current one.
+                error = NoLeader("the masters have received the request too late")
             must_reconnect = error.code is ErrorCode.UNAUTHENTICATED and may_reconnect
             if error.code is not ErrorCode.NO_LEADER and not must_reconnect:
                 self._keep(link)
@@ -402,13 +459,15 @@ class ApiClient:
         target: str,
         data: bytes,
         *,
+        headers: Mapping[str, str],
         wait_s: float,
         deadline_s: float,
     ) -> HttpResponse:
         """Send one request. The connection is closed if there is no response."""
         deadline_s = max(deadline_s, time.monotonic() + RESPONSE_MIN_S) + wait_s
         try:
-            headers = {FORWARD_HEADER: "yes"} if link.forwards else DO_NOT_FORWARD
+            forwarding = {FORWARD_HEADER: "yes"} if link.forwards else DO_NOT_FORWARD
+            headers = {**headers, **forwarding}
             timeout_s = deadline_s - time.monotonic()
             link.connection.send(method, target, data, timeout_s=timeout_s, headers=headers)
             patience_s = wait_s + OVERDUE_S

@@ -42,6 +42,13 @@ UNKNOWN_EFFECT: Final = "check whether the request took effect before you retry"
 
 INDEX_HEADER: Final = "Trimast-Index"
 """The response header for blocking queries."""
+LOG_INDEX_HEADER: Final = "Trimast-Log-Index"
+"""The response header with the index of the last log entry that the master has applied."""
+REQUEST_ID_HEADER: Final = "Trimast-Request-Id"
+REQUEST_SINCE_HEADER: Final = "Trimast-Request-Since"
+REQUEST_WITHDRAW_HEADER: Final = "Trimast-Request-Withdraw"
+REQUEST_HEADERS: Final = (REQUEST_ID_HEADER, REQUEST_SINCE_HEADER, REQUEST_WITHDRAW_HEADER)
+"""The options of a change. Masters before release 1.2 would refuse them as query parameters."""
 FORWARD_HEADER: Final = "Trimast-Forward"
 DO_NOT_FORWARD: Final = {FORWARD_HEADER: "no"}
 """The request header with which a follower redirects to the leader, instead of forwarding."""
@@ -64,6 +71,11 @@ class ErrorCode(StrEnum):
     """Nothing was done, so the request may be repeated."""
     OUTCOME_UNKNOWN = "outcome_unknown"
     """The leader was deposed while it handled the request."""
+    REQUEST_EXPIRED = "request_expired"
+    """This attempt had no effect, but the masters may have forgotten an earlier one."""
+    REQUEST_WITHDRAWN = "request_withdrawn"
+    """No attempt of the request has taken effect, and none will."""
+    PRECONDITION_FAILED = "precondition_failed"
 
     @classmethod
     def for_status(cls, status: int) -> "ErrorCode":
@@ -73,6 +85,7 @@ class ErrorCode(StrEnum):
             403: cls.DENIED,
             404: cls.NOT_FOUND,
             409: cls.CONFLICT,
+            412: cls.PRECONDITION_FAILED,
             429: cls.OVERLOADED,
             503: cls.UNAVAILABLE,
         }
@@ -150,6 +163,8 @@ def error_from_response(status: int, body: bytes) -> ClusterError:
     classes = (InvalidRequest, NotFound, Denied, Conflict, NoLeader, OutcomeUnknown)
     kinds = {kind.code: kind for kind in classes}
     kinds[ErrorCode.UNAUTHENTICATED] = Denied
+    kinds[ErrorCode.PRECONDITION_FAILED] = Conflict
+    kinds[ErrorCode.REQUEST_EXPIRED] = OutcomeUnknown
     error = kinds.get(code, ClusterError)(message)
     error.code = code
     return error

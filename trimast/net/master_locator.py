@@ -57,6 +57,7 @@ class MasterConnection:
     Attributes:
         health: Its response to `GET /health` when the connection was opened.
         forwards: This master is asked to forward requests, as the leader cannot be reached.
+        applied_index: The latest log index that a response has named.
     """
 
     address: str
@@ -64,6 +65,7 @@ class MasterConnection:
     health: Mapping[str, Any]
     used_at_s: float = 0.0
     forwards: bool = False
+    applied_index: int = 0
 
 
 class MasterLocator:
@@ -180,7 +182,13 @@ class MasterLocator:
         if health is None:
             connection.close()
             return None
-        return MasterConnection(address, connection, health, forwards=address == self._balancer)
+        return MasterConnection(
+            address,
+            connection,
+            health,
+            forwards=address == self._balancer,
+            applied_index=health.get("applied_index", 0),
+        )
 
     def _open(
         self, address: str, path: str, timeout_s: float

@@ -342,7 +342,7 @@ class Isolation(TypedDict):
     kind: str
     reason: str
 
-# trimast.master.api.job_routes.JobActionResult
+# trimast.master.api.job_responses.JobActionResult
 class JobActionResult(TypedDict):
     name: str
     is_changed: bool
@@ -405,6 +405,7 @@ class JobRow(TypedDict):
     ended_at_ms: int | None
     is_service: bool
     version: int
+    modify_index: NotRequired[int]
     outdated: int
     is_held: bool
     results: str
@@ -716,11 +717,12 @@ class Straggler(TypedDict):
     run_ms: int
     is_running: bool
 
-# trimast.master.api.job_routes.Submission
+# trimast.master.api.job_responses.Submission
 class Submission(TypedDict):
     name: str
     index: int
     version: int
+    modify_index: NotRequired[int]
     is_changed: bool
     warnings: list[str]
     notes: NotRequired[list[str]]

@@ -27,7 +27,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "ClusterSummary": {"lost_results", "master_identities", "master_tokens"},
     "InstanceOutput": {"agent_name"},
     "InstanceRow": {"agent_key", "agent_name"},
-    "JobRow": {"lost_results"},
+    "JobRow": {"lost_results", "modify_index"},
     "JobSummary": {"set_aside"},
     "KnownName": {"expires_at_ms"},
     "KnownToken": {"author", "digest", "login_ms"},
@@ -37,7 +37,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "MissingAgent": {"name", "stall"},
     "OutputLocation": {"agent_key", "is_interrupted"},
     "Straggler": {"agent_name"},
-    "Submission": {"notes"},
+    "Submission": {"modify_index", "notes"},
     "TaskDetails": {"agent_name"},
 }
 """The keys that masters of release 1.0.0 do not send, by class. They become `NotRequired`."""

@@ -261,6 +261,7 @@ class JobRecord(Value):
         history: The recent versions of a service, oldest first.
         image_pins: The images of the recent versions that name a tag.
         slurm_ids: The numbers for its instances, in their order; see `slurm_ids.py`.
+        updated_index: See `modify_index`. It is 0 until `info` changes under the rules of 1.2.
     """
 
     info: JobInfo
@@ -298,6 +299,12 @@ class JobRecord(Value):
     history: tuple[VersionRecord, ...] = ()
     image_pins: tuple[ImagePin, ...] = ()
     slurm_ids: tuple[IdBlock, ...] = ()
+    updated_index: int = 0
+
+    @property
+    def modify_index(self) -> int:
+        """A number that rises with every change of `info`, for the preconditions of updates."""
+        return self.updated_index or self.index
 
     @property
     def earlier_versions(self) -> tuple[StableVersion, ...]:

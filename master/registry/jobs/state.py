@@ -53,7 +53,8 @@ class JobsState:
         attempts: The finished attempts of the jobs in `records`, and the latest ones in `past`.
         unused_attempts: The next attempt number of recent job names; see `attempt_numbers.py`.
         survivors_on, survivors_of: The survivors of a restore, by agent and by instance.
-        commit_index, has_rules_of_1_1: The log index and the rules of the current command.
+        commit_index, has_rules_of_1_1, has_rules_of_1_2: The log index and the rules of the current
+            command.
     """
 
     records: dict[JobName, JobRecord] = field(default_factory=dict)
@@ -81,6 +82,7 @@ class JobsState:
     manifests: ManifestQueue = field(default_factory=ManifestQueue)
     commit_index: int = field(default=0, repr=False, compare=False)
     has_rules_of_1_1: bool = field(default=False, repr=False, compare=False)
+    has_rules_of_1_2: bool = field(default=False, repr=False, compare=False)
 
     def is_producing(self, name: JobName, fence: int) -> bool:
         """Return whether a launch belongs to a batch job that is unfinished, or is being read."""
@@ -171,6 +173,7 @@ class JobsState:
         elif record.progress is not None and self.records[name].is_rollout_paused:
             # The time of a pause does not count toward the deadline.
             record = replace(record, progress=replace(record.progress, at_ms=at_ms))
+        record = self._with_modify_index(record)
         self._account(name, record)
         self.records[name] = record
         if self.has_rules_of_1_1 and has_finished != (name in self.finished):
@@ -182,6 +185,15 @@ class JobsState:
                 self.retire(self._first_to_retire())
         else:
             self.finished.pop(name, None)
+
+    def _with_modify_index(self, record: JobRecord) -> JobRecord:
+        known = self.records.get(record.info.name)
+        if known is None or not self.has_rules_of_1_2:
+            return record
+        if known.info is record.info or known.info == record.info:
+            return record
+        # Several updates may share a log entry.
+        return replace(record, updated_index=max(self.commit_index, known.modify_index + 1))
 
     def queue_manifest(self, record: JobRecord, at_ms: int) -> None:
         """Have the current state of a job written to its store, if it has results there."""

@@ -51,7 +51,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.additions import find_required_version
 from trimast.model.jobs.info import JOBS, JobInfo
-from trimast.model.refusal import RefusalReason
+from trimast.model.refusal import RefusalReason, Refused
 
 
 class JobAction(StrEnum):
@@ -76,6 +76,7 @@ class SubmitJob(JobCommand):
         keeps_count: A job without items keeps its count, even if it was scaled meanwhile.
         pulls: Makes a new version of a service even without a change, to look its tag up again.
         pinned_image: The digest or local image id to which a rollback returns, or "".
+        check_index: The `modify_index` that the job must have, 0 if it must not exist, or None.
     """
 
     info: JobInfo
@@ -83,6 +84,7 @@ class SubmitJob(JobCommand):
     keeps_count: bool = False
     pulls: bool = False
     pinned_image: str = ""
+    check_index: int | None = None
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
@@ -90,6 +92,8 @@ class SubmitJob(JobCommand):
         if self._is_repeated(state):
             return APPLIED
         known = state.jobs.records.get(name)
+        if refusal := _validate_index(name, known, self.check_index):
+            return refusal
         if known is not None and (error := _validate_reuse(state.jobs, known, self.info)):
             return refused(RefusalReason.JOB_EXISTS, error)
         error = self.validate_capacity(state, commit.by, commit.budget)
@@ -190,9 +194,26 @@ class SubmitJob(JobCommand):
 
     @property
     def since(self) -> int:
+        if self.check_index is not None:
+            return 3
         if self.pulls or self.keeps_count or self.pinned_image:
             return 2
         return find_required_version(self.info)
+
+
+def _validate_index(name: JobName, job: JobRecord | None, expected: int | None) -> Refused | None:
+    """Return a refusal if the precondition of an update does not hold."""
+    actual = 0 if job is None else job.modify_index
+    if expected in (None, actual):
+        return None
+    if job is None:
+        detail = f"there is no job {name}; pass the index 0 to create it"
+    else:
+        detail = (
+            f"{name} has the modify index {actual}, not {expected}, so nothing was changed; "
+            f"review its current definition: trimast job show {name}"
+        )
+    return refused(RefusalReason.PRECONDITION_FAILED, detail)
 
 
 def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | None:
@@ -502,16 +523,20 @@ class ScaleJob(JobCommand):
 
     Attributes:
         reason: Why the leader has chosen this count, or "" if a user has.
+        check_index: See `SubmitJob`.
     """
 
     job: JobName
     count: int
     reason: str = ""
+    check_index: int | None = None
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
+        if refusal := _validate_index(self.job, job, self.check_index):
+            return refusal
         if error := self._validate(job):
             return refused(RefusalReason.JOB_EXISTS, f"{self.job} cannot be scaled: {error}")
         if job.info.count == self.count:
@@ -538,6 +563,10 @@ class ScaleJob(JobCommand):
 
     def __str__(self) -> str:
         return f"scale job {self.job} to {self.count}"
+
+    @property
+    def since(self) -> int:
+        return self.SINCE if self.check_index is None else 3
 
 
 def _without_stopped_rollout(jobs: JobsState, job: JobRecord) -> JobRecord:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from aiohttp import web
@@ -20,6 +20,7 @@ class Received:
     route: str
     query: dict[str, str]
     body: Any
+    headers: dict[str, str] = field(default_factory=dict, compare=False)
 
 
 class FakeApi:
@@ -33,6 +34,7 @@ class FakeApi:
             either. A list is served as a listing, with one item on each page.
         received: The requests that were not redirected.
         responses_to_lose: How many writes are handled without a response, as in a crash.
+        remembers_requests: It reports that all masters run release 1.2 or later.
         is_frozen: Requests get no response until their client disconnects.
         hung_methods: The same for requests with these methods, except for the master's own status.
     """
@@ -42,6 +44,7 @@ class FakeApi:
         self.received: list[Received] = []
         self.responses_to_lose = 0
         self.is_frozen = False
+        self.remembers_requests = False
         self.hung_methods: set[str] = set()
         self._name = name
         self._find_leader = find_leader
@@ -54,7 +57,12 @@ class FakeApi:
             await asyncio.sleep(0.01)
         leader, address = self._find_leader() or (None, "")
         if request.path == "/health":
-            health = {"id": self._name, "leader": leader, "term": 3}
+            health = {
+                "id": self._name,
+                "leader": leader,
+                "term": 3,
+                "remembers_requests": self.remembers_requests,
+            }
             return web.json_response({**health, "leading": leader == self._name})
         is_local = "stale" in request.query or request.path.startswith(LOCAL_PATHS)
         if leader != self._name and not is_local:
@@ -62,7 +70,9 @@ class FakeApi:
                 return json_error(503, "no master leads; try again", ErrorCode.NO_LEADER)
             raise web.HTTPTemporaryRedirect(f"http://{address}{request.raw_path}")
         body = await request.json() if request.content_length else None
-        received = Received(f"{request.method} {request.path}", dict(request.query), body)
+        received = Received(
+            f"{request.method} {request.path}", dict(request.query), body, dict(request.headers)
+        )
         self.received.append(received)
         is_hung = request.method in self.hung_methods and request.path != "/v1/status/master"
         while is_hung and request.transport is not None:  # noqa: ASYNC110

@@ -8,7 +8,9 @@ from typing import Any
 from tests.harness.leader.job_cluster import JobCluster
 from trimast.master.api.job_waiters import JobWaiters
 from trimast.master.leader.effects import RespondToOperator
-from trimast.master.leader.events import LeaderEvent
+from trimast.master.leader.events import CommandRequested, LeaderEvent
+from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome
+from trimast.master.registry.requests import RecordOutcome
 from trimast.net.http_peer import HttpPeer
 
 REQUEST = 7
@@ -43,6 +45,14 @@ class JobEdge:
 
     async def record(self, _leader: Any, action: str) -> None:
         self.audited.append(action)
+
+    async def record_outcome(
+        self, leader: Any, request: ClientRequest, outcome: RequestOutcome
+    ) -> RespondToOperator:
+        command = RecordOutcome(outcome)
+        return await self.execute(
+            leader, lambda number: CommandRequested(number, command, client_request=request)
+        )
 
     @property
     def leader_check(self) -> Any:

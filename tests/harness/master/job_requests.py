@@ -9,10 +9,12 @@ from aiohttp.test_utils import TestClient, TestServer
 from tests.harness.master.job_api import JobEdge, obtain_no_file
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.job_routes import JobRoutes
+from trimast.master.api.role_routes import RoleRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.task_routes import TaskRoutes
 from trimast.master.api.version_routes import VersionRoutes
 from trimast.master.views.history import ClusterHistory
+from trimast.net.errors import DO_NOT_FORWARD
 from trimast.net.http_server import new_application
 
 Send = Callable[..., Awaitable[Any]]
@@ -31,6 +33,7 @@ def served(story: Story) -> Callable[[], None]:
                 JobRoutes(edge.waits, obtain_no_file),
                 VersionRoutes(obtain_no_file),
                 AgentRoutes(),
+                RoleRoutes(),
                 TaskRoutes(ClusterHistory()),
             ],
         )
@@ -38,7 +41,9 @@ def served(story: Story) -> Callable[[], None]:
 
             async def send(request: str, body: Any = None) -> Any:
                 method, path = request.split()
-                response = await client.request(method, path, json=body, allow_redirects=False)
+                response = await client.request(
+                    method, path, json=body, headers=DO_NOT_FORWARD, allow_redirects=False
+                )
                 document = await response.json(content_type=None) or {}
                 return document | ({} if response.status == 200 else {"status": response.status})
 

@@ -12,9 +12,14 @@ from trimast.net.http_server import new_application
 
 
 def application(owner: object, registry: RegistryState, state: object = None) -> web.Application:
+    async def is_confirmed() -> bool:
+        return True
+
     leader_check: Any = SimpleNamespace(
         leadership=SimpleNamespace(leader=SimpleNamespace(state=state)),
         directory=SimpleNamespace(masters={}),
+        replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(applied_index=0)),
+        is_confirmed=is_confirmed,
     )
     app = new_application()
     Router(leader_check, registry, OperatorRequests()).mount(app, [owner])

@@ -80,6 +80,8 @@ from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineM
 from trimast.master.registry.pool_records import PoolInfo, Stage
 from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
 from trimast.master.registry.records import Absence, Drain, MachineId, MachineRecord, SecretKey
+from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
+from trimast.master.registry.requests import RecordOutcome
 from trimast.master.registry.reservations import (
     AcknowledgeOperation,
     ConvertResources,
@@ -102,6 +104,7 @@ from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationI
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.volumes import VolumeKey
+from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.status_update import StatusSource, StatusUpdate
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
@@ -218,6 +221,11 @@ EVERY_COMMAND: Final[list[Command]] = [
     MoveMachine(AGENT, Stage.REQUESTED, Stage.RELEASING, "why", is_failure=True),
     RemovePool("cpu"),
     AdoptRules(2),
+    RecordOutcome(
+        RequestOutcome(
+            Refused(RefusalReason.INVALID, "no"), 404, JobRevision(JobName("web"), 5, 2, 9), 3
+        )
+    ),
     MapAccount("ann", "asmith"),
     ConfirmQuorum(),
     BeginDrill(MasterId("m1"), 5, JobName("drill-1")),

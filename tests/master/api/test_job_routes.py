@@ -28,7 +28,7 @@ async def counts(send: Send) -> tuple[Any, ...]:
 @served
 async def test_a_job_can_be_submitted_shown_held_and_cancelled(edge: JobEdge, send: Send) -> None:
     submitted = await send("POST /v1/jobs", {**JOB, "cpus": 1})
-    assert submitted.pop("index") > 0
+    assert submitted.pop("index") == submitted.pop("modify_index") > 0
     assert submitted == {
         "name": "job",
         "version": 1,
@@ -77,8 +77,8 @@ async def test_the_name_of_a_finished_job_is_refused(edge: JobEdge, send: Send) 
     await send("POST /v1/jobs?request_id=a", JOB)
     assert not (await send("POST /v1/jobs?request_id=b", JOB))["is_changed"]
     edge.cluster.end(*edge.cluster.all_running)
-    for job in (JOB, {**JOB, "priority": 1}, {**JOB, "command": ["false"]}):
-        refused = await send("POST /v1/jobs?request_id=c", job)
+    for number, job in enumerate((JOB, {**JOB, "priority": 1}, {**JOB, "command": ["false"]})):
+        refused = await send(f"POST /v1/jobs?request_id={number}", job)
         assert (refused["status"], "trimast job forget job" in refused["error"]) == (409, True)
     assert (await send("POST /v1/jobs?request_id=a", JOB))["is_changed"]
     assert await counts(send) == ("done", 0, 0, 3, 0)

@@ -55,7 +55,10 @@ class FakeLog:
         async def audit(action: str) -> None:
             self.audited.append(action)
 
-        call: Any = SimpleNamespace(audit=audit)
+        async def claim(fence: int) -> None:
+            assert fence == ONE.number
+
+        call: Any = SimpleNamespace(audit=audit, claim=claim, outcome=None)
         return asyncio.run(self.routes.change_members(call, change))
 
 

@@ -134,10 +134,11 @@ def test_lost_leadership_disconnects_all_clients() -> None:
         master.log.lose_leadership(commit_open=True)
         assert master.epoch_led() is None
         assert master.handler.closings == 1
-        # Late messages of streams of an earlier leader are ignored, and so are its decisions.
+        # The decisions of an earlier leader are ignored, and a late request does not hang.
         leader.submit(CommandRequested(2, ConfirmQuorum()))
         master.run_pending()
-        assert master.handler.performed == []
+        refusal = Refused(RefusalReason.STALE_EPOCH, "the leader has changed")
+        assert master.handler.performed == [RespondToOperator(2, refusal, 0)]
 
     story(tell)
 

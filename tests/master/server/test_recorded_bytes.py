@@ -24,6 +24,7 @@ from trimast.framework.operations import create_volume, reserve, tracked
 from trimast.master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
 from trimast.master.registry.apply import apply
 from trimast.master.registry.auth_state import BrowserSession
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.epochs import BeginEpoch
@@ -61,6 +62,7 @@ from trimast.master.registry.records import (
     SecretKey,
     TaskRecord,
 )
+from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome, RequestRecord
 from trimast.master.registry.reservations import ConvertResources
 from trimast.master.registry.secrets import SetSecret
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
@@ -342,6 +344,9 @@ def a_full_registry() -> RegistryState:
     machine_id = MachineId("host", "10.0.0.1")
     state.machines[machine_id] = MachineRecord(machine_id, 1, 5, 6, is_down=True)
     state.rules_version = COMMAND_VERSION
+    request = ClientRequest("ada", b"key", b"content", 7)
+    state.requests.add(RequestRecord(request, RequestOutcome(), 9, ClusterMs(5)))
+    state.requests.forgotten_index["ada"] = 6
     return state
 
 

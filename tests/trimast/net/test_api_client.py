@@ -17,6 +17,8 @@ from trimast.net import master_locator
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import (
     NO_EFFECT,
+    REQUEST_ID_HEADER,
+    REQUEST_WITHDRAW_HEADER,
     ClusterError,
     Denied,
     ErrorCode,
@@ -64,6 +66,18 @@ def test_a_write_without_a_response_is_repeated_once(api: ApiClient, leader: Fak
     with pytest.raises(OutcomeUnknown, match="m1 failed during this request"):
         api.write("POST", "/v1/things")
     assert len(leader.api.received) == 4
+
+
+@told
+def test_a_write_keeps_its_id_and_is_finally_withdrawn(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.remembers_requests = True
+    leader.api.responses["POST /v1/things"] = json_error(409, "", ErrorCode.REQUEST_WITHDRAWN)
+    leader.api.responses_to_lose = 2
+    with pytest.raises(NoLeader, match="nothing was done"):
+        api.write("POST", "/v1/things")
+    attempts = [request.headers for request in leader.api.received]
+    assert len({headers[REQUEST_ID_HEADER] for headers in attempts}) == 1
+    assert [REQUEST_WITHDRAW_HEADER in headers for headers in attempts] == [False, False, True]
 
 
 @told

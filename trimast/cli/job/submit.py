@@ -94,12 +94,19 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
     is_flag=True,
     help="Wait for the job, or for the rollout of a service, and return its exit code.",
 )
+@click.option(
+    "--check-index",
+    type=click.IntRange(min=0),
+    metavar="N",
+    help="Update the job only if its modify index is still N. With 0, only create it.",
+)
 @masters_options
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
 def submit(
     target: Target,
     each_line: BinaryIO | None,
     waits: bool,
+    check_index: int | None,
     command: tuple[str, ...],
     **options: Any,
 ) -> None:
@@ -134,7 +141,7 @@ def submit(
                 err=True,
             )
     with cli_errors(), masters.jobs() as client:
-        submission = _submit(client, fields)
+        submission = _submit(client, fields, check_index)
         if not waits:
             print(submission["name"])
             return
@@ -196,8 +203,10 @@ def _read_lines(file: BinaryIO) -> list[str]:
     return lines
 
 
-def _submit(client: JobApi, fields: Mapping[str, Any]) -> Submission:
-    submission = client.submit(fields, _print_note)
+def _submit(
+    client: JobApi, fields: Mapping[str, Any], check_index: int | None = None
+) -> Submission:
+    submission = client.submit(fields, _print_note, check_index=check_index)
     name = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)

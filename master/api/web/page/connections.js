@@ -102,6 +102,8 @@ export class MasterConnections {
     const connection = needs_leader ? (leading ?? forwarding) : (following ?? connected[0]);
     if (!connection) throw new Error(connected.length > 0 ? "no master leads at this moment" : "no master can be reached");
     const given = Object.entries({ ...query, ...(needs_leader || is_local ? {} : { stale: true }) }).filter(([, value]) => value !== "");
+    // A browser repeats a request by itself if its connection is reset.
+    if (method !== "GET" && !is_local && connection.status?.remembers_requests) given.push(["request_id", crypto.getRandomValues(new Uint32Array(4)).join("-")]);
     const options = { method, headers: sessionHeaders(), body: body && JSON.stringify(body), credentials: "include", cache: "no-store", signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) };
     const response = await fetch(`//${connection.address}${path}?${new URLSearchParams(given)}`, options).catch(() => {
       throw new Error(method === "GET" ? "the master does not respond" : "the master did not respond, so the outcome is unknown");

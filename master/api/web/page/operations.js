@@ -71,7 +71,7 @@ export const TRANSFER = {
 
 export function killLeader({ id }, spare) {
   return {
-    title: "Kill the leader", danger: true, command: "trimast kill-leader", request: { path: "/v1/leader/kill" },
+    title: "Kill the leader", danger: true, command: "trimast kill-leader", request: { path: "/v1/leader/kill", is_local: true },
     effect: `${id} is killed (kill -9). ${spare > 0 ? "Another master takes over, and tasks keep running." : "This loses quorum: tasks keep running, but changes wait until it is started again."}`,
   };
 }

@@ -1,0 +1,49 @@
+"""The exceptions with which a route refuses a request, or passes it on."""
+
+from typing import Final
+
+from trimast.master.server.grpc_status import http_status_of
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.net.errors import ErrorCode, MasterOutdated
+
+_CODES: Final = {
+    RefusalReason.OVERLOADED: ErrorCode.OVERLOADED,
+    RefusalReason.REQUEST_EXPIRED: ErrorCode.REQUEST_EXPIRED,
+    RefusalReason.REQUEST_WITHDRAWN: ErrorCode.REQUEST_WITHDRAWN,
+}
+"""The codes that do not follow from the status."""
+
+
+class ApiError(Exception):
+    """A request is refused. The message names the problem and the remedy."""
+
+    def __init__(
+        self, status: int, message: str, code: ErrorCode | None = None, *, retry_after_s: int = 0
+    ) -> None:
+        super().__init__(message)
+        self.retry_after_s = retry_after_s
+        self.status = status
+        self.code = code
+        self.refusal: Refused | None = None
+
+    @classmethod
+    def from_refusal(cls, refusal: Refused) -> "ApiError":
+        error = cls(http_status_of(refusal.reason), refusal.detail, _CODES.get(refusal.reason))
+        error.refusal = refusal
+        return error
+
+    @property
+    def is_final(self) -> bool:
+        """Whether the client takes the error for the outcome, instead of trying again later."""
+        return self.status < 500 and self.status != 429
+
+    @property
+    def reason(self) -> str:
+        """The `reason` of the error response, or "" if it has none."""
+        if self.refusal is not None and self.refusal.reason is RefusalReason.MASTER_OUTDATED:
+            return MasterOutdated.reason
+        return ""
+
+
+class NotLeader(Exception):
+    """The request needs the leader, so it is passed on. It must have had no effect yet."""

@@ -1,0 +1,76 @@
+"""The responses to changes of jobs, which a repeated request gets again."""
+
+from dataclasses import dataclass
+
+from trimast.master.api.router import Call
+from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
+from trimast.master.views.failure_groups import item_of
+from trimast.master.views.job_explanations import warnings_about
+
+
+@dataclass(frozen=True, slots=True)
+class Submission:
+    """An accepted job.
+
+    Attributes:
+        name: The name of the job.
+        index: The job's `index`, which tells it from a later job of the same name.
+        version: The version that the job has after this submission.
+        modify_index: The job's `modify_index` after this submission.
+        is_changed: False if an identical job was already waiting or running.
+        warnings: Why no agent can ever run the job. It is empty if one can.
+        notes: Warnings about fields that probably do not have the intended effect.
+    """
+
+    name: str
+    index: int
+    version: int
+    modify_index: int
+    is_changed: bool
+    warnings: list[str]
+    notes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class JobActionResult:
+    """The result of an action.
+
+    Attributes:
+        name: The name of the job, also if the request said `last`.
+        is_changed: False if there was nothing to do, as when a finished job is cancelled.
+        item: The array index or item of the instance that the action applied to, or "".
+    """
+
+    name: str
+    is_changed: bool
+    item: str = ""
+
+
+def describe_submission(
+    call: Call, job: JobRevision, *, is_changed: bool, notes: tuple[str, ...] = ()
+) -> Submission:
+    return Submission(
+        name=job.name,
+        index=job.index,
+        version=job.version,
+        modify_index=job.modify_index,
+        is_changed=is_changed,
+        warnings=warnings_about(call.leader.state, job.name),
+        notes=notes,
+    )
+
+
+async def replay_submission(_routes: object, call: Call, outcome: RequestOutcome) -> Submission:
+    assert outcome.job is not None
+    return describe_submission(call, outcome.job, is_changed=outcome.refusal is None)
+
+
+async def replay_action(_routes: object, call: Call, outcome: RequestOutcome) -> JobActionResult:
+    path = call.request.match_info
+    if outcome.job is None:
+        return JobActionResult(path["name"], is_changed=False)
+    job = call.registry.jobs.find(outcome.job.name)
+    item = ""
+    if "number" in path and job is not None and job.index == outcome.job.index:
+        item = item_of(job, int(path["number"]))
+    return JobActionResult(outcome.job.name, is_changed=outcome.refusal is None, item=item)
