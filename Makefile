@@ -41,7 +41,7 @@ help-all: help
 	@echo "make test-notebook      a typical session in a real Jupyter kernel"
 	@echo "make test-torch         a distributed PyTorch program that loses a machine"
 	@echo "make test-upgrade       a rolling upgrade from an earlier build (FROM=COMMIT)"
-	@echo "make soak               simulations, killed processes, full disks and malformed requests (MINUTES=60)"
+	@echo "make soak               simulations, killed processes, pairs of faults, full disks and malformed requests (MINUTES=60)"
 	@echo "make mutants            put faults into the cores, and list those that no test notices (COUNT=100, SOURCE=path)"
 	@echo "make fuzz               fuzz each parser of untrusted input (FUZZ_SECONDS=60)"
 	@echo "make fuzz-api           check the HTTP API against its OpenAPI document, with schemathesis"
@@ -132,7 +132,7 @@ check: setup
 	$(BIN)/ruff check .
 	$(BIN)/mypy .
 	$(BIN)/pytest -q -n 3 --ignore=tests/integration --ignore=tests/conformance --ignore=tests/simulation \
-		-m "not long and not containers"
+		--ignore=tests/consistency/test_short_run.py -m "not long and not containers"
 
 test: setup .venv/pymesos/ready test-tools
 	$(BIN)/ruff format --check .

@@ -40,6 +40,7 @@ WORKLOADS: Final = {
     ],
     "requests": ["{python} -m tests.fuzz.end_to_end --seed {seed} --seconds {remaining_s}"],
     "faults": [f"{_PYTEST} tests/integration/test_{name}.py" for name in _HALF_BROKEN_MACHINES],
+    "consistency": ["{python} -m tests.consistency --seed {seed} --minutes {remaining_minutes}"],
     "scale": ["{python} -m tests.bench.scale failover --times 5 --check"],
 }
 """The commands of one round of each workload."""
@@ -50,10 +51,12 @@ def soak(templates: Sequence[str], duration_s: float) -> bool:
     deadline_s = time.monotonic() + duration_s
     while True:
         for template in templates:
+            remaining_s = math.ceil(deadline_s - time.monotonic())
             command = template.format(
                 python=shlex.quote(sys.executable),
                 seed=random.randrange(100_000, 1_000_000),
-                remaining_s=math.ceil(deadline_s - time.monotonic()),
+                remaining_s=remaining_s,
+                remaining_minutes=round(remaining_s / 60, 2),
             )
             print(command, flush=True)
             if run_to_completion(["env", *shlex.split(command)], cwd=ROOT) != 0:

@@ -8,7 +8,9 @@ from tests.pythons import VERSIONS
 from tests.soak import WORKLOADS
 
 LAST_RELEASE: Final = "7fa43fb6"
-SOAK_MINUTES: Final = 60
+SOAK_MINUTES: Final = 10
+CONSISTENCY_MINUTES: Final = 60
+"""The soak of this workload is longer, so that it meets every pair of faults."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +49,8 @@ def split(suite: Part, *, keywords: Sequence[str], shards: int) -> list[Part]:
 
 
 def list_parts() -> list[Part]:
-    soak_minutes = f"{SOAK_MINUTES / len(WORKLOADS):g}"
+    soak_minutes = dict.fromkeys(WORKLOADS, SOAK_MINUTES)
+    soak_minutes["consistency"] = CONSISTENCY_MINUTES
     return [
         Part("test", "test"),
         Part("docs", "docs"),
@@ -61,8 +64,8 @@ def list_parts() -> list[Part]:
         *split(Part("kubernetes", "test-kubernetes"), keywords=["upgrade"], shards=1),
         *(Part(f"pythons-{version}", "test-pythons", {"ONLY": version}) for version in VERSIONS),
         *(
-            Part(f"soak-{workload}", "soak", {"ONLY": workload, "MINUTES": soak_minutes})
-            for workload in WORKLOADS
+            Part(f"soak-{workload}", "soak", {"ONLY": workload, "MINUTES": str(minutes)})
+            for workload, minutes in soak_minutes.items()
         ),
         Part("notebook", "test-notebook"),
         Part("torch", "test-torch"),

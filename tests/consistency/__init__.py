@@ -1,0 +1,1 @@
+"""Checks the promises of the HTTP API on real masters, under two faults at once."""
