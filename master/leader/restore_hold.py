@@ -32,15 +32,20 @@ from trimast.model.status_update import StatusUpdate, is_ready_status
 def must_postpone_loss(state: LeaderState, task: TaskRecord) -> bool:
     """Return whether the hold forbids reporting this missing task as gone.
 
-    A framework would launch the task again, and a gang would kill its other instances. Any other
-    job is held, so the report only frees the resources of the task.
+    A framework would launch the task again, and a gang would kill its other instances. So would a
+    job with `at_most_once` whose losses exceed `max_failed`. Any other job is held, so the report
+    only frees the resources of the task.
     """
     if not state.registry.restore.protects(task) or task.kill is not None:
         return False
     if task.framework_id != JOBS:
         return True
     job = state.registry.jobs.records.get(task.instance_id.job)
-    return job is not None and job.info.policy.is_gang
+    if job is None:
+        return False
+    policy = job.info.policy
+    may_be_cancelled = policy.is_at_most_once and policy.max_failed < job.info.count
+    return policy.is_gang or may_be_cancelled
 
 
 def may_run_unknown(state: LeaderState, key: TaskKey, agent_id: AgentId | None) -> bool:

@@ -160,7 +160,14 @@ def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> Ho
             )
         return HoldRow(HoldAction.NONE, kind, name, detail)
     starts = job.unstarted + len(state.registry.jobs.waiting.get(name, ()))
-    if missing:
+    if missing and info.policy.is_at_most_once:
+        if job.number_failed + missing > info.policy.max_failed:
+            detail = (
+                f"has at_most_once, so the loss of {pluralize(missing, 'instance')} since the "
+                "backup exceeds max_failed, and cancels it"
+            )
+            return HoldRow(HoldAction.KILL, kind, name, detail)
+    elif missing:
         starts = info.count  # A gang restarts completely.
     instances = f"{starts} of {pluralize(info.count, 'instance')}"
     if job.is_updating:

@@ -339,3 +339,17 @@ def test_a_new_job_gets_no_empty_volume_while_an_absent_agent_may_have_its_data(
     cluster.connect("a2")
     cluster.wait(2_000)
     assert cluster.registry.job_volumes
+
+
+def test_instances_that_have_finished_since_do_not_cancel_their_job_during_the_hold() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    lost.submit(count=3, cpus=0.5, at_most_once=True, max_failed=1)
+    backup = back_up(lost)
+    lost.end("job.0.0", "job.1.0")
+    cluster = restore(backup, lost)
+    cluster.connect("a1")
+    cluster.wait(5_000)
+    assert (cluster.killed, listed(cluster)) == (set(), [("kill", "job")])
+    release(cluster)
+    assert cluster.killed == {"job.2.0"}
