@@ -1,5 +1,8 @@
 """After a restore, nothing is repeated or killed until the hold is released."""
 
+from collections.abc import Iterator
+from random import Random
+
 import pytest
 from msgspec.structs import replace
 
@@ -16,6 +19,9 @@ from tests.harness.leader.led_cluster import (
     a_task,
     orders_in,
 )
+from tests.harness.leader.monitors import shorten_delays
+from tests.harness.leader.random_cluster import RandomRun, RandomServiceRun, RandomVolumeRun
+from tests.simulation.seeds import with_long
 from trimast.master.leader import events as ev
 from trimast.master.leader.effects import SendUpdate
 from trimast.master.leader.restore_hold import (
@@ -23,6 +29,7 @@ from trimast.master.leader.restore_hold import (
     must_postpone_loss,
     resolve_differences,
 )
+from trimast.master.registry.apply import apply
 from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
@@ -37,7 +44,7 @@ from trimast.master.views.service_addresses import address_of
 from trimast.model.agent import HeldTask, ServiceTask
 from trimast.model.agent_link import Inventory, KillTask, LinkId
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.task_lifecycle import TaskState
 
 BASE_INDEX = 1_000_000
@@ -353,3 +360,62 @@ def test_instances_that_have_finished_since_do_not_cancel_their_job_during_the_h
     assert (cluster.killed, listed(cluster)) == (set(), [("kill", "job")])
     release(cluster)
     assert cluster.killed == {"job.2.0"}
+
+
+def replay(cluster: LedCluster, last_index: int) -> RegistryState:
+    """Return the registry that a cluster had at an earlier log index."""
+    registry = RegistryState()
+    registry.rules_version = cluster.registry.rules_version
+    for index, entry in enumerate(cluster.log[:last_index], 1):
+        apply(registry, index, entry)
+    return registry
+
+
+def find_unwanted_tasks(registry: RegistryState) -> Iterator[TaskId]:
+    """Yield the tasks whose stop has been requested."""
+    for task in registry.tasks.values():
+        job = registry.jobs.records[task.instance_id.job]
+        is_surplus = task.instance_id.number >= job.info.count
+        if task.kill is not None or job.cancelled or is_surplus or task.fence < job.restart_before:
+            yield task.info.task_id
+
+
+def check_hold(lost: JobCluster, random: Random) -> None:
+    """Restore a random moment of a history, with the tasks that the agents had at a later one."""
+    backup_index = random.randint(1, lost.index)
+    backup = back_up(LedCluster(registry=replay(lost, backup_index), index=backup_index))
+    at_loss = replay(lost, backup_index + random.choice((0, 3, 10, 100)))
+    unwanted = {*find_unwanted_tasks(backup), *find_unwanted_tasks(at_loss)}
+    cluster = JobCluster(backup, lost.settings, now_ms=lost.now_ms, index=BASE_INDEX)
+    for task in at_loss.tasks.values():
+        if task.holds_resources:
+            cluster.running.setdefault(task.agent_id, {})[task.info.task_id] = task.fence
+    earlier = set(cluster.all_running)
+    cluster.submit(name="new", count=8, priority=100)
+    for _ in range(4):
+        for agent_id, agent in at_loss.agents.items():
+            is_connected = agent_id in cluster.leader.state.agents.link_of
+            is_reachable = random.random() < 0.7
+            if is_reachable and not is_connected:
+                cluster.connect(agent_id, agent.claimed_info)
+            elif is_connected and not is_reachable:
+                cluster.disconnect(agent_id)
+        cluster.wait(random.choice((0, 5_000, 65_000)))
+        if random.random() < 0.5:
+            cluster.elect("m2")
+    started = {InstanceId.parse(run.task.task_id).job for run in cluster.started}
+    assert started <= {JobName("new")}, f"a backup at index {backup_index}"
+    assert cluster.killed & earlier <= unwanted, f"a backup at index {backup_index}"
+
+
+@pytest.mark.parametrize("seed", with_long(range(12), short=1))
+@pytest.mark.parametrize("kind", [RandomRun, RandomServiceRun, RandomVolumeRun])
+def test_no_backup_of_a_random_history_repeats_or_kills_work(
+    kind: type[RandomRun], seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shorten_delays(monkeypatch)
+    run = kind(seed)
+    run.run()
+    random = Random(seed)
+    for _ in range(10):
+        check_hold(run.cluster, random)
