@@ -63,6 +63,10 @@ def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         # registry when the framework subscribes again.
         if report is None or stream is None:
             continue
+        # A retry from an earlier stream would overtake the older reports about its task, and its
+        # acknowledgement would delete them.
+        if report.task_id in stream.undelivered:
+            continue
         retry_at_ms = now_ms + state.settings.report_retry_ms(delivery.attempts)
         state.deliveries.add(
             delivery._replace(attempts=delivery.attempts + 1, retry_at_ms=retry_at_ms)
