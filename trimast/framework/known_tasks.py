@@ -216,6 +216,8 @@ class KnownTasks:
         is_wanted = update.task_id in self._asked_for
         self._asked_for.discard(update.task_id)
         self._unanswered.pop(update.task_id, None)
+        if end in MAY_RETURN and update.uuid and update.state is not end:
+            end = None  # The agent has returned, and reports what has really happened.
         if end is not None and (_is_terminal(update) or end not in MAY_RETURN):
             if is_wanted and _is_reconciliation(update):
                 return Verdict.DELIVER
