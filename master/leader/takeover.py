@@ -108,6 +108,7 @@ def _resume_accounts(state: LeaderState) -> None:
 def _resume_jobs(state: LeaderState, now_ms: int) -> None:
     """Continue what an earlier leader has begun: starts, stops and replacements of instances."""
     jobs = state.registry.jobs
+    state.jobs.rollouts.takeover_ms = now_ms
     unfinished = [name for name in jobs.records if name not in jobs.finished]
     for name in unfinished:
         if jobs.records[name].reserved:

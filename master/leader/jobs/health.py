@@ -1,6 +1,6 @@
 """Decides whether an instance of a service is up, for rolling updates, drains and surges."""
 
-from trimast.master.leader.jobs.interfaces import Cluster
+from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.presence import AgentPresence
 from trimast.master.registry.jobs.readiness import is_ready
 from trimast.master.registry.jobs.surges import outgoing_task
@@ -52,6 +52,38 @@ def count_stoppable(cluster: Cluster, job: JobInfo) -> int:
         if latest is None or not latest.is_success or jobs.instances[job.name][number].stopping:
             stoppable -= 1
     return stoppable
+
+
+def find_indispensable(state: PlanContext, job: JobInfo, stops: int, now_ms: int) -> int | None:
+    """Return an instance that must not be among the next `stops` instances to stop, or None.
+
+    Clients have `min_healthy_time` to learn the address of a new attempt. Until then, they need one
+    of the addresses that they already know.
+    """
+    registry = state.registry
+    name = job.name
+    numbers = (number for number in registry.jobs.instances.get(name, ()) if number < job.count)
+    serving = [number for number in numbers if is_known_up(registry, state.agents, name, number)]
+    if not 0 < stops < len(serving):
+        return None  # Either nothing stops, or the job's limits allow an outage.
+    known = [number for number in serving if not _has_new_address(state, job, number, now_ms)]
+    if len(known) > stops:
+        return None
+    if known:
+        return max(known)
+    serving.sort(reverse=True)  # Among attempts of the same age, a rollout begins with the first.
+    return min(serving, key=lambda number: registry.task_of_instance(name, number).fence)
+
+
+def _has_new_address(state: PlanContext, job: JobInfo, number: int, now_ms: int) -> bool:
+    """Return whether clients may still have the address of an attempt that has terminated."""
+    jobs = state.registry.jobs
+    since_ms = state.jobs.rollouts.unchanged_since_ms(job.name, number)
+    if now_ms - since_ms >= job.policy.update.healthy_ms:
+        return False
+    fence = state.registry.task_of_instance(job.name, number).fence
+    is_proven = jobs.instances[job.name][number].proven_index > fence
+    return not is_proven and jobs.attempts.latest(job.name, number) is not None
 
 
 def _is_available(cluster: Cluster, name: JobName, number: int) -> bool:

@@ -14,6 +14,7 @@ from trimast.master.leader.jobs.memory.failing_agents import FailingAgents
 from trimast.master.leader.jobs.memory.proposals import PendingStarts
 from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.memory.reservations import Reservations
+from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.memory.rounds import Rounds
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
 from trimast.master.leader.jobs.memory.warm_agents import WarmAgents
@@ -48,10 +49,11 @@ class Cluster(AgentResources, Protocol):
 
 
 class PlanMemory(ClusterMemory, Protocol):
-    """Adds the jobs and instances that wait."""
+    """Adds the jobs and instances that wait, and the services that are being replaced."""
 
     queue: JobQueue
     waiting: WaitingJobs
+    rollouts: Rollouts
 
     def startable(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]: ...
 

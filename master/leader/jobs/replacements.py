@@ -21,7 +21,12 @@ from trimast.master.leader.jobs.feasibility import (
     eligible_agents,
     unschedulable_reason,
 )
-from trimast.master.leader.jobs.health import count_stoppable, is_instance_up, is_outgoing_up
+from trimast.master.leader.jobs.health import (
+    count_stoppable,
+    find_indispensable,
+    is_instance_up,
+    is_outgoing_up,
+)
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.needed_offers import find_needed_offers
@@ -81,7 +86,7 @@ def replace_instances(
     version = 0
     if reason is StopReason.UPDATED and job.progress is not None:
         version = job.version
-    for option in _list_options(state, job, numbers, limit, reason):
+    for option in _list_options(state, job, numbers, limit, reason, now_ms=now_ms):
         chosen, agents, offers = _plan_option(state, job, option)
         if not chosen:
             continue
@@ -116,7 +121,13 @@ def _is_reserved_for_another_version(cluster: Cluster, job: JobRecord) -> bool:
 
 
 def _list_options(
-    cluster: Cluster, job: JobRecord, numbers: Sequence[int], limit: int, reason: StopReason
+    cluster: PlanContext,
+    job: JobRecord,
+    numbers: Sequence[int],
+    limit: int,
+    reason: StopReason,
+    *,
+    now_ms: int,
 ) -> list[_Option]:
     """Return the ways to replace instances, those that cost the least availability first."""
     policy = job.info.policy
@@ -132,7 +143,9 @@ def _list_options(
         elif outgoing_task(cluster.registry, name, number) is None:  # A surge must end first.
             healthy.append(number)
     options = [_Option(dispensable, limit)]
-    stop_first = _Option(healthy, min(limit, count_stoppable(cluster, job.info)))
+    stops = min(limit, count_stoppable(cluster, job.info))
+    indispensable = find_indispensable(cluster, job.info, stops, now_ms)
+    stop_first = _Option([number for number in healthy if number != indispensable], stops)
     if not policy.update.surges:
         return [*options, stop_first]
     options.append(_Option(healthy, limit, surges=True))

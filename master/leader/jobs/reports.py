@@ -81,6 +81,10 @@ def on_instance_reports_decided(
     for update in event.outcome.reports:
         _record_result(state, state.jobs.rollouts, ids[update.task_id], update, now_ms)
         _record_environment(state, ids[update.task_id], update)
+        if update.state is TaskState.RUNNING:
+            _record_report_time(
+                state.registry.jobs, state.jobs.rollouts, ids[update.task_id], now_ms
+            )
     _record_pace(state.registry.jobs, state.jobs.paces, ids, event.outcome, now_ms)
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
@@ -117,6 +121,14 @@ def _record_pace(
             # Count what ran before the command: the finished instances, not their successors.
             running = jobs.number_running(name) + number - followed[name]
             pace.record_finished(number, running, now_ms)
+
+
+def _record_report_time(
+    jobs: JobsState, rollouts: Rollouts, instance_id: InstanceId, now_ms: int
+) -> None:
+    job = jobs.records.get(instance_id.job)
+    if job is not None and job.info.policy.is_service and job.ended_at_ms is None:
+        rollouts.reported_ms.setdefault(instance_id.job, {})[instance_id.number] = now_ms
 
 
 def _record_environment(cluster: Cluster, instance_id: InstanceId, update: StatusUpdate) -> None:

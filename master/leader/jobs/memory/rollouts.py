@@ -42,12 +42,20 @@ class Rollouts:
         unchecked: A stack of the services that the current pass has not checked.
         moved: The service instances that left draining agents and may not be up yet, with the
             attempt that ran there.
+        reported_ms: When each instance of a service last reported a change while it was running.
+        takeover_ms: The start of this leader, which stands in for all earlier reports.
     """
 
     by_job: dict[JobName, Rollout] = field(default_factory=dict)
     without_room: set[JobName] = field(default_factory=set)
     unchecked: list[JobName] = field(default_factory=list)
     moved: dict[JobName, dict[int, int]] = field(default_factory=dict)
+    reported_ms: dict[JobName, dict[int, int]] = field(default_factory=dict)
+    takeover_ms: int = 0
+
+    def unchanged_since_ms(self, name: JobName, number: int) -> int:
+        """Return a time since which the health of a running instance has not changed."""
+        return self.reported_ms.get(name, {}).get(number, self.takeover_ms)
 
     def is_restarting(self, name: JobName) -> bool:
         return name in self.by_job and self.by_job[name].is_restart
@@ -80,6 +88,7 @@ class Rollouts:
     def forget(self, name: JobName) -> None:
         self.end(name)
         self.moved.pop(name, None)
+        self.reported_ms.pop(name, None)
 
     def take_unchecked(self) -> JobName | None:
         """Return the next service to check, whose rollout may have ended since the pass began."""

@@ -13,7 +13,7 @@ from tests.harness.leader.led_cluster import (
     a_report,
     orders_in,
 )
-from tests.harness.leader.service import Service
+from tests.harness.leader.service import HEALTHY_MS, Service
 from trimast.master.leader.agents import drain
 from trimast.master.leader.effects import Propose
 from trimast.master.leader.events import AgentDisconnected, CommandRequested
@@ -78,13 +78,15 @@ def test_overdue_instances_are_stopped_in_batches(monkeypatch: pytest.MonkeyPatc
     assert len(cluster.killed) == 2
 
 
-def test_the_next_instance_moves_only_when_the_last_one_is_up() -> None:
+def test_the_next_instance_moves_only_when_clients_know_the_last_one() -> None:
     cluster = a_service_beside_an_empty_agent()
     drain_within(cluster, 60_000)
     cluster.wait(2_100)
     [first] = cluster.killed
     cluster.end(first, state=TaskState.KILLED, wait_ms=2_100)
     assert not cluster.killed
+    cluster.settle(HEALTHY_MS - 100)
+    assert cluster.running[AGENT]
     cluster.settle(3_000)
     assert not cluster.running[AGENT]
 

@@ -303,7 +303,7 @@ def test_a_drain_moves_one_instance_of_a_service_after_the_other() -> None:
     cluster.end(*cluster.killed, state=TaskState.KILLED)
     cluster.wait(5_000)
     assert cluster.killed == set(), "the first one does not run again yet"
-    cluster.settle(10_000)
+    cluster.settle(HEALTHY_MS + 3_000)
     assert cluster.all_running == [f"web.{number}.1" for number in range(5)]
     assert not cluster.running[AgentId("a1")]
 
