@@ -21,12 +21,7 @@ from trimast.master.leader.jobs.feasibility import (
     eligible_agents,
     unschedulable_reason,
 )
-from trimast.master.leader.jobs.health import (
-    count_stoppable,
-    find_indispensable,
-    is_instance_up,
-    is_outgoing_up,
-)
+from trimast.master.leader.jobs.health import count_stoppable, find_indispensable, is_instance_up
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.needed_offers import find_needed_offers
@@ -137,8 +132,8 @@ def _list_options(
     healthy: list[int] = []
     dispensable: list[int] = []
     for number in numbers:
-        is_up = is_instance_up(cluster.registry, name, number)
-        if not is_up or is_outgoing_up(cluster, name, number):
+        # A new attempt has the address as soon as it is up, even if the outgoing one still runs.
+        if not is_instance_up(cluster.registry, name, number):
             dispensable.append(number)
         elif outgoing_task(cluster.registry, name, number) is None:  # A surge must end first.
             healthy.append(number)

@@ -27,6 +27,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.submission import FinishUpdate, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.master.registry.jobs.targets import (
     list_on_trial,
     needs_restart,
@@ -228,6 +229,9 @@ def _survey(
         if _is_old(registry, job, number, instance):
             group = survey.leaving if instance.stopping else survey.old
             group.append(number)
+            outgoing = outgoing_task(registry, name, number)
+            if is_up and outgoing is not None and outgoing.kill is None:
+                survey.is_proving = True  # An earlier surge has to finish first.
             continue
         if is_up and not is_proven:
             survey.is_proving = True

@@ -281,9 +281,16 @@ def test_a_surge_may_end_before_its_check() -> None:
     assert cluster.step(advance_surges) == []
 
 
-def test_a_new_attempt_is_replaced_at_once_while_the_old_one_serves() -> None:
+def test_a_new_attempt_that_has_the_address_is_not_replaced_during_its_surge() -> None:
     cluster = in_a_surge()
     cluster.settle()
+    cluster.deploy("v2", count=1, update={"surge": "auto"})
+    assert cluster.step(advance_rolling_updates) == []
+
+
+def test_a_new_attempt_is_replaced_at_once_while_the_old_one_serves() -> None:
+    cluster = in_a_surge()
+    cluster.wait(200)
     cluster.deploy("v2", count=1, update={"surge": "auto"})
     assert cluster.step(advance_rolling_updates) == [
         StopInstances(WEB, (0,), StopReason.UPDATED, 2)
