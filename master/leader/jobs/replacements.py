@@ -144,6 +144,9 @@ def _list_options(
     if not policy.update.surges:
         return [*options, stop_first]
     options.append(_Option(healthy, limit, surges=True))
+    if job.info.count == 1 and cluster.agents.awaited:
+        # The room for a surge may be on an agent that has yet to register with this new leader.
+        stop_first = _Option((), 0)
     if job.progress is None or reason is StopReason.DRAINED:
         return [*options, stop_first]  # Only a rollout has a deadline that ends a wait.
     wait = _Option(healthy, 1, surges=True, awaits_slot=True)
