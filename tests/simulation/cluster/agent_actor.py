@@ -56,6 +56,7 @@ class AgentActor:
         crashes: how often it has crashed.
         boot_id: of its machine.
         store_fails_until_ms: before this time, some uploads fail or take very long.
+        uploaded: tasks whose results have reached the store.
         disk, launcher, event_loop: closed while that part of the agent hangs.
         write_delay_ms: what a slow disk adds to each write.
     """
@@ -78,6 +79,7 @@ class AgentActor:
     launcher: Gate = field(default_factory=Gate)
     event_loop: Gate = field(default_factory=Gate)
     write_delay_ms: int = 0
+    uploaded: set[Launch] = field(default_factory=set)
     _uploading: set[Launch] = field(default_factory=set)
     _links: int = 0
     _disk: list[Record] = field(default_factory=list)
@@ -242,6 +244,8 @@ class AgentActor:
         def end() -> None:
             if launch in self._uploading:
                 self._uploading.remove(launch)
+                if not error:
+                    self.uploaded.add(launch)
                 self._feed(ev.UploadEnded(*launch, error))
 
         self._later_in_this_life(delay_ms, end)

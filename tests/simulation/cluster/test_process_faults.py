@@ -10,7 +10,7 @@ import pytest
 from tests.simulation.cluster.lasting_faults import ARRAY, FaultStory
 from tests.simulation.seeds import with_long
 from trimast.master.registry.jobs.attempts import Attempt
-from trimast.model.jobs.info import InstanceId
+from trimast.model.jobs.info import InstanceId, task_id_of
 
 COUNT = 9
 ProcessFault = Callable[[FaultStory], None]
@@ -91,3 +91,18 @@ def test_each_task_runs_once_and_reports_its_exit_code(
     attempts = finish_array(story, exit_codes, first, second)
     assert [attempt.exit_code for attempt in attempts] == exit_codes
     assert set(story.count_starts(ARRAY).values()) == {1}
+
+
+def test_only_an_attempt_with_stored_results_succeeds(
+    first: ProcessFault, second: ProcessFault, seed: int
+) -> None:
+    story = start_array(seed, results="s3://bucket")
+    for agent in story.agents:
+        agent.store_fails_until_ms = story.world.now_ms + 5_000
+    attempts = finish_array(story, [0] * COUNT, first, second)
+    stored = {key.task_id for agent in story.agents for key, _ in agent.uploaded}
+    successes = [attempt for attempt in attempts if attempt.is_success]
+    assert successes
+    for attempt in successes:
+        assert task_id_of(ARRAY, attempt.number, attempt.attempt) in stored
+        assert attempt.is_stored, "readers would look for the results on the agent"
