@@ -35,7 +35,7 @@ LATER: Final = JobName("later")
 
 @dataclass(slots=True)
 class FaultStory(Story):
-    """Three agents and masters with default settings, which run two jobs and a framework.
+    """Agents and masters with default settings, which run two jobs and a framework.
 
     Attributes:
         repairs: The actions that end the faults.
@@ -44,6 +44,7 @@ class FaultStory(Story):
 
     repairs: list[Callable[[], None]] = field(default_factory=list)
     damage_link: Callable[[Connection], None] = lambda _connection: None
+    agent_count: int = 3
 
     def start_work(self) -> None:
         self.begin()
@@ -103,7 +104,7 @@ class FaultStory(Story):
     def _some_agents(self) -> list[AgentActor]:
         return [
             AgentActor(self.world, f"host-{n}", TOTAL, self._dial_agent, rules=AgentRules())
-            for n in (1, 2, 3)
+            for n in range(1, self.agent_count + 1)
         ]
 
     def _connect(self, *arguments: Any) -> tuple[int, Connection]:

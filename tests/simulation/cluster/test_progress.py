@@ -4,6 +4,7 @@
 """
 
 import os
+from itertools import combinations_with_replacement
 
 import pytest
 
@@ -22,7 +23,9 @@ from tests.simulation.cluster.lasting_faults import (
     hung_launcher,
     hung_sync,
     killed,
+    partitioned,
     paused,
+    power_loss,
     slow_link,
 )
 from tests.simulation.seeds import long_if_in, with_long
@@ -109,3 +112,28 @@ def test_a_leader_that_mishandles_stalls_is_caught(
     monkeypatch.setattr(function, lambda *_: result)
     with pytest.raises(AssertionError, match=invariant):
         run_seeds()
+
+
+@pytest.mark.parametrize("seed", with_long(_SEEDS, short=0))
+@pytest.mark.parametrize(
+    ("first", "second"),
+    list(
+        combinations_with_replacement(
+            (power_loss, partitioned, paused, frozen_disk, hung_launcher), 2
+        )
+    ),
+)
+def test_work_leaves_two_failed_machines_despite_a_failover(
+    first: Fault, second: Fault, seed: int
+) -> None:
+    story = FaultStory(seed, agent_count=5)
+    story.start_work()
+    random = story.world.random
+    story.world.after(random.randint(200, TRUTH_MS), story.fail_over)
+    for fault, victim in zip((first, second), random.sample(story.agents, 2), strict=True):
+        fault(story, victim)
+        story.run_for(random.randint(100, 2_000))
+    story.until(lambda: story.is_done(ARRAY), PROGRESS_MS)  # The job has no retries.
+    story.repair()
+    story.run_for(RECOVERY_MS)
+    assert set(story.count_starts(ONCE).values()) == {1}
