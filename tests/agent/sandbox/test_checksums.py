@@ -4,6 +4,7 @@ import asyncio
 import os
 import threading
 from collections.abc import Collection
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -183,3 +184,27 @@ def test_an_audit_reports_all_but_intact_and_collected_results(
             await checker.close()
 
     assert asyncio.run(audit()) == lost
+
+
+def test_no_combination_of_lost_writes_passes_for_a_result(disk: Disk) -> None:
+    """A power cut or an old copy of the disk may keep any part of each file."""
+    written = b"result"
+    remains = (written, bytes(6), b"res\0\0\0", b"res", b"", None)
+    checksums = disk.start("first")
+    complete: list[Path] = []
+    for stdout, model, keeps_checksum in product(remains, remains, (True, False)):
+        sandbox = disk.run("stdout", written)
+        (sandbox / "model").write_bytes(written)
+        checksums.record(sandbox)
+        for name, left in (("stdout", stdout), ("model", model)):
+            if left is None:
+                (sandbox / name).unlink()
+            else:
+                (sandbox / name).write_bytes(left)
+        if not keeps_checksum:
+            Path(f"{sandbox}{Note.CHECKSUM}").unlink()
+        elif stdout == model == written:
+            complete.append(sandbox)
+    for incarnation in ("second", "second", "third"):
+        verify = disk.start(incarnation).verify
+        assert [path for path in disk.paths if verify(path) is Integrity.INTACT] == complete
