@@ -3,6 +3,7 @@
 import gc
 import sys
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.stored_jobs import StoreCluster, await_eviction, keep_few_jobs
 from tests.harness.registry.job_story import JOB, job_info
+from tests.simulation.seeds import with_long
 from trimast.jobs import Job
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested
@@ -24,6 +26,7 @@ from trimast.master.registry.jobs.submission import ControlJob, JobAction, Submi
 from trimast.master.registry.pool_records import Stage
 from trimast.master.views.attempts import locate_outputs
 from trimast.model.ids import JobName
+from trimast.model.jobs.results import JobInput
 from trimast.model.refusal import Refused
 
 STORE = "s3://bucket"
@@ -242,3 +245,43 @@ def test_memory_levels_off_and_the_first_of_100_000_jobs_is_readable(tmp_path: P
     assert blocks[-1] - blocks[2] < 7_000, "more than one object is left for ten jobs"
     assert jobs.find(JOB) is None
     assert Job(JOB, results=store).outputs() == {0: b"job.0.0"}
+
+
+@pytest.mark.parametrize("seed", with_long(range(50), short=4))
+def test_no_order_of_jobs_and_failovers_takes_an_input_from_its_reader(
+    cluster: StoreCluster, seed: int
+) -> None:
+    random = Random(seed)
+    inputs: dict[JobName, tuple[JobName, JobInput]] = {}
+    for step in range(100):
+        source = JobName(random.choice(("first", "second", "third")))
+        match random.choice(("run", "read", "cancel", "forget", "flood", "fail over")):
+            case "run":
+                cluster.submit(name=source, results=STORE)
+                cluster.wait(100)
+                cluster.end_stored(*cluster.all_running)
+            case "read":
+                reader = JobName(f"reader-{step}")
+                # The leader may choose the input for eviction while its reader is being committed.
+                cluster.holds_log = True
+                cluster.submit(name=reader, input_from=[source], cpus=99)
+                await_eviction(cluster)
+                cluster.release_log()
+                if reader in cluster.registry.jobs.records:
+                    located = locate_input(cluster.registry.jobs, cluster.job(reader), source)
+                    assert not located.error
+                    inputs[reader] = (source, located)
+            case "cancel" if inputs:
+                reader = random.choice(list(inputs))
+                cluster.order(reader, JobAction.CANCEL)
+                del inputs[reader]
+            case "forget":
+                cluster.order(source, JobAction.FORGET)
+            case "fail over":
+                cluster.fail_over()
+                cluster.connect("a1")
+            case _:
+                flood(cluster, random.randint(0, 3), random.choice(("", "eve")))
+        for reader, (source, located) in inputs.items():
+            assert locate_input(cluster.registry.jobs, cluster.job(reader), source) == located
+            assert cluster.registry.jobs.is_producing(source, cluster.index)
