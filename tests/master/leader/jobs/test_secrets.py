@@ -1,23 +1,27 @@
 """Secrets reach only the tasks of their owner or role, and are encrypted until they are sent."""
 
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.service import Service
 from tests.harness.registry.access_commands import FOUND
 from tests.harness.registry.users import Cluster
+from tests.simulation.seeds import seeds_from, with_long
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.auth import GrantAccess
 from trimast.master.registry.command import Command
-from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.records import SecretKey
 from trimast.master.registry.secrets import DeleteSecret, SetSecret
 from trimast.model.access import Grant, Level
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
+from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, SecretUse
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import Refused
@@ -125,3 +129,58 @@ def test_masters_need_the_same_key(tmp_path: Path) -> None:
     assert "cannot read the key" in decrypt(SecretCipher(None, tmp_path / "none", None)).error
     with pytest.raises(NoSecretsKey, match="--secrets-key"):
         SecretCipher(None, None, None).encrypt(b"hunter2")
+
+
+LEVELS = {"carl": Level.DEVELOPER, "dora": Level.DEVELOPER, "olga": Level.OPERATOR}
+
+
+def draw_command(random: Random, user: str) -> Command:
+    """Return a command about anybody's work. Programs name their authors, and values owners."""
+    name = JobName(random.choice(("db", "web")))
+    key = random.choice((OF_ROLE, SecretKey("PW", user=random.choice(list(LEVELS)))))
+    fields = {"name": name, "role": "eng", "command": [user], "update": {"min_healthy_time": "1s"}}
+    commands: list[Command] = [
+        a_job(**fields),
+        a_job(**fields, secrets=[]),
+        ControlJob(name, random.choice(list(JobAction))),
+        SetSecret(key, (key.role or key.user).encode(), is_text=True),
+        DeleteSecret(key),
+    ]
+    return random.choices(commands, weights=(4, 2, 2, 4, 1))[0]
+
+
+def count_rightful_deliveries(random: Random) -> int:
+    """Check that only programs of entitled users get a value, and return how many did."""
+    cluster = Service()
+    agent = an_agent(cpus=20, mem_mib=50_000)
+    agent_id = cluster.connect("a1", agent)
+    cluster.decide(FOUND)
+    roles: dict[str, tuple[str, ...]] = {}
+    deliveries = 0
+    for _ in range(150):
+        checked = len(cluster.started)
+        user = random.choice(list(LEVELS))
+        roles[user] = ("eng",) if random.random() < 0.5 else ()
+        cluster.decide(GrantAccess(user, Grant(LEVELS[user], roles[user])))
+        cluster.feed(CommandRequested(1, draw_command(random, user), user, is_enrolled=True))
+        if random.random() < 0.3:
+            cluster.disconnect(agent_id)
+            cluster.running[agent_id].clear()  # Launches are sent again, and tasks are replaced.
+            if random.random() < 0.5:
+                cluster.elect("m2")
+            cluster.connect(agent_id, agent)
+        cluster.settle(random.choice((100, 1_200)), fails=random.choice(("", "", user)))
+        for run in cluster.started[checked:]:
+            author = run.task.command.value
+            for secret in run.secrets:
+                if secret.value:
+                    assert secret.value.decode() in (author, *roles[author])
+                    deliveries += 1
+    return deliveries
+
+
+@pytest.mark.parametrize("first_seed", with_long(range(50), short=3))
+def test_no_sequence_of_commands_and_faults_gives_a_secret_to_another_user(first_seed: int) -> None:
+    for seed in seeds_from(first_seed, until="a task with a secret"):
+        if count_rightful_deliveries(Random(seed)):
+            break
