@@ -225,6 +225,8 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         assert update.metric("m3", "snapshots_installed_total") > 0
         update.works("an old master has the snapshot of a new one")
         update.replaces("m2", new)
+        update.runs("transfer-leader", "--to", "m2")
+        update.works("a new master leads a new and an old one")
         update.runs("transfer-leader", "--to", "m3")
         update.works("the last old master leads new ones")
         assert update.rules_version() == old_rules, "not all masters know the new rules"
