@@ -74,6 +74,7 @@ async def start_replica(config: MasterConfig) -> Replica:
     replicated_log = await RaftLog.start(
         raft, registry_log, leadership, on_fatal=_abort_on_log_failure, observer=metrics
     )
+    access.is_voter = lambda: replicated_log.membership().is_voter
     access.revoked = replicated_log.close_revoked_sessions
     directory = PeerDirectory(
         own_id,

@@ -20,7 +20,7 @@ from trimast.auth.hash_chain import ChainedFile
 from trimast.auth.http_guard import HttpAccess, Routes, restrict_to_local_users
 from trimast.auth.identity_directory import write_private
 from trimast.auth.local_users import LocalUsers
-from trimast.model.access import FULL_ACCESS, NO_RULES, AccessRules, Grant, Verb
+from trimast.model.access import NO_RULES, AccessRules, Grant, Verb
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
@@ -201,6 +201,10 @@ class RulesFile:
         return self._rules
 
     @property
+    def has_rules(self) -> bool:
+        return self._rules.version > 0
+
+    @property
     def authorities_pem(self) -> bytes:
         return self._rules.authorities_pem
 
@@ -217,16 +221,12 @@ class RulesFile:
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
         """Return whether a certificate for this name and key is accepted.
 
-        Without rules, every certificate of the authority is accepted: either the authority is kept
-        offline, or this agent is new and has no tasks. The rules do not list agents, which have no
-        permissions here.
+        The rules do not list agents, which have no permissions here.
         """
         is_listed = self._names_of_keys.get(key) == (kind, name)
-        return is_listed or kind is IdentityKind.AGENT or not self._rules.version
+        return is_listed or kind is IdentityKind.AGENT
 
     def grant_of(self, client: str) -> Grant | None:
-        if not self._rules.version:
-            return FULL_ACCESS
         return self._grants.get(client)
 
     def _apply(self, rules: AccessRules) -> None:

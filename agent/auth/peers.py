@@ -10,7 +10,7 @@ from trimast.agent.sandbox.file_routes import BadQuery
 from trimast.agent.sandbox.output_routes import OutputRoutes, query_number
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.http_guard import certificate_of
-from trimast.auth.principal import Unidentified, acting_for, working_for
+from trimast.auth.principal import RulesMissing, Unidentified, acting_for, working_for
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.results import InputRead
 from trimast.net.http_server import json_error
@@ -49,6 +49,8 @@ class PeerRoute:
         try:
             principal = self._identifier.authenticate(parsed)
             index = query_number(request, "since") or 0
+        except RulesMissing as reason:
+            return json_error(503, str(reason))
         except Unidentified as reason:
             return json_error(401, str(reason))
         except BadQuery as error:

@@ -83,6 +83,7 @@ class MasterAccess:
         client_calls: The number of open calls of each user.
         users: The local users who may connect.
         revoked: Called when an identity or an authority is revoked.
+        is_voter: Returns whether this master votes.
         unknown_identities: The latest identities that were refused although the authority has
             signed their certificates, oldest first.
 
@@ -120,6 +121,7 @@ class MasterAccess:
         self._authority_changed = asyncio.Event()
         self.client_calls = ClientCalls(config.user_calls_max)
         self.revoked: Callable[[], None] = lambda: None
+        self.is_voter: Callable[[], bool] = lambda: False
         self.unknown_identities: Final[dict[IdentityKey, None]] = {}
         self._access = access
         self._seal: Seal | None = None
@@ -141,7 +143,7 @@ class MasterAccess:
         self.identity = OwnIdentity(directory)
         self._identifier = Identifier(
             self.cluster,
-            _RegistryIdentities(self._access, self.unknown_identities),
+            _RegistryIdentities(self._access, self._has_rules, self.unknown_identities),
             now=lambda: datetime.now(UTC),
         )
         if (directory / SEAL_FILE).exists():
@@ -150,6 +152,12 @@ class MasterAccess:
         # The Raft link refuses the certificate of another master, which must stay as it is.
         if self.identity.identity == Identity(self.cluster, IdentityKind.MASTER, self._config.id):
             self._refresh_certificate(())
+
+    def _has_rules(self) -> bool:
+        # A new master replays the log, and passes through rules from before each revocation. A
+        # voter must respond without a leader too, or nobody could diagnose the loss of a quorum.
+        is_informed = self._has_caught_up or self.is_voter()
+        return is_informed and self._access().has_authority
 
     @property
     def key_digest(self) -> bytes:
@@ -372,9 +380,19 @@ class MasterAccess:
 class _RegistryIdentities:
     """A `KnownIdentities` that follows `AccessState`, which a snapshot restore replaces."""
 
-    def __init__(self, access: Callable[[], AccessState], unknown: dict[IdentityKey, None]) -> None:
+    def __init__(
+        self,
+        access: Callable[[], AccessState],
+        has_rules: Callable[[], bool],
+        unknown: dict[IdentityKey, None],
+    ) -> None:
         self._access = access
+        self._has_rules = has_rules
         self._unknown = unknown
+
+    @property
+    def has_rules(self) -> bool:
+        return self._has_rules()
 
     @property
     def authorities_pem(self) -> bytes:

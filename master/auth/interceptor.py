@@ -27,6 +27,7 @@ from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import (
     ANYBODY,
     Principal,
+    RulesMissing,
     Unidentified,
     current_principal,
     set_current_principal,
@@ -221,6 +222,8 @@ class CallLimits(grpc.aio.ServerInterceptor):
         try:
             principal = self._identify(context)
             error = validate_method_access(method, principal)
+        except RulesMissing as reason:
+            await _refuse(context, request, grpc.StatusCode.UNAVAILABLE, str(reason))
         except Unidentified as unidentified:
             error = str(unidentified)
         else:

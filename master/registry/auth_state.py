@@ -53,7 +53,7 @@ class AccessState:
 
     Attributes:
         authorities: The trusted authorities, of which the first one signs. Empty if the cluster has
-            no authority or keeps it offline.
+            no certificates, or this master has not received them yet.
         identities: The identities by kind and name.
         names_of_keys: The identity of each public key.
         tokens: The tokens by digest, oldest first.
@@ -103,7 +103,8 @@ class AccessState:
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
         """Return whether a certificate for this name and key is accepted.
 
-        If the registry has no authority, every certificate signed by the offline one is accepted.
+        A cluster without certificates accepts everybody. In any other, `Identifier` refuses all
+        clients until the registry has its authority.
         """
         return not self.has_authority or self.names_of_keys.get(key) == (kind, name)
 

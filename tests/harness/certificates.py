@@ -38,6 +38,7 @@ class Known:
     keys: dict[bytes, tuple[IdentityKind, str]] = field(default_factory=dict)
     grants: dict[str, Grant] = field(default_factory=dict)
     authorities_pem: bytes = b""
+    has_rules: bool = True
 
     def add(self, kind: IdentityKind, name: str, grant: Grant | None = None) -> Issued:
         certificate = issued(kind, name)

@@ -12,9 +12,16 @@ from aiohttp.typedefs import Handler
 
 from trimast.auth.access_log import current_peer, record_read, record_refused, set_forwarded_peer
 from trimast.auth.local_users import LocalUsers
-from trimast.auth.principal import Principal, Unidentified, acting_for, current_principal
+from trimast.auth.principal import (
+    Principal,
+    RulesMissing,
+    Unidentified,
+    acting_for,
+    current_principal,
+)
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
+from trimast.net.errors import ErrorCode
 from trimast.net.http_server import json_error
 
 if TYPE_CHECKING:  # It imports `cryptography`, which only clusters with certificates need.
@@ -128,6 +135,9 @@ class HttpAccess:
             return await handler(request)
         try:
             principal = self._principal(request)
+        except RulesMissing as reason:
+            # With this code, clients of all releases repeat the request at another master.
+            return json_error(503, str(reason), ErrorCode.NO_LEADER)
         except SessionEnded as reason:
             return json_error(401, str(reason))
         except Unidentified as reason:

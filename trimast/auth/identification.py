@@ -9,7 +9,7 @@ from typing import Final, Protocol
 from cryptography import x509
 
 from trimast.auth.certificates import facts_of, is_issued_by, key_digest
-from trimast.auth.principal import Principal, Unidentified
+from trimast.auth.principal import Principal, RulesMissing, Unidentified
 from trimast.model.access import FULL_ACCESS, Grant
 from trimast.model.identity import Identity, IdentityKind
 
@@ -19,6 +19,10 @@ CERTIFICATES_MAX: Final = 20_000
 
 class KnownIdentities(Protocol):
     """The identities and permissions that the cluster has given."""
+
+    @property
+    def has_rules(self) -> bool:
+        """Whether this process has received the access rules of its cluster."""
 
     @property
     def authorities_pem(self) -> bytes:
@@ -77,6 +81,7 @@ class Identifier:
                 f"the certificate of {identity.name} has expired; any trimast command of its owner"
                 " renews it"
             )
+        self._require_rules()
         authorities_pem = self._known.authorities_pem
         if authorities_pem and not _has_issuer_in(parsed, authorities_pem):
             raise Unidentified(
@@ -102,6 +107,7 @@ class Identifier:
 
     def principal_named(self, kind: IdentityKind, name: str) -> Principal:
         """Return the principal of an identity that the caller has authenticated."""
+        self._require_rules()
         match kind:
             case IdentityKind.MASTER:
                 return Principal(kind, name, FULL_ACCESS)
@@ -109,6 +115,15 @@ class Identifier:
                 return Principal(kind, name, None)
             case IdentityKind.USER:
                 return Principal(kind, name, self._known.grant_of(name))
+
+    def _require_rules(self) -> None:
+        # A signature shows neither the level of a user, nor whether the certificate was revoked.
+        if not self._known.has_rules:
+            raise RulesMissing(
+                f"this machine has not received the access rules of cluster {self._cluster} yet; "
+                "try again when it has joined. If all masters have lost their data, restore a "
+                "backup: trimast init --restore FILE"
+            )
 
 
 def is_signed_by_any(certificate: bytes, authorities_pem: bytes) -> bool:

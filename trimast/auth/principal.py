@@ -14,6 +14,10 @@ class Unidentified(Exception):
     """The client could not be authenticated. The message gives the reason and the remedy."""
 
 
+class RulesMissing(Unidentified):
+    """This process cannot authenticate anybody yet. The client may try again, or try another."""
+
+
 @dataclass(frozen=True, slots=True)
 class Principal:
     """An authenticated client.

@@ -7,9 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.harness.agent.http_routes import showing
+from tests.harness.certificates import NOW, issued
 from trimast.agent.auth.guard import AGENT_ROUTES, RULES_FILE_NAME, RulesFile, add_audit_routes
 from trimast.auth.hash_chain import ChainedFile
-from trimast.model.access import FULL_ACCESS, AccessRules, Grant, KnownIdentity, Level, Verb
+from trimast.auth.identification import Identifier
+from trimast.auth.principal import RulesMissing
+from trimast.model.access import AccessRules, Grant, KnownIdentity, Level, Verb
 from trimast.model.identity import IdentityKind
 
 
@@ -97,10 +100,16 @@ def test_rules_hold_after_a_restart(tmp_path: Path) -> None:
     assert kept.grant_of("bob") is None
 
 
-def test_without_rules_the_authority_alone_decides(tmp_path: Path) -> None:
-    rules = RulesFile(tmp_path)
-    assert rules.knows(IdentityKind.USER, "anybody", b"key")
-    assert rules.grant_of("anybody") == FULL_ACCESS
+@pytest.mark.parametrize("kind", IdentityKind)
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_without_rules_every_certificate_is_refused(
+    tmp_path: Path, kind: IdentityKind, is_damaged: bool
+) -> None:
+    if is_damaged:
+        (tmp_path / RULES_FILE_NAME).write_bytes(b"damaged")
+    identifier = Identifier("blue", RulesFile(tmp_path), lambda: NOW)
+    with pytest.raises(RulesMissing):
+        identifier.principal(issued(kind, "anybody").certificate_pem)
 
 
 def test_a_damaged_file_is_replaced_by_the_next_leader(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.harness.certificates import Known, authority, issued
+from tests.harness.certificates import Known, authority, digest_of, issued
 from tests.harness.conditions import until
 from tests.harness.master.applied_log import FakeAppliedLog
 from trimast.auth.authority import Seal, authority_to_json, sealed_authority
@@ -20,11 +20,12 @@ from trimast.auth.identity_directory import (
     write_identity,
     write_private,
 )
+from trimast.auth.principal import RulesMissing
 from trimast.master.auth import certificates
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
 from trimast.master.registry.auth_state import AccessState
-from trimast.model.access import AuthorityRecord
+from trimast.model.access import AuthorityRecord, IdentityRecord
 from trimast.model.identity import IdentityKind
 
 SEAL = Seal(b"k" * 32)
@@ -40,8 +41,10 @@ def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None
     )
     known: Any = Known()
     known.authorities = ()
+    known.has_authority = True
     config = MasterConfig(id="m1", cluster="blue", data_dir=tmp_path, identity=identity)
     access = MasterAccess(config, lambda: known, CollectorRegistry())
+    access.is_voter = lambda: True
 
     async def wait_for_invitation(name: str) -> None:
         certificate = known.add(IdentityKind.AGENT, name).certificate_pem
@@ -130,3 +133,37 @@ def test_a_master_refuses_peers_of_a_replaced_authority_only_after_it_has_caught
 
     asyncio.run(story())
     assert access.is_revoked_master(peer)
+
+
+@pytest.mark.parametrize("kind", IdentityKind)
+def test_a_new_master_refuses_everybody_until_it_has_caught_up(
+    tmp_path: Path, kind: IdentityKind
+) -> None:
+    state = AccessState()
+    access = joined_master(tmp_path, state)
+    certificate = issued(kind, "caller")
+    call = Mock(auth_context=lambda: {"x509_pem_cert": [certificate.certificate_pem]})
+
+    async def story() -> None:
+        with pytest.raises(RulesMissing):
+            access.principal_of(call)
+        state.authorities = (record_of("blue"),)
+        state.put_identity(IdentityRecord(kind, "caller", (digest_of(certificate),)))
+        with pytest.raises(RulesMissing):  # The rest of the log may revoke the caller.
+            access.principal_of(call)
+        caught_up = asyncio.Event()
+        access.revoked = caught_up.set
+        running = asyncio.create_task(access.run(lambda _event: None, FakeAppliedLog()))
+        await until(caught_up.is_set)
+        assert access.principal_of(call).name == "caller"
+        running.cancel()
+
+    asyncio.run(story())
+
+
+def test_a_voter_whose_cluster_has_lost_its_data_names_the_restore(tmp_path: Path) -> None:
+    access = joined_master(tmp_path, AccessState())
+    access.is_voter = lambda: True
+    certificate = issued(IdentityKind.USER, "revoked").certificate_pem
+    with pytest.raises(RulesMissing, match="trimast init --restore"):
+        access.principal_of(Mock(auth_context=lambda: {"x509_pem_cert": [certificate]}))
