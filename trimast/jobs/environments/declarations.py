@@ -17,6 +17,10 @@ class Unsatisfiable(BadDescription):
     """No versions satisfy the requirements. The message has the explanation of uv."""
 
 
+class PrivatePackage(BadDescription):
+    """Agents could install a public package in the place of a private one."""
+
+
 class CannotDescribe(BadDescription):
     """An environment cannot be described on this machine, although its requirements may be fine."""
 

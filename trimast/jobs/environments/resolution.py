@@ -31,6 +31,7 @@ from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.installed import InstalledPackages
 from trimast.jobs.environments.local_packages import LocalPackages
 from trimast.jobs.environments.lock_check import check_lock
+from trimast.jobs.environments.origins import PackageOrigins
 from trimast.jobs.environments.python_versions import AGENT_MINOR, intersect, list_lower_bounds
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import read_metadata, write_wheel
@@ -65,6 +66,7 @@ class _Resolution:
         self._contents = Contents(python=intersect([request.python]))
         self._uv = Uv(is_optional=request.is_optional)
         self._local_packages = LocalPackages(request, self._contents, self._uv)
+        self._origins = PackageOrigins(self._contents, self._uv)
         self._unresolved_files: list[Path] = []
         self._unresolved_lines: list[str] = []
         self._directory = Path.cwd()
@@ -86,6 +88,7 @@ class _Resolution:
         # The modules that call an engine import Trimast, and workers import those modules.
         if self._request.needs or contents.needs_trimast:
             self._installed.add_trimast()
+        self._origins.check(self._request.project or self._directory)
         for wheel in contents.wheels.values():
             if abi := _INTERPRETER_ABI.search(wheel.filename):
                 self._require_python(f"3.{abi[1]}")
@@ -136,6 +139,7 @@ class _Resolution:
         locked = read_toml(lock)
         check_lock(lock, locked, pyproject.parent, self._contents)
         self._require_python(locked.get("requires-python", ""))
+        self._origins.add_lock(locked, lock.parent)
         self._add_output(output, lock.parent)
 
     def _add_script(self, script: Path) -> None:
@@ -152,6 +156,7 @@ class _Resolution:
         self._directory = script.parent
         self._unresolved_files.append(script)
         if lock.is_file():
+            self._origins.add_lock(read_toml(lock), script.parent)
             self._add_output(self._uv.export(script.parent, "--script", str(script)), script.parent)
 
     def _add_requirements_file(self, path: Path) -> None:
@@ -196,8 +201,15 @@ class _Resolution:
                 if "conflicting URLs" not in str(error):
                     raise
                 output = self._compile_widest(arguments)  # They say where Trimast is.
+        # uv was not told the sources of locked packages, and may have found public namesakes.
+        private = {
+            name: pins for name, pins in contents.pins.items() if self._origins.is_private(name)
+        }
         contents.pins.clear()
         self._add_output(output, self._directory)
+        self._origins.add_annotations(output, self._directory)
+        for name in private.keys() & contents.pins.keys():
+            contents.pins[name] = private[name]
 
     def _compile_widest(self, arguments: list[str]) -> str:
         """Resolve for as many versions of Python as the packages allow."""

@@ -17,6 +17,7 @@ TIMEOUT_S: Final = 1800
 OPTIONAL_TIMEOUT_S: Final = 120
 _CHARS_SHOWN: Final = 8_000
 _PLAIN: Final = ("--no-header", "--no-annotate")
+_WITH_SOURCES: Final = (*_PLAIN, "--emit-index-annotation")
 _ZIP_EPOCH: Final = "315532800"
 """The start of 1980, the earliest time that a wheel can record."""
 
@@ -39,9 +40,14 @@ class Uv:
 
     def compile(self, arguments: Sequence[str], directory: Path, oldest_python: str) -> str:
         """Return pins that hold on all platforms, for this version of Python and later ones."""
-        command = ["pip", "compile", "--universal", "--generate-hashes", *_PLAIN]
+        command = ["pip", "compile", "--universal", "--generate-hashes", *_WITH_SOURCES]
         command += ["--python", sys.executable, "--python-version", oldest_python]
         return self._run([*command, *arguments], directory, "resolve them")
+
+    def locate(self, arguments: Sequence[str], directory: Path) -> str:
+        """Return the given pins, each with a comment that names the index that has it."""
+        command = ["pip", "compile", "--no-deps", *_WITH_SOURCES, "--python", sys.executable]
+        return self._run([*command, *arguments], directory, "find the installed packages")
 
     def build(self, source: Path, python: str) -> Wheel:
         """Return the wheel of a directory or a source distribution."""
