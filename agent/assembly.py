@@ -184,6 +184,7 @@ class RunningAgent:
             submit=self._on_link_event,
             notice=self._notice,
             fill_pong=pongs.fill,
+            cluster_uuid=lambda: self._state.cluster_uuid,
         )
         self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
         self._meter = MachineMeter(work_dir.path, lambda: self._gpus.used)

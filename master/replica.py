@@ -6,6 +6,7 @@ from prometheus_client import CollectorRegistry
 
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
+from trimast.master.leader.events import AgentKeyRefused
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.server.leader_changes import LeaderChanges
 from trimast.master.server.leader_check import LeaderCheck
@@ -62,6 +63,7 @@ async def start_replica(config: MasterConfig) -> Replica:
         token_key = access.signer.registry_key
     settings = replace(config.leader_settings, token_key=token_key)
     leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
+    access.agent_refused = lambda agent_id: leadership.submit(AgentKeyRefused(agent_id))
     registry_log.request_failed = leadership.refused_requests.add
     warm_up = WarmUp(monotonic_ms, lambda: registry_log.state.count_reachable_agents())
     raft = replace(

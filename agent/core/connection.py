@@ -51,6 +51,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         stall=state.stall,
         incarnation=state.incarnation,
         is_stopping=state.is_ending_tasks,
+        cluster_uuid=state.cluster_uuid,
     )
 
 
@@ -68,12 +69,15 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
         return close_link(state, f"registered as {order.agent_id}, but this is {state.agent_id}")
     effects: list[fx.AgentEffect] = []
     is_new = state.agent_id is None
-    if is_new:
+    # A leader welcomes an agent with another cluster id only if a restore has lost that id.
+    if is_new or state.cluster_uuid != order.cluster_uuid:
         state.agent_id = order.agent_id
+        state.cluster_uuid = order.cluster_uuid
         consequences = []
-        if order.send_inventory:
+        if is_new and order.send_inventory:
             consequences.append(IdWritten(link.link_id))
-        effects.append(write(state, [AgentRegistered(order.agent_id)], consequences))
+        record = AgentRegistered(order.agent_id, order.cluster_uuid)
+        effects.append(write(state, [record], consequences))
     link.master_id = order.master_id
     link.link_timeout_ms = order.link_timeout_ms
     link.next_ping_ms = order.ping_ms
@@ -83,6 +87,17 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
     if order.send_inventory and not is_new:
         effects.append(agent_link.Inventory(link.link_id, inventory(state), _list_services(state)))
     return effects + resend_all(state, now_ms)
+
+
+def on_ping(state: AgentState, link: Link, ping: agent_link.Ping) -> list[fx.AgentEffect]:
+    """Respond to a ping, and record the id that the cluster has got since the welcome."""
+    link.next_ping_ms = ping.next_ms
+    effects: list[fx.AgentEffect] = [agent_link.Pong(link.link_id, probe=ping.probe)]
+    if state.is_registered and ping.cluster_uuid and not state.cluster_uuid:
+        assert state.agent_id is not None
+        state.cluster_uuid = ping.cluster_uuid
+        effects.append(write(state, [AgentRegistered(state.agent_id, ping.cluster_uuid)]))
+    return effects
 
 
 def on_id_written(state: AgentState, written: IdWritten) -> list[fx.AgentEffect]:

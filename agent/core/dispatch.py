@@ -17,6 +17,7 @@ from trimast.agent.core.connection import (
     on_link_closed,
     on_link_opened,
     on_master_timeout,
+    on_ping,
     on_welcome,
 )
 from trimast.agent.core.effects import AgentEffect, ReconcileVolumes, ReleaseSandbox
@@ -392,8 +393,7 @@ def _execute(
     is_registered = link.master_id is not None
     match event.order:
         case Ping() as order:
-            link.next_ping_ms = order.next_ms
-            return [agent_link.Pong(link.link_id, probe=order.probe)]
+            return on_ping(state, link, order)
         case agent_link.VerifyResults() as order:
             return [fx.CheckResults(link.link_id, order)]
         case agent_link.WriteManifest() as order:

@@ -118,6 +118,7 @@ def _replay(state: AgentState, record: rec.Record, spawned: _Spawned) -> None:
     match record:
         case rec.AgentRegistered():
             state.agent_id = record.agent_id
+            state.cluster_uuid = record.cluster_uuid
         case rec.AgentConfigured():
             state.described = record
         case rec.EpochSeen():

@@ -146,6 +146,7 @@ class AgentState:
     """The complete state of the agent's core.
 
     Attributes:
+        cluster_uuid: The id of the cluster that has registered this agent, or "" if unknown.
         described: The recorded resources and attributes.
         epoch_seen, epoch_written: The highest epoch received, and the highest epoch on disk.
         job_volumes: Whether each named volume exists, if that has changed since the start.
@@ -175,6 +176,7 @@ class AgentState:
     rules: AgentRules
     info: AgentInfo
     agent_id: AgentId | None = None
+    cluster_uuid: str = ""
     described: AgentConfigured | None = None
     epoch_seen: int = 0
     epoch_written: int = 0

@@ -39,7 +39,7 @@ def records_of(state: AgentState) -> list[rec.Record]:
     """
     records: list[rec.Record] = []
     if state.agent_id is not None:
-        records.append(rec.AgentRegistered(state.agent_id))
+        records.append(rec.AgentRegistered(state.agent_id, state.cluster_uuid))
     if state.described is not None:
         records.append(state.described)
     if state.epoch_seen:

@@ -117,6 +117,7 @@ class MasterLink:
 
     Args:
         submit: Receives the events of the link, but none after the core has closed it.
+        cluster_uuid: Returns the id of the agent's cluster, or "" if it knows none.
     """
 
     def __init__(
@@ -127,7 +128,9 @@ class MasterLink:
         submit: Callable[[LinkEvent], None],
         notice: StandbyNotice,
         fill_pong: Callable[[Pong], Pong] = lambda pong: pong,
+        cluster_uuid: Callable[[], str] = lambda: "",
     ) -> None:
+        self._cluster_uuid = cluster_uuid
         self._fill_pong = fill_pong
         self._notice = notice
         self._finder = finder
@@ -142,6 +145,8 @@ class MasterLink:
         self._search: asyncio.Task[None] | None = None
         self._epoch_min: int | None = None
         self._is_leaving = False
+        self._is_welcomed = False
+        """Until the welcome, the leader may be of another cluster, and know none of the jobs."""
         self._quiet_until_s = 0.0
         self.leader_host = ""
         """The host of the most recent leader."""
@@ -172,7 +177,7 @@ class MasterLink:
 
     async def find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool] | None:
         """Ask the leader whether each launch is of an unfinished job; None if there is no link."""
-        if self._invitation is None:
+        if self._invitation is None or not self._is_welcomed:
             return None
         request = agent_link_pb2.FindRunningRequest()
         for job, fence in launches:
@@ -190,7 +195,7 @@ class MasterLink:
             ConnectionError: No leader has responded.
         """
         reply = None
-        if self._invitation is not None:
+        if self._invitation is not None and self._is_welcomed:
             request = agent_link_pb2.AuthorizeInputRequest(
                 agent_id=read.agent_id, key=read.key, job=read.job, index=read.index
             )
@@ -227,6 +232,7 @@ class MasterLink:
         if self._task is not None:
             self._task.cancel()
         self._outbox = self._task = self._invitation = None
+        self._is_welcomed = False
         self._standby.is_linked = False
         self._notice.set_linked(False)
 
@@ -235,10 +241,20 @@ class MasterLink:
         self._drop()
         self._submit(LinkClosed(link_id, reason))
 
+    def _can_accept(self, invitation: Invitation) -> bool:
+        if self._is_leaving or self._epoch_min is None:
+            return False
+        # The epochs of two clusters cannot be compared.
+        is_same_cluster = invitation.cluster_uuid == self._cluster_uuid()
+        if self._invitation is None:
+            # A leader of another cluster needs the hello, to tell its operators of this agent.
+            return not is_same_cluster or invitation.epoch >= self._epoch_min
+        may_be_successor = is_same_cluster or not self._cluster_uuid()
+        return may_be_successor and invitation.epoch > self._invitation.epoch
+
     def _accept(self, invitation: Invitation) -> "asyncio.Task[bool] | None":
-        """Make this stream the link, unless the agent knows of a later epoch."""
-        epoch_min = self._epoch_min if self._invitation is None else self._invitation.epoch + 1
-        if self._is_leaving or epoch_min is None or invitation.epoch < epoch_min:
+        """Make this stream the link, unless the agent knows of a better leader."""
+        if not self._can_accept(invitation):
             return None
         if self._invitation is not None:  # A frozen leader keeps its connections open.
             self._on_lost(self._link_id, f"{invitation.master_id} is now the leader")
@@ -268,6 +284,8 @@ class MasterLink:
             prober.cancel()
         if self._outbox is outbox and not self._is_leaving:
             self._task = None
+            if not is_registered and self._cluster_uuid() not in {"", invitation.cluster_uuid}:
+                reason = "the master leads another cluster; tasks keep running; see trimast status"
             self._on_lost(link_id, reason)
         return is_registered
 
@@ -357,8 +375,10 @@ class MasterLink:
                     order = decoder.decode(message)
                 if order is None:
                     continue
+                if isinstance(order, Welcome):
+                    is_registered = True
+                    self._is_welcomed = True
                 self._submit(OrderReceived(link_id, epoch, order))
-                is_registered = is_registered or isinstance(order, Welcome)
         except BadMessage as error:
             return f"invalid message from the master: {error}", False
         except grpc.aio.AioRpcError as error:

@@ -49,6 +49,7 @@ class Invitation:
     address: str
     epoch: int
     link_version: int
+    cluster_uuid: str
     channel: grpc.aio.Channel
     call: Call
     messages: AsyncIterator[agent_link_pb2.MasterMessage | None]
@@ -189,6 +190,7 @@ class StandbyStreams:
                             address=address,
                             epoch=message.epoch,
                             link_version=greeting.link_version or 1,
+                            cluster_uuid=greeting.cluster_uuid,
                             channel=channel,
                             call=call,
                             messages=messages,

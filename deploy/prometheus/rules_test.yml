@@ -680,6 +680,18 @@ tests:
             exp_annotations:
               summary: "c was restored from a backup, and its work is still on hold."
               runbook_url: "docs/runbook.md#trimastrestoreonhold"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_agents_foreign{cluster="c", instance="h1"}', values: "2x20"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: TrimastForeignAgents}
+      - eval_time: 4m
+        alertname: TrimastForeignAgents
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c}
+            exp_annotations:
+              summary: "Agents of another cluster connect to c. Its masters may have lost their data."
+              runbook_url: "docs/runbook.md#trimastforeignagents"
   # The leader is hidden from minute 4 to 20. Only it knows of stalled agents.
   - interval: 1m
     input_series:

@@ -15,6 +15,7 @@ from trimast.master.api.router import ApiError, Call, route
 from trimast.master.config import MasterConfig
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.leader.agents import brake
+from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.recovery.online_backups import backup_error
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.records import AgentRecord
@@ -40,7 +41,7 @@ from trimast.model.status import (
 from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.master_locator import MASTER_STATUS_PATH
 from trimast.process.build import build_version
-from trimast.process.clock import wall_ms
+from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.event_loop import Slice, rest
 
 MISSING_AGENTS_MAX: Final = 20
@@ -213,6 +214,7 @@ class StatusRoutes:
             copies=addresses.list_copies(wall_ms()),
             successors=addresses.find_successors(agent.id for agent in missing),
             without_limits=without_limits,
+            foreign=list_foreign(leader_state, monotonic_ms()),
         )
 
     @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)

@@ -46,6 +46,7 @@ from trimast.master.registry.outcome import Outcome
 from trimast.master.server.catch_up import AppliedLog, has_caught_up
 from trimast.model.access import AuthorityRecord, Grant, InitialAccess
 from trimast.model.identity import Identity, IdentityKind, audit_name
+from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
 from trimast.net.grpc_server import start_grpc_server
@@ -83,6 +84,7 @@ class MasterAccess:
         client_calls: The number of open calls of each user.
         users: The local users who may connect.
         revoked: Called when an identity or an authority is revoked.
+        agent_refused: Called with the id of an agent whose key is unknown.
         is_voter: Returns whether this master votes.
         unknown_identities: The latest identities that were refused although the authority has
             signed their certificates, oldest first.
@@ -121,6 +123,7 @@ class MasterAccess:
         self._authority_changed = asyncio.Event()
         self.client_calls = ClientCalls(config.user_calls_max)
         self.revoked: Callable[[], None] = lambda: None
+        self.agent_refused: Callable[[AgentId], None] = lambda _agent_id: None
         self.is_voter: Callable[[], bool] = lambda: False
         self.unknown_identities: Final[dict[IdentityKey, None]] = {}
         self._access = access
@@ -143,7 +146,7 @@ class MasterAccess:
         self.identity = OwnIdentity(directory)
         self._identifier = Identifier(
             self.cluster,
-            _RegistryIdentities(self._access, self._has_rules, self.unknown_identities),
+            _RegistryIdentities(self._access, self._has_rules, self._on_unknown_identity),
             now=lambda: datetime.now(UTC),
         )
         if (directory / SEAL_FILE).exists():
@@ -152,6 +155,12 @@ class MasterAccess:
         # The Raft link refuses the certificate of another master, which must stay as it is.
         if self.identity.identity == Identity(self.cluster, IdentityKind.MASTER, self._config.id):
             self._refresh_certificate(())
+
+    def _on_unknown_identity(self, kind: IdentityKind, name: str) -> None:
+        self.unknown_identities[kind, name] = None
+        keep_newest(self.unknown_identities, UNKNOWN_IDENTITIES_MAX)
+        if kind is IdentityKind.AGENT:
+            self.agent_refused(AgentId(name))
 
     def _has_rules(self) -> bool:
         # A new master replays the log, and passes through rules from before each revocation. A
@@ -384,11 +393,11 @@ class _RegistryIdentities:
         self,
         access: Callable[[], AccessState],
         has_rules: Callable[[], bool],
-        unknown: dict[IdentityKey, None],
+        on_unknown: Callable[[IdentityKind, str], None],
     ) -> None:
         self._access = access
         self._has_rules = has_rules
-        self._unknown = unknown
+        self._on_unknown = on_unknown
 
     @property
     def has_rules(self) -> bool:
@@ -401,8 +410,7 @@ class _RegistryIdentities:
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
         is_known = self._access().knows(kind, name, key)
         if not is_known:
-            self._unknown[kind, name] = None
-            keep_newest(self._unknown, UNKNOWN_IDENTITIES_MAX)
+            self._on_unknown(kind, name)
         return is_known
 
     def grant_of(self, client: str) -> Grant | None:

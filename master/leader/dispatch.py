@@ -12,6 +12,7 @@ from trimast.master.leader.agents.capacity import (
     on_stop_announced,
 )
 from trimast.master.leader.agents.claims import on_hello, refuse_challenger, withdraw_challenge
+from trimast.master.leader.agents.foreign_agents import on_agent_key_refused
 from trimast.master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
 from trimast.master.leader.agents.manifests import notice_new_manifests, on_manifest_written
 from trimast.master.leader.agents.pings import expect_reports
@@ -125,6 +126,8 @@ class Leader:
                 return on_stream_drained(state, event, now_ms)
             case ev.FrameworkDisconnected():
                 return on_framework_disconnected(state, event, now_ms)
+            case ev.AgentKeyRefused():
+                return on_agent_key_refused(state, event.agent_id, now_ms)
             case ev.AgentsStandingBy():
                 return on_agents_standing_by(state, event, now_ms)
             case agent_link.Hello() if state.agents.is_in_standby(event.link_id):

@@ -29,6 +29,13 @@ class AgentsStandingBy:
 
 
 @dataclass(frozen=True, slots=True)
+class AgentKeyRefused:
+    """An agent has shown a certificate of this cluster's authority, but with an unknown key."""
+
+    agent_id: AgentId
+
+
+@dataclass(frozen=True, slots=True)
 class AgentDisconnected:
     link_id: LinkId
 
@@ -324,6 +331,7 @@ LeaderEvent = (
     AgentMessage
     | AgentsStandingBy
     | AgentDisconnected
+    | AgentKeyRefused
     | FrameworkSubscribed
     | FrameworkUpdateRequested
     | FrameworkDisconnected

@@ -195,6 +195,7 @@ class AgentPresence:
             with the listening time at which to record it.
         challenges: The waiting hello for each id.
         unconfirmed_moves: For absent agents, the address at which their disk has appeared.
+        foreign: When each agent of another cluster was last refused, by its address or id.
         audits: The agents whose results are being verified.
         uninvited: The links in standby that have not been asked for their hello, oldest first.
         held_orders: The orders for each of the other links in standby.
@@ -224,6 +225,7 @@ class AgentPresence:
     unrecorded: dict[AgentId, int] = field(default_factory=dict)
     challenges: dict[AgentId, Challenge] = field(default_factory=dict)
     unconfirmed_moves: dict[AgentId, str] = field(default_factory=dict)
+    foreign: dict[str, int] = field(default_factory=dict)
     audits: dict[AgentId, ResultAudit] = field(default_factory=dict)
     uninvited: OrderedDict[LinkId, None] = field(default_factory=OrderedDict)
     held_orders: dict[LinkId, list[Order]] = field(default_factory=dict)

@@ -76,6 +76,7 @@ class LeaderState:
         calendar_offset_ms: The current offset, including clock adjustments, for cron jobs.
         uncounted_ms: The time during which this leader could not hear its clients, and which
             deadlines do not count. The server sets it.
+        proposed_uuid: A random id for the cluster, in case it has none. The server sets it.
         launching: The launches that the log has not decided yet.
         accepts: The ACCEPT calls that wait for the log, by correlation id.
         paused_accepts: The ids of those that only wait for a later event loop iteration.
@@ -119,6 +120,7 @@ class LeaderState:
     last_offers_ms: int = -1_000_000
     allocation_runs: int = 0
     uncounted_ms: int = 0
+    proposed_uuid: str = ""
     calendar_offset_ms: int = field(init=False)
     jobs: JobScheduler = field(init=False)
     _ids_given: int = 0

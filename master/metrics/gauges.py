@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
 from trimast.master.leader.agents import brake
+from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.ownership import owner_of_job
@@ -27,7 +28,7 @@ from trimast.model.status import MemberHealth, failure_tolerance
 from trimast.model.strings import is_countable_lag
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import MIB
-from trimast.process.clock import wall_ms
+from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 _RESOURCES: Final = (
@@ -92,6 +93,11 @@ class StateCollector:
             "trimast_master_agents_stalled",
             "Connected agents that cannot start tasks: see trimast agents.",
             stalled,
+        )
+        yield _gauge(
+            "trimast_master_agents_foreign",
+            "Agents of another cluster that try to register. The masters may have lost their data.",
+            len(list_foreign(leader, monotonic_ms())),
         )
         unresponsive = brake.count_unresponsive(leader) if leader else 0
         yield _gauge(

@@ -4,6 +4,7 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.pools import admit_machine
@@ -18,6 +19,7 @@ from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
 
 UNREACHABLE_MAX: Final = 10_000
+REMOVED_MAX: Final = 10_000
 
 
 class AdmitAgent(Command):
@@ -301,6 +303,7 @@ class RemoveAgent(Command):
                 state.agents[agent_id] = replace(agent, is_removed=True, changed_at_ms=commit.at_ms)
             return APPLIED
         del state.agents[agent_id]
+        _record_removal(state, agent_id)
         for by_agent in (state.used, state.reserved, state.volumes):
             by_agent.pop(agent_id, None)
         return APPLIED
@@ -362,3 +365,11 @@ def _forget_oldest_unreachable(state: RegistryState) -> None:
     for agent_id in idle[: max(0, len(idle) - UNREACHABLE_MAX)]:
         del state.agents[agent_id]
         state.used.pop(agent_id, None)
+        _record_removal(state, agent_id)
+
+
+def _record_removal(state: RegistryState, agent_id: AgentId) -> None:
+    """Remember an agent, which cannot name its cluster if it runs a release before 1.2."""
+    if state.has_rules_of_1_2:
+        state.removed_agents[agent_id] = None
+        keep_newest(state.removed_agents, REMOVED_MAX)

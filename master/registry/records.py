@@ -435,6 +435,19 @@ class IdCounter(Value):
     at_ms: int = 0
 
 
+class ClusterIdentity(Value):
+    """What tells a cluster from another one with the same name and addresses.
+
+    Attributes:
+        uuid: A random string, or "" until the rules of release 1.2 are adopted.
+        follows_restore: Whether the cluster was restored before it got this id. The lost cluster
+            may have got another id after the backup.
+    """
+
+    uuid: str = ""
+    follows_restore: bool = False
+
+
 class RestoreRecord(Value):
     """The last restore of the cluster. The defaults describe a cluster that was never restored.
 
@@ -450,6 +463,11 @@ class RestoreRecord(Value):
     is_held: bool = False
     backup_at_ms: int = 0
     base_index: int = 0
+
+    @property
+    def has_happened(self) -> bool:
+        """Whether the cluster has ever continued from a backup or a survivor."""
+        return self.first_attempt > 0
 
     def protects(self, task: TaskRecord) -> bool:
         """Return whether the hold keeps the masters from stopping this task on their own."""

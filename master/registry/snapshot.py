@@ -11,6 +11,7 @@ from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
     AgentRecord,
     BackupRecord,
+    ClusterIdentity,
     FrameworkRecord,
     IdCounter,
     JobVolume,
@@ -53,6 +54,8 @@ class RegistrySnapshot:
     usage: list[tuple[int, UsageKey, Resources]] = field(default_factory=list)
     machines: list[MachineRecord] = field(default_factory=list)
     backups: BackupRecord = field(default_factory=BackupRecord)
+    identity: ClusterIdentity = field(default_factory=ClusterIdentity)
+    removed_agents: list[AgentId] = field(default_factory=list)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
     clock: ClockReading | None = None
     slurm_ids: IdCounter = field(default_factory=IdCounter)
@@ -93,6 +96,8 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         usage=[(day, use, used) for day, uses in state.usage.items() for use, used in uses.items()],
         machines=list(state.machines.values()),
         backups=state.backups,
+        identity=state.identity,
+        removed_agents=list(state.removed_agents),
         restore=state.restore,
         clock=state.clock if state.has_rules_of_1_2 else None,
         slurm_ids=state.slurm_ids,

@@ -25,6 +25,7 @@ from trimast.master.registry.records import (
     AgentRecord,
     AgentState,
     BackupRecord,
+    ClusterIdentity,
     FrameworkRecord,
     IdCounter,
     JobVolume,
@@ -86,7 +87,8 @@ class RegistryState:
         clock: The cluster clock at the latest command; see `clock.py`.
         extra_bytes: The memory of large tasks and unacknowledged operations, by framework; see
             `retention.py`. Jobs are accounted for separately.
-        backups, restore: Replacing these cannot be rolled back, so a command does it last.
+        backups, identity, restore: Replacing these cannot be undone, so a command does it last.
+        removed_agents: A bounded number of ids of removed agents, which may return; oldest first.
         next_of: Maps a job task to the task that is prefetched behind it.
         command_version: The highest version of any applied command. Every master must support it.
         rules_version: The version of the rules that commands follow; see `versions.py`.
@@ -123,6 +125,8 @@ class RegistryState:
     requests: RequestOutcomes = field(default_factory=RequestOutcomes)
     access: AccessState = field(default_factory=AccessState)
     backups: BackupRecord = field(default_factory=BackupRecord)
+    identity: ClusterIdentity = field(default_factory=ClusterIdentity)
+    removed_agents: dict[AgentId, None] = field(default_factory=dict)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
     slurm_ids: IdCounter = field(default_factory=IdCounter)
     next_of: dict[TaskId, TaskId] = field(default_factory=dict)

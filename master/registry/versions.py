@@ -15,6 +15,7 @@ from typing import Final
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.attempt_numbers import record_earlier_attempts
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
@@ -23,9 +24,14 @@ COMMAND_VERSION: Final = 3
 
 
 class AdoptRules(Command):
-    """Makes all later commands follow the rules of this version."""
+    """Makes all later commands follow the rules of this version.
+
+    Attributes:
+        cluster_uuid: A random string, which becomes the id of a cluster that has none.
+    """
 
     version: int
+    cluster_uuid: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         if self.version <= state.rules_version:
@@ -37,6 +43,8 @@ class AdoptRules(Command):
             record_earlier_attempts(state)
             for name in sorted(state.jobs.finished):  # Release 1.0 wrote no manifests.
                 state.jobs.queue_manifest(state.jobs.records[name], commit.at_ms)
+        if self.cluster_uuid and state.has_rules_of_1_2 and not state.identity.uuid:
+            state.identity = ClusterIdentity(self.cluster_uuid, state.restore.has_happened)
         return APPLIED
 
     def __str__(self) -> str:

@@ -193,6 +193,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
                 agents=agents,
                 is_invitation=bool(epoch),
                 link_version=LINK_VERSION,
+                cluster_uuid=self._registry.identity.uuid,
             )
             message = pb.MasterMessage(epoch=epoch, greeting=greeting)
             if epoch:  # Invitations to earlier epochs are never sent again.

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from time import perf_counter
 from typing import Final, Generic, Protocol, TypeVar
+from uuid import uuid4
 
 import structlog
 
@@ -329,6 +330,7 @@ class Leadership:
             self._restart_core(ev.DeadlinePassed(), error)
             return
 
+        state.proposed_uuid = uuid4().hex
         uncounted_before_ms = self.uncounted_ms(started_ms)
 
         def now_ms() -> int:

@@ -26,6 +26,7 @@ from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
     AgentRecord,
     BackupRecord,
+    ClusterIdentity,
     FrameworkRecord,
     IdCounter,
     JobVolume,
@@ -153,7 +154,9 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "backups": list[BackupRecord],
     "restore": list[RestoreRecord],
     "clock": list[ClockReading],
+    "identity": list[ClusterIdentity],
     "agents": list[AgentRecord],
+    "removed_agents": list[AgentId],
     "frameworks": list[FrameworkRecord],
     "tasks": list[TaskRecord],
     "completed_tasks": list[TaskRecord],
@@ -230,7 +233,10 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "backups": [snapshot.backups],
         "restore": [snapshot.restore],
         "clock": {snapshot.clock} - {None},
+        # Earlier releases do not know this section, so it is left out until there is an id.
+        "identity": {snapshot.identity} - {ClusterIdentity()},
         "agents": snapshot.agents,
+        "removed_agents": snapshot.removed_agents,
         "frameworks": snapshot.frameworks,
         "tasks": _drain(snapshot.tasks),
         "completed_tasks": snapshot.completed_tasks,
@@ -341,7 +347,7 @@ class SnapshotDecoder:
                 access.authorities = record.authorities
                 access.revoked_masters = record.revoked_masters
                 access.retired_masters = record.retired_masters
-            case "backups" | "restore" | "clock" | "slurm_ids":
+            case "backups" | "clock" | "identity" | "restore" | "slurm_ids":
                 setattr(state, section, record)
             case "instances":
                 state.jobs.set_instance(*record)
@@ -349,6 +355,8 @@ class SnapshotDecoder:
                 force_setattr(record, "agent_id", intern(record.agent_id))
                 force_setattr(record.info, "resources", self._share(record.info.resources))
                 state.agents[record.agent_id] = record
+            case "removed_agents":
+                state.removed_agents[record] = None
             case "frameworks" | "completed_frameworks":
                 getattr(state, section)[record.framework_id] = record
             case "completed_tasks":

@@ -3,28 +3,18 @@
 import asyncio
 import dataclasses
 import json
-import time
 from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.disasters import lose, recover, trimast
+from tests.harness.cluster.disasters import lose, recover, restore, trimast
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
-from trimast.local.cluster_file import ClusterFile, save
+from trimast.local.cluster_file import save
 from trimast.local.lifecycle import cluster_in, revive
 from trimast.local.processes import ProcessIdentity, is_alive
 
 pytestmark = pytest.mark.long
-
-
-def restore(cluster: ClusterFile, backup: Path) -> None:
-    peers = ",".join(f"{m.id}={m.raft}/{m.grpc}/{m.http}" for m in cluster.masters)
-    started_at = str(int(time.time()))
-    for master in cluster.masters:
-        data_dir = cluster.directory / master.id
-        flags = ["--data-dir", str(data_dir), "--id", master.id, "--peers", peers]
-        trimast("restore", str(backup), *flags, "--started-at", started_at)
 
 
 async def all_gone(processes: dict[str, list[ProcessIdentity]]) -> None:

@@ -12,11 +12,12 @@ import grpc.aio
 
 from trimast.local.cluster_file import Agent, ClusterFile, Master, Member, save
 from trimast.local.processes import ProcessIdentity, is_alive, start_detached
+from trimast.model.status import CLUSTER_STATUS_PATH
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import ClusterError, Denied
 from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderFinder
-from trimast.net.responses import AgentRow
+from trimast.net.responses import AgentRow, ClusterSummary
 from trimast.process.gpus import detect_gpus
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
@@ -173,6 +174,8 @@ def _missing_agent(cluster: ClusterFile, leader_id: str) -> str:
         with ApiClient([leader.http], 1) as api:
             rows: Iterator[AgentRow] = api.list("/v1/agents")
             serving = {row["http"] for row in rows if row["state"] in SERVING_STATES}
+            if any(agent.http not in serving for agent in cluster.agents):
+                _check_not_foreign(cluster, api.get(CLUSTER_STATUS_PATH))
     except Denied:  # The masters require a password, so ask the agents.
         serving = {agent.http for agent in cluster.agents if _is_ready(agent.http)}
     except ClusterError:
@@ -181,6 +184,16 @@ def _missing_agent(cluster: ClusterFile, leader_id: str) -> str:
         if agent.http not in serving:
             return f"agent {agent.id} to be registered"
     return ""
+
+
+def _check_not_foreign(cluster: ClusterFile, summary: ClusterSummary) -> None:
+    for agent in cluster.agents:
+        if agent.http in summary["agents"].get("foreign", ()):
+            raise StartFailed(
+                f"the masters have lost the data of the cluster to which agent {agent.id} belongs; "
+                "restore a backup with `trimast restore`, or start anew: run `trimast down`, and "
+                f"delete {cluster.directory}"
+            )
 
 
 def _is_ready(address: str) -> bool:

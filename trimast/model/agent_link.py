@@ -49,6 +49,7 @@ class Welcome(Value):
         send_inventory: The digest of the agent's tasks differs from the expected one.
         ping_ms: The time until the first ping.
         distrusted: A description of the agent's claims that exceed its trusted traits.
+        cluster_uuid: The id of the cluster, or "" if it has none yet.
     """
 
     agent_id: AgentId
@@ -57,6 +58,7 @@ class Welcome(Value):
     send_inventory: bool
     ping_ms: int = 0
     distrusted: str = ""
+    cluster_uuid: str = ""
 
 
 class TaskSecret(Value):
@@ -191,10 +193,12 @@ class Ping(Value):
     Attributes:
         next_ms: The time until the next ping.
         probe: A number for the pong to repeat, which proves that the pong is recent; or 0.
+        cluster_uuid: The id of the cluster, which may be newer than the welcome; or "".
     """
 
     next_ms: int = 0
     probe: int = 0
+    cluster_uuid: str = ""
 
 
 class ExpectedResult(Value):
@@ -282,6 +286,7 @@ class Hello(Value):
         keeps_job_volumes: Whether it can give jobs named volumes.
         job_volumes: The persistence ids of those that it has, which a restored registry may lack.
         moved_from: The incarnation whose disk this is according to an operator, or "".
+        cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
     """
 
     link_id: LinkId
@@ -300,6 +305,7 @@ class Hello(Value):
     keeps_job_volumes: bool = False
     job_volumes: tuple[str, ...] = ()
     moved_from: str = ""
+    cluster_uuid: str = ""
 
 
 class StopAnnounced(Value):

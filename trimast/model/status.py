@@ -209,6 +209,7 @@ class AgentSummary:
         copies: Up to 20 agents of which a copy was refused during the last day.
         successors: For each missing agent whose machine was reinstalled, the agent that runs there.
         without_limits: The number of connected agents that enforce no limits on their tasks.
+        foreign: The addresses or ids of up to 1,000 agents of another cluster that try to register.
     """
 
     states: dict[str, int]
@@ -221,6 +222,7 @@ class AgentSummary:
     copies: list[CopiedAgent] = field(default_factory=list)
     successors: dict[str, str] = field(default_factory=dict)
     without_limits: int = 0
+    foreign: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)

@@ -312,6 +312,16 @@ groups:
   - name: trimast-agents
     rules:
       - record: trimast:problem
+        labels: {alertname: TrimastForeignAgents}
+        expr: max by (cluster) (trimast_master_agents_foreign) > 0
+      - alert: TrimastForeignAgents
+        expr: trimast:problem{alertname="TrimastForeignAgents"} or trimast:held{alertname="TrimastForeignAgents"}
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "Agents of another cluster connect to {{ $labels.cluster }}. Its masters may have lost their data."
+          runbook_url: "docs/runbook.md#trimastforeignagents"
+      - record: trimast:problem
         labels: {alertname: TrimastAgentUnreachable}
         # A master without a leader has an outdated registry.
         expr: >

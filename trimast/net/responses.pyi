@@ -73,6 +73,7 @@ class AgentSummary(TypedDict):
     copies: NotRequired[list[CopiedAgent]]
     successors: NotRequired[dict[str, str]]
     without_limits: NotRequired[int]
+    foreign: NotRequired[list[str]]
 
 # trimast.master.api.sandbox_routes.AttemptFilePart
 class AttemptFilePart(TypedDict):

@@ -22,7 +22,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"accounts"},
     "AgentCount": {"agent_name"},
     "AgentRow": {"key", "name", "no_limits_reason", "stall", "usage"},
-    "AgentSummary": {"copies", "successors", "without_limits"},
+    "AgentSummary": {"copies", "foreign", "successors", "without_limits"},
     "AttemptRow": {"agent_name"},
     "ClusterSummary": {"lost_results", "master_identities", "master_tokens"},
     "InstanceOutput": {"agent_name"},

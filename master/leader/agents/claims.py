@@ -7,6 +7,7 @@ earlier incarnation may have received. See docs/decisions/0087-incarnations.md.
 from enum import Enum, auto
 from typing import Final
 
+from trimast.master.leader.agents.foreign_agents import is_foreign, refuse_foreign
 from trimast.master.leader.agents.registration import on_agent_connected
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
 from trimast.master.leader.periodic import PeriodicTask
@@ -67,6 +68,10 @@ def judge_claim(record: AgentRecord, hello: Hello, *, is_vacant: bool, has_volum
 
 
 def on_hello(state: LeaderState, hello: Hello, now_ms: int) -> list[LeaderEffect]:
+    state.agents.foreign.pop(hello.info.http_address, None)
+    # This comes first, since an agent that is refused as a copy terminates its tasks.
+    if is_foreign(state.registry, hello):
+        return refuse_foreign(state, hello, now_ms)
     if hello.agent_id is None or hello.epoch_seen > state.epoch:
         return on_agent_connected(state, hello, now_ms)
     incumbent = state.agents.link_of.get(hello.agent_id)

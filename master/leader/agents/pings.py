@@ -71,4 +71,5 @@ def _ping(state: LeaderState, link: AgentLink, now_ms: int) -> SendOrder:
     asked_ms, _ = state.agents.unanswered.get(link.link_id, (link.last_message_ms, 0))
     if link.last_message_ms >= asked_ms:
         state.agents.unanswered[link.link_id] = now_ms, state.listening_ms(now_ms)
-    return SendOrder(link.link_id, Ping(max(0, link.ping_at_ms - now_ms)))
+    next_ms = max(0, link.ping_at_ms - now_ms)
+    return SendOrder(link.link_id, Ping(next_ms, cluster_uuid=state.registry.identity.uuid))

@@ -42,7 +42,7 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     if event.epoch_seen > state.epoch:
         reason = (
             f"the agent has seen epoch {event.epoch_seen}, but this master leads epoch "
-            f"{state.epoch}: they belong to different clusters, or another master leads now"
+            f"{state.epoch}: another master leads now"
         )
         return [SendOrder(event.link_id, AgentRejected(reason))]
     requested = None if event.agent_id else claimed_id(event.info)
@@ -214,6 +214,7 @@ def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffe
                 send_inventory=differs,
                 ping_ms=max(state.settings.agent_ping_ms, link.ping_at_ms - now_ms),
                 distrusted=state.registry.agents[link.agent_id].distrusted,
+                cluster_uuid=state.registry.identity.uuid,
             ),
         )
     ]

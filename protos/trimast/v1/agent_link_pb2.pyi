@@ -338,11 +338,14 @@ class Greeting(_message.Message):
     AGENTS_FIELD_NUMBER: _builtins.int
     IS_INVITATION_FIELD_NUMBER: _builtins.int
     LINK_VERSION_FIELD_NUMBER: _builtins.int
+    CLUSTER_UUID_FIELD_NUMBER: _builtins.int
     agents: _builtins.int
     """The size of the cluster, by which agents scale their pauses."""
     is_invitation: _builtins.bool
     link_version: _builtins.int
     """The newest version of the link that the master understands; see Hello."""
+    cluster_uuid: _builtins.str
+    """As in Welcome."""
     @_builtins.property
     def master(self) -> _cluster_pb2.GetLeaderReply: ...
     def __init__(
@@ -352,10 +355,11 @@ class Greeting(_message.Message):
         agents: _builtins.int = ...,
         is_invitation: _builtins.bool = ...,
         link_version: _builtins.int = ...,
+        cluster_uuid: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["master", b"master"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "is_invitation", b"is_invitation", "link_version", b"link_version", "master", b"master"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "cluster_uuid", b"cluster_uuid", "is_invitation", b"is_invitation", "link_version", b"link_version", "master", b"master"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -412,6 +416,7 @@ class Hello(_message.Message):
     LINK_VERSION_FIELD_NUMBER: _builtins.int
     INCARNATION_FIELD_NUMBER: _builtins.int
     IS_STOPPING_FIELD_NUMBER: _builtins.int
+    CLUSTER_UUID_FIELD_NUMBER: _builtins.int
     INFO_FIELD_NUMBER: _builtins.int
     BOOT_ID_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
@@ -437,6 +442,8 @@ class Hello(_message.Message):
     """
     is_stopping: _builtins.bool
     """See StopAnnounced."""
+    cluster_uuid: _builtins.str
+    """The id of the cluster that has registered the agent; empty if the agent knows none."""
     boot_id: _builtins.str
     version: _builtins.str
     @_builtins.property
@@ -475,13 +482,14 @@ class Hello(_message.Message):
         link_version: _builtins.int = ...,
         incarnation: Global___Incarnation | None = ...,
         is_stopping: _builtins.bool = ...,
+        cluster_uuid: _builtins.str = ...,
         info: _mesos_pb2.AgentInfo | None = ...,
         boot_id: _builtins.str = ...,
         version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation", "info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -650,6 +658,7 @@ class Welcome(_message.Message):
     SEND_INVENTORY_FIELD_NUMBER: _builtins.int
     PING_MS_FIELD_NUMBER: _builtins.int
     DISTRUSTED_FIELD_NUMBER: _builtins.int
+    CLUSTER_UUID_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     master_id: _builtins.str
     link_timeout_ms: _builtins.int
@@ -662,6 +671,8 @@ class Welcome(_message.Message):
     """
     distrusted: _builtins.str
     """A description of the agent's claims that exceed its trusted traits; see TrustAgent."""
+    cluster_uuid: _builtins.str
+    """The random id of the cluster; empty until all masters run release 1.2."""
     def __init__(
         self,
         *,
@@ -671,10 +682,11 @@ class Welcome(_message.Message):
         send_inventory: _builtins.bool = ...,
         ping_ms: _builtins.int = ...,
         distrusted: _builtins.str = ...,
+        cluster_uuid: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "distrusted", b"distrusted", "link_timeout_ms", b"link_timeout_ms", "master_id", b"master_id", "ping_ms", b"ping_ms", "send_inventory", b"send_inventory"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "cluster_uuid", b"cluster_uuid", "distrusted", b"distrusted", "link_timeout_ms", b"link_timeout_ms", "master_id", b"master_id", "ping_ms", b"ping_ms", "send_inventory", b"send_inventory"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1479,19 +1491,23 @@ class Ping(_message.Message):
 
     NEXT_MS_FIELD_NUMBER: _builtins.int
     PROBE_FIELD_NUMBER: _builtins.int
+    CLUSTER_UUID_FIELD_NUMBER: _builtins.int
     next_ms: _builtins.int
     """The maximum time until the next message from the master."""
     probe: _builtins.int
     """A number for the pong to repeat, or 0."""
+    cluster_uuid: _builtins.str
+    """The id of the cluster, which may be newer than the welcome; or empty."""
     def __init__(
         self,
         *,
         next_ms: _builtins.int = ...,
         probe: _builtins.int = ...,
+        cluster_uuid: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_ms", b"next_ms", "probe", b"probe"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_uuid", b"cluster_uuid", "next_ms", b"next_ms", "probe", b"probe"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -17,6 +17,8 @@ from tests.harness.agent.one_agent import (
     new_agent,
     of_type,
     on_disk,
+    records_in,
+    restart,
     run_order,
     said,
     started,
@@ -30,8 +32,9 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.effects import ExitAgent, KillProcess, TerminateProcess
 from trimast.agent.core.events import DeadlinePassed
 from trimast.agent.core.log_effects import LogRegistered
-from trimast.agent.core.records import AgentRegistered, EpochSeen
+from trimast.agent.core.records import AgentRegistered, EpochSeen, records_to_bytes
 from trimast.agent.core.timers import Timer, TimerKind
+from trimast.agent.launcher.json_codec import Decoder
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
@@ -46,6 +49,7 @@ from trimast.model.agent_link import (
     VolumesDestroyed,
 )
 from trimast.model.ids import AgentId
+from trimast.model.value import Value
 
 HELD = (HeldTask(KEY.framework_id, KEY.task_id, 7),)
 
@@ -339,3 +343,23 @@ def test_a_stop_that_waits_for_a_task_has_a_deadline() -> None:
     agent = agent_with_running_task()
     feed(agent, ev.StopRequested(end_tasks=True))
     assert agent.state.timers.is_set(Timer(TimerKind.STOP))
+
+
+@pytest.mark.parametrize(
+    "order", [replace(welcome(), cluster_uuid="blue"), Ping(cluster_uuid="blue")]
+)
+def test_the_id_of_the_cluster_is_stored_once_and_survives_a_restart(order: ev.Order) -> None:
+    agent = welcomed_agent()
+    assert records_in(said(agent, order)) == [AgentRegistered(AGENT, "blue")]
+    assert records_in(said(agent, order)) == []
+    assert restart(agent).handle(ev.LinkOpened(LINK), 0) == [
+        agent_link.Hello(LINK, AGENT, INFO, inventory_digest(()), EPOCH, cluster_uuid="blue")
+    ]
+
+
+def test_an_earlier_release_reads_a_record_with_the_id_of_the_cluster() -> None:
+    class EarlierRecord(Value, tag="AgentRegistered"):
+        agent_id: str
+
+    data = records_to_bytes([AgentRegistered(AGENT, "blue")])
+    assert Decoder[list[EarlierRecord]](list[EarlierRecord]).decode(data) == [EarlierRecord(AGENT)]

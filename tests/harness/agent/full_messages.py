@@ -26,6 +26,7 @@ FULL_HELLO: Final = Hello(
     broken_gpus=(BrokenGpu("0", "too hot"),),
     volume_roots=("/srv",),
     moved_from="first",
+    cluster_uuid="blue",
     keeps_job_volumes=True,
     job_volumes=("data+0+7+ann",),
     stall="its disk hangs",

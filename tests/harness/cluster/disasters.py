@@ -3,6 +3,7 @@
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -22,6 +23,15 @@ def lose(cluster: ClusterFile, master_ids: Sequence[str], *, data: bool = True) 
         kill_member(cluster_in(cluster.directory), master_id)
         if data:
             shutil.rmtree(cluster.directory / master_id)
+
+
+def restore(cluster: ClusterFile, backup: Path) -> None:
+    peers = ",".join(f"{m.id}={m.raft}/{m.grpc}/{m.http}" for m in cluster.masters)
+    started_at = str(int(time.time()))
+    for master in cluster.masters:
+        data_dir = cluster.directory / master.id
+        flags = ["--data-dir", str(data_dir), "--id", master.id, "--peers", peers]
+        trimast("restore", str(backup), *flags, "--started-at", started_at)
 
 
 def recover(data_dir: Path, plan: Path) -> None:

@@ -68,7 +68,8 @@ def come(cluster: LedCluster, *held: HeldTask) -> list[LeaderEffect]:
 
 def test_agents_with_newer_epochs_than_the_backup_can_connect() -> None:
     snapshot = a_backup()
-    without = LedCluster(registry=RegistryState(epoch=snapshot.epoch))
+    agents = {agent.agent_id: agent for agent in snapshot.agents}
+    without = LedCluster(registry=RegistryState(epoch=snapshot.epoch, agents=agents))
     assert orders_in(come(without), AgentRejected)
     cluster = restored(snapshot)
     assert come(cluster, HeldTask(FRAMEWORK, TASK, 4)) == [

@@ -53,6 +53,7 @@ from trimast.master.registry.pool_records import PoolInfo
 from trimast.master.registry.pools import RequestMachines, SetPool
 from trimast.master.registry.records import (
     AgentCopy,
+    ClusterIdentity,
     Drain,
     IdCounter,
     JobVolume,
@@ -324,6 +325,8 @@ def a_full_registry() -> RegistryState:
     failed = replace(failed, history=(VersionRecord(1, jobs[0], 5, failures=(failure,)),))
     failed = replace(failed, slurm_ids=(IdBlock(3, 71),))
     state.slurm_ids = IdCounter(74, 5)
+    state.identity = ClusterIdentity("blue", follows_restore=True)
+    state.removed_agents[AgentId("a4")] = None
     state.jobs.unused_attempts[JobName("past")] = 2
     state.jobs.set_survivors(AGENT, (Survivor(JobName("web"), 0, 1, AGENT, (31_000,)),))
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))

@@ -377,6 +377,15 @@ def _backup_problems(backup: BackupSummary, now_ms: int) -> Iterator[Problem]:
 
 def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Problem]:
     agents = summary.agents
+    if agents.foreign:
+        addresses = ", ".join(agents.foreign[:NAMED_MAX])
+        yield Problem(
+            f"the leader refuses {pluralize(len(agents.foreign), 'agent')} of another cluster "
+            f"({addresses}), whose tasks keep running; the masters may have lost their data",
+            "stop the masters and restore a backup: trimast restore FILE, or with certificates "
+            "trimast init --restore FILE. To move an agent to this cluster without its work, stop "
+            "it and its tasks, and then run trimast agent reset or give it an empty work directory",
+        )
     if agents.backlog:
         yield Problem(
             f"the leader has a backlog of {agents.backlog} agents to register; their tasks keep "

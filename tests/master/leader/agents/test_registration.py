@@ -84,9 +84,11 @@ def test_a_second_link_of_an_agent_closes_the_first() -> None:
 
 def test_an_agent_that_has_seen_a_later_epoch_is_rejected() -> None:
     cluster = LedCluster()
-    [away] = orders_in(cluster.agent_connects(epoch_seen=9), AgentRejected)
+    cluster.agent_connects()
+    cluster.feed(AgentDisconnected(LINK))
+    [away] = orders_in(cluster.agent_connects(link_id=AGAIN, epoch_seen=9), AgentRejected)
     assert "has seen epoch 9, but this master leads epoch 1" in away.reason
-    assert cluster.registry.agents == {}
+    assert cluster.leader.state.agents.link_of == {}
 
 
 def test_an_agent_needs_at_least_the_resources_of_its_tasks() -> None:
@@ -219,6 +221,8 @@ def test_an_agent_with_a_certificate_is_offered_as_far_as_it_is_trusted() -> Non
 
 def test_an_agent_that_has_seen_the_current_epoch_is_welcome() -> None:
     cluster = LedCluster()
+    cluster.agent_connects()
+    cluster.elect()
     assert orders_in(cluster.agent_connects(epoch_seen=cluster.registry.epoch), Welcome)
 
 
