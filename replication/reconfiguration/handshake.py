@@ -46,6 +46,13 @@ class Handshake:
         self.command_versions[peer] = info.command_version
         configuration = self._membership.configuration
         self._stale_disks.discard(peer)
+        if self._is_of_another_cluster(peer, info):
+            log.error(
+                "peer_disk_is_of_another_cluster",
+                peer=peer,
+                remedy="stop all masters, and restore or recover the cluster that you want to keep",
+            )
+            return None
         starts = self._membership.newest_start_seen(peer, info)
         if starts is None and self.rollbacks.is_rolled_back(peer, info):
             starts = info.starts
@@ -62,7 +69,7 @@ class Handshake:
 
     def is_raft_peer(self, peer: str) -> bool:
         info = self.peer_infos.get(peer)
-        if info is None or info.configuration == 0:
+        if info is None or info.configuration == 0 or self._is_of_another_cluster(peer, info):
             return False
         is_old = peer in self._stale_disks
         return not is_old and info.configuration == self._membership.configuration.number
@@ -108,6 +115,16 @@ class Handshake:
         current = {name: found.get(name) for name in (*configuration.members, *learners)}
         found.pop(self._membership.replica_id, None)
         return {n: a for n, a in found.items() if n in current or a not in current.values()}
+
+    def _is_of_another_cluster(self, peer: str, info: ReplicaInfo) -> bool:
+        """Return whether the peer knows other voters under the number of this configuration.
+
+        Within one cluster, a number has one meaning. The logs of two clusters have equal terms at
+        equal indexes, so Raft would splice them, or overwrite the last copy of the older one.
+        """
+        configuration = self._membership.configuration
+        claims_vote = info.is_voter and info.configuration == configuration.number
+        return claims_vote and not configuration.is_voter(peer, info.disk_id)
 
     def _own_address(self) -> PeerAddress:
         listens = PeerAddress(self._config.listen_host, self._config.listen_port)

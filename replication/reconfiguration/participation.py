@@ -98,6 +98,7 @@ class Participation:
             address=config.advertised if config.announces else None,
             note=config.notes.get(config.replica_id, "") if config.announces else "",
             reads_health_reports=True,
+            is_voter=self._membership.is_voter,
         )
 
     def record_message(self, peer: str, envelope: Envelope) -> None:

@@ -22,6 +22,7 @@ class ReplicaInfo:
         command_version: See `ReplicationConfig`.
         address, note: What it announces, or None and ""; see `ReplicationConfig.announces`.
         reads_health_reports: False for release 1.0, which would close the session on one.
+        is_voter: Whether its configuration names its disk. False for releases before 1.2.
     """
 
     configuration: int
@@ -35,6 +36,7 @@ class ReplicaInfo:
     address: PeerAddress | None = None
     note: str = ""
     reads_health_reports: bool = False
+    is_voter: bool = False
 
 
 @dataclass(frozen=True, slots=True)

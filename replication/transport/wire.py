@@ -118,6 +118,7 @@ def info_to_proto(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
         address="" if info.address is None else join_host_port(*info.address),
         note=info.note,
         reads_health_reports=info.reads_health_reports,
+        is_voter=info.is_voter,
     )
 
 
@@ -134,6 +135,7 @@ def info_from_proto(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
         address=_parse_address(wire.address) if wire.address else None,
         note=wire.note,
         reads_health_reports=wire.reads_health_reports,
+        is_voter=wire.is_voter,
     )
 
 

@@ -98,6 +98,7 @@ class RaftReplicaInfo(_message.Message):
     ADDRESS_FIELD_NUMBER: _builtins.int
     NOTE_FIELD_NUMBER: _builtins.int
     READS_HEALTH_REPORTS_FIELD_NUMBER: _builtins.int
+    IS_VOTER_FIELD_NUMBER: _builtins.int
     configuration: _builtins.int
     """The number of its newest configuration, or 0 for none."""
     disk_id: _builtins.str
@@ -117,6 +118,8 @@ class RaftReplicaInfo(_message.Message):
     note: _builtins.str
     reads_health_reports: _builtins.bool
     """It understands RaftHealthReport. Release 1.0 closes the session on such a frame."""
+    is_voter: _builtins.bool
+    """Its configuration names its disk. Releases before 1.2 omit this field."""
     def __init__(
         self,
         *,
@@ -131,10 +134,11 @@ class RaftReplicaInfo(_message.Message):
         address: _builtins.str = ...,
         note: _builtins.str = ...,
         reads_health_reports: _builtins.bool = ...,
+        is_voter: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "last_index", b"last_index", "note", b"note", "reads_health_reports", b"reads_health_reports", "starts", b"starts", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "is_voter", b"is_voter", "last_index", b"last_index", "note", b"note", "reads_health_reports", b"reads_health_reports", "starts", b"starts", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -58,6 +58,14 @@ def test_peers_with_the_same_configuration_exchange_raft_messages() -> None:
     assert not met.is_learner("b")
 
 
+def test_the_voters_of_two_clusters_exchange_no_raft_messages() -> None:
+    met = meeting(known=configuration(1))
+    assert met.opened("b", replace(info("b", 1, disk=2), is_voter=True)) is None
+    assert not met.is_raft_peer("b")
+    met.opened("b", info("b", 1, disk=3))
+    assert met.is_raft_peer("b"), "an emptied disk of this cluster must catch up"
+
+
 def test_a_peer_with_an_older_configuration_gets_the_newer_one() -> None:
     met = meeting(known=configuration(2))
     for number in (0, 1):
