@@ -91,7 +91,7 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 
 .venv/stores/ready: | .venv/ready
 	rm -rf $(@D)
-	micromamba create -qy -p $(CURDIR)/$(@D) -c conda-forge seaweedfs=4.18 nodejs=22
+	micromamba create -qy -p $(CURDIR)/$(@D) -c conda-forge seaweedfs=4.18 rclone=1.73.3 nodejs=22
 	PATH="$(CURDIR)/$(@D)/bin:$$PATH" npm install --global --prefix $(@D) --ignore-scripts --loglevel error azurite@3.37.0
 	@touch $@
 
@@ -158,6 +158,7 @@ test-unprivileged: compiled-tests
 long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready .venv/stores/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh,iproute2 prometheus-alertmanager victoria-metrics openssh-client)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
+	@$(call install_tools,fusermount3,fuse3)
 	@$(call install,-e '.[engines$(comma)mpi]')
 
 # These have targets of their own, which install what they need.

@@ -17,7 +17,7 @@ from trimast.model.accounts import is_login_account
 from trimast.process.durable_files import write_all
 from trimast.process.system_calls import sync_whole
 from trimast.process.user_paths import make_directory, open_below_root, open_beneath
-from trimast.stores.errors import PERMANENT_ERRNOS, StoreError
+from trimast.stores.errors import PERMANENT_ERRNOS, Missing, StoreError
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -233,4 +233,6 @@ def _translate_errors() -> Iterator[None]:
     except OSError as error:
         remedy = _REMEDIES.get(error.errno or 0, "check its file system")
         message = f"{str(error.strerror).lower()}; {remedy}"
+        if error.errno == errno.ENOENT:
+            raise Missing(message) from None
         raise StoreError(message, is_permanent=error.errno in PERMANENT_ERRNOS) from None

@@ -17,7 +17,8 @@ from trimast.output.errors import ReadError
 from trimast.output.protocol import PEER_PREFIX, Attempts, Entry, FileQuery
 from trimast.output.reader import Reader
 from trimast.stores.confined_store import open_confined
-from trimast.stores.errors import ObjectLost, StoreError
+from trimast.stores.errors import NotVisibleYet, ObjectLost, StoreError
+from trimast.stores.mount_cache import allow_for_cache
 from trimast.stores.result_store import FILE_SCHEME, StoredFile, read_manifest, read_verified
 
 _THREADS: Final = 8
@@ -37,9 +38,10 @@ def download_object(url: str, key: str, writer: CheckedWriter, stop: StopFlag) -
         for chunk in open_confined(url).read(key):
             stop.check()
             writer.write(chunk)
-    except ObjectLost:
-        raise FetchFailed("there is no such file") from None
-    except StoreError as error:
+    except StoreError as observed:
+        error = allow_for_cache(observed, url, key)
+        if isinstance(error, ObjectLost):
+            raise FetchFailed("there is no such file") from None
         raise classify_store_error(error) from None
     writer.check()
 
@@ -96,8 +98,10 @@ class InputDownload:
             self.tree.directory(self._directory_of(number))
             for file in files:
                 self._write(number, file, read_verified(store, prefix, file))
-        except StoreError as error:
-            self._check_mounted()
+        except StoreError as observed:
+            error = allow_for_cache(observed, wanted.store, prefix)
+            if not isinstance(error, NotVisibleYet):
+                self._check_mounted()
             if isinstance(error, ObjectLost):
                 message = f"instance {number}: in {wanted.store}, {error}; {self._remedy}"
                 raise FetchFailed(message) from None

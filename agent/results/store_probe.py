@@ -15,6 +15,7 @@ from trimast.agent.results.uploader import THREADS_MAX, THREADS_PER_USER, Daemon
 from trimast.model.jobs.results import ResultPlan
 from trimast.process.fair_slots import FairSlots, NoFreeSlot
 from trimast.stores.errors import StoreError
+from trimast.stores.mount_cache import allow_for_cache
 from trimast.stores.result_store import FILE_SCHEME, Bucket, open_bucket
 
 log = structlog.get_logger()
@@ -66,7 +67,7 @@ class StoreProbe:
         """
         target = self._find_target(plan, task_uid)
         if target not in self._running:
-            self._start(target)
+            self._start(target, _locate_job(plan))
         outcome = self._running[target]
         await asyncio.wait([outcome], timeout=TIMEOUT_S)
         if not outcome.done():
@@ -87,15 +88,15 @@ class StoreProbe:
             destination = find_destination(plan, self._stores, account=account, task_uid=task_uid)
         return _Target(plan.store, plan.owner_directory, destination)
 
-    def _start(self, target: _Target) -> None:
+    def _start(self, target: _Target, job: str) -> None:
         try:
             self._slots.acquire_nowait(target.owner)
         except NoFreeSlot as error:
             raise StoreError(str(error)) from None
         self._running[target] = self._loop.create_future()
-        self._threads.run(partial(self._probe, target))
+        self._threads.run(partial(self._probe, target, job))
 
-    def _probe(self, target: _Target) -> None:
+    def _probe(self, target: _Target, job: str) -> None:
         """Make one try. Runs in a thread."""
         error = None
         try:
@@ -105,7 +106,8 @@ class StoreProbe:
                 with closing(DirectoryWriter(target.destination)) as directory:
                     _write_and_delete(directory, target.owner)
         except StoreError as problem:
-            error = problem
+            # Another machine may have created the store just before the job was submitted.
+            error = allow_for_cache(problem, target.store, job)
         except BaseException:  # The slot must be released whatever a library raises.
             log.exception("store_probe_internal_error", store=target.store)
             error = StoreError("an internal error of the agent, see its log", is_permanent=True)

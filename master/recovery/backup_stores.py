@@ -25,6 +25,7 @@ from trimast.replication.recovery.backup_file import (
     write_backup,
 )
 from trimast.stores.errors import StoreError
+from trimast.stores.mount_cache import describe_listing_delay
 from trimast.stores.result_store import FILE_SCHEME, Bucket, open_bucket
 
 log = structlog.get_logger()
@@ -234,7 +235,10 @@ def _list_backups(url: str, wanted: str | None) -> list[_BackupName]:
         if name := _parse_name(key):
             clusters.setdefault(name.cluster, []).append(name)
     if not clusters:
-        raise BackupRefused(f"{url} has no scheduled backups; name the masters' backup_store")
+        delay = describe_listing_delay(url)
+        raise BackupRefused(
+            f"{url} has no scheduled backups{delay}; name the masters' backup_store"
+        )
     if wanted is None and len(clusters) == 1:
         [wanted] = clusters
     if wanted is None or wanted not in clusters:

@@ -1,5 +1,6 @@
 """Asks the masters which attempt of each instance counts, and keeps track of what is missing."""
 
+import time
 import warnings
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
@@ -31,6 +32,7 @@ class Location:
     Attributes:
         agent: None if the agent was removed, or has no HTTP server.
         refusal: Why the masters do not let this user read the output, or "".
+        known_since_s: The monotonic time at which this process learned of the location.
     """
 
     state: str
@@ -43,6 +45,7 @@ class Location:
     has_output: bool = False
     refusal: str = ""
     is_interrupted: bool = False
+    known_since_s: float = field(default_factory=time.monotonic, compare=False)
 
     @property
     def is_decided(self) -> bool:

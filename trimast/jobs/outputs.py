@@ -19,10 +19,10 @@ from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError
 from trimast.net.responses import JobRow
 from trimast.output.agent_client import AgentClient, ConnectionPool
-from trimast.output.errors import ReadError
+from trimast.output.errors import HiddenByCache, ReadError
 from trimast.output.protocol import Attempts, Entry, FileQuery
 from trimast.output.reader import Reader
-from trimast.output.stored_job import StoredJob
+from trimast.output.stored_job import StoredJob, wait_for_cache
 
 PARALLEL_AGENTS_MAX: Final = 16
 STALE_SHOWN: Final = 3
@@ -30,6 +30,7 @@ TIMEOUT_S: Final = 30.0
 
 Consumer = Callable[[Location, Entry, Iterator[bytes]], None]
 """Receives a file and its contents, from several threads. A file may come again from a store."""
+_Hidden = dict[int, HiddenByCache]
 
 
 def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = None) -> Reader:
@@ -40,7 +41,7 @@ def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = No
     store = None
     if location.is_stored:
         url, owner, directory = job["results"].rsplit("/", 2)
-        store = StoredJob(url, f"{owner}/{directory}")
+        store = StoredJob(url, f"{owner}/{directory}", known_since_s=location.known_since_s)
     return Reader(
         agent=agent,
         agent_id=location.agent_id,
@@ -51,6 +52,7 @@ def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = No
         is_retryable=location.is_decided and not job["is_service"],
         refusal=location.refusal,
         may_be_partial=location.is_interrupted or not location.is_decided,
+        waits_for_cache=True,
     )
 
 
@@ -60,30 +62,47 @@ def read_files(
     """Pass the matching files of all attempts that have started to `consume`.
 
     Discard what it has received of instances with a gap, unless they are merely truncated.
+    This waits while the cache of a mount may hide stored files.
 
     Args:
         pattern: Such as `*.npy`; `*` also matches `/`.
         is_listing: Leave out the contents.
     """
+    query = FileQuery(pattern, is_listing=is_listing)
+    gaps, hidden = _read_once(found, query, consume)
+    waits = 0
+    # Only the calling thread sleeps, so that Ctrl-C ends the wait.
+    while hidden:
+        wait_for_cache(hidden[min(hidden)], waits)
+        waits += 1
+        new_gaps, hidden = _read_once(found.only(hidden), query, consume)
+        gaps.merge(new_gaps)
+    return gaps
+
+
+def _read_once(found: JobLocations, query: FileQuery, consume: Consumer) -> tuple[Gaps, _Hidden]:
+    """Return the gaps, and the instances that must be read again."""
     gaps = Gaps()
+    hidden = _Hidden()
     started = [location for location in found.locations if location.attempt is not None]
 
-    def read(location: Location) -> Gaps:
-        return _read_location(
-            found.job, location, FileQuery(pattern, is_listing=is_listing), consume
-        )
+    def read(location: Location) -> tuple[Gaps, _Hidden]:
+        return _read_location(found.job, location, query, consume)
 
     with ThreadPoolExecutor(PARALLEL_AGENTS_MAX) as pool:
         if len(started) > 1:
             results = pool.map(read, started)
         else:
             results = map(read, started)
-        for location_gaps in results:
+        for location_gaps, location_hidden in results:
             gaps.merge(location_gaps)
-    return gaps
+            hidden |= location_hidden
+    return gaps, hidden
 
 
-def _read_location(job: JobRow, location: Location, query: FileQuery, consume: Consumer) -> Gaps:
+def _read_location(
+    job: JobRow, location: Location, query: FileQuery, consume: Consumer
+) -> tuple[Gaps, _Hidden]:
     truncated = set[int]()
 
     def receive(file: Entry, contents: Iterator[bytes]) -> None:
@@ -93,13 +112,17 @@ def _read_location(job: JobRow, location: Location, query: FileQuery, consume: C
 
     errors = reader_for(job, location).read_files(query, receive)
     gaps = Gaps()
+    hidden = _Hidden()
     for number, error in sorted(errors.items()):
+        if isinstance(error, HiddenByCache):
+            hidden[number] = error
+            continue
         gaps.add([number], str(error), is_lost=error.is_lost and location.is_decided)
         gaps.is_transient |= error.is_transient
         gaps.is_refused |= error.is_refused
     for number in sorted(truncated - errors.keys()):
         gaps.add_truncated(number)
-    return gaps
+    return gaps, hidden
 
 
 def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:

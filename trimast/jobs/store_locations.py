@@ -25,6 +25,7 @@ from trimast.model.jobs.results import normalize_store, parse_job_directory
 from trimast.net.errors import Conflict, InvalidRequest, NotFound
 from trimast.net.responses import JobRow
 from trimast.stores.errors import StoreError
+from trimast.stores.mount_cache import describe_listing_delay
 from trimast.stores.result_store import open_store
 
 PATIENCE_S: Final = 5.0
@@ -73,7 +74,8 @@ def _find_job(url: str, name: str) -> str:
         if directory is not None and directory.name == name:
             candidates.append((directory.submitted_at_ms, job_url))
     if not candidates:
-        lines = [f"there is no job {name} in {url}", *unreadable[:CANDIDATES_SHOWN]]
+        delay = describe_listing_delay(url)
+        lines = [f"there is no job {name} in {url}{delay}", *unreadable[:CANDIDATES_SHOWN]]
         raise NotFound("\n  ".join(lines))
     if len(candidates) == 1:
         return candidates[0][1]
@@ -118,6 +120,7 @@ def _await_manifest(job_url: str) -> JobManifest:
         reason = "it has no manifest: it has not finished, or no agent has written one yet"
     else:
         reason = "it was retried or extended, and has not finished since"
+    reason += describe_listing_delay(job_url)
     raise StoreError(f"{reason}; only its cluster knows which attempts count, so read it there")
 
 

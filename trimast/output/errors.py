@@ -34,5 +34,12 @@ class AgentUnreachable(ReadError):
         self.reason = reason
 
 
+class HiddenByCache(ReadError):
+    """The cache of a mount may hide stored files. A later try delivers them, or finds them lost."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, 503, is_transient=True)
+
+
 class NoSandbox(ReadError):
     """An agent has responded, but has no sandbox for the task."""

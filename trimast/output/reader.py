@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.output.agent_client import AgentClient
 from trimast.output.compat.launch_files import read_launch
-from trimast.output.errors import AgentUnreachable, NoSandbox, ReadError
+from trimast.output.errors import AgentUnreachable, HiddenByCache, NoSandbox, ReadError
 from trimast.output.protocol import (
     OMITTED_HEADER,
     WHOLE,
@@ -69,6 +69,8 @@ class Reader:
         refusal: Why the masters do not let this user read the files, or "".
         may_be_partial: Whether the attempts have not run to their end, so that their files are no
             result.
+        waits_for_cache: Whether the methods for a single task wait instead of raising
+            HiddenByCache. A server cannot spare a thread for that long.
     """
 
     agent: AgentClient | None
@@ -81,6 +83,7 @@ class Reader:
     is_retryable: bool = False
     refusal: str = ""
     may_be_partial: bool = False
+    waits_for_cache: bool = False
 
     def read_files(
         self, query: FileQuery, consume: Callable[[Entry, Iterator[bytes]], None]
@@ -203,12 +206,20 @@ class Reader:
                 return {self._number: error}
             return {}
 
-        errors = self._fall_back(
-            lambda: call(from_agent), lambda store, _numbers: call(lambda: from_store(store))
-        )
-        if not errors:
-            return results[0]
-        error = errors[self._number]
+        waits = 0
+        while True:
+            errors = self._fall_back(
+                lambda: call(from_agent), lambda store, _numbers: call(lambda: from_store(store))
+            )
+            if not errors:
+                return results[0]
+            error = errors[self._number]
+            if not (self.waits_for_cache and isinstance(error, HiddenByCache)):
+                break
+            from trimast.output.stored_job import wait_for_cache
+
+            wait_for_cache(error, waits)
+            waits += 1
         if error.is_lost and self.is_retryable:
             remedy = f"to compute lost results again: trimast job retry --lost {self.attempts.job}"
             raise ReadError(f"{error}; {remedy}", error.status, is_lost=True)
@@ -309,7 +320,7 @@ class Reader:
 
 def _combine(store_error: ReadError, agent_error: ReadError | None) -> ReadError:
     """Return why neither the store nor the agent has delivered."""
-    if agent_error is None:
+    if agent_error is None or isinstance(store_error, HiddenByCache):
         return store_error
     may_be_on_agent = agent_error.is_transient or agent_error.is_refused
     return ReadError(

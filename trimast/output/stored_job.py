@@ -1,17 +1,22 @@
 """Reads the results of a job from its store, verified against their manifests."""
 
+import logging
+import math
 import stat
+import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
+from trimast.model.backoff import exponential_delay_ms
 from trimast.model.jobs.patterns import is_within_outputs
-from trimast.output.errors import ReadError
+from trimast.output.errors import HiddenByCache, ReadError
 from trimast.output.protocol import STREAMS, WHOLE, Entry, File, FileQuery, FileRange
-from trimast.stores.errors import NotStored, ObjectLost, StoreError
+from trimast.stores.errors import NotStored, NotVisibleYet, ObjectLost, StoreError
+from trimast.stores.mount_cache import allow_for_cache
 from trimast.stores.result_store import (
     FILE_SCHEME,
     Manifest,
@@ -28,6 +33,9 @@ REQUESTS_MAX: Final = 32
 _POOL: Final = ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="store")
 """One pool for all readers, so that the number of requests does not grow with the agents."""
 _BATCH: Final = 1_000
+_FIRST_POLL_MS: Final = 100
+_LONGEST_POLL_MS: Final = 10_000
+_log: Final = logging.getLogger("trimast")
 
 
 @dataclass(frozen=True)
@@ -37,10 +45,12 @@ class StoredJob:
     Attributes:
         url: The URL of the store.
         prefix: The directory of the job, relative to the store.
+        known_since_s: The monotonic time at which this process knew that the attempts are stored.
     """
 
     url: str
     prefix: str
+    known_since_s: float = field(default=math.inf, kw_only=True)
 
     def read_files(
         self,
@@ -75,7 +85,7 @@ class StoredJob:
 
     def open_file(self, number: int, attempt: int, path: str, part: FileRange) -> File:
         """Return the regular file at a path."""
-        with self._store_errors():
+        with self._store_errors(self._prefix_of(number, attempt)):
             store, prefix, manifest = self._open_attempt(number, attempt)
             file = find_file(manifest, path)
         if path not in STREAMS and part != WHOLE and part.offset is not None:
@@ -85,7 +95,7 @@ class StoredJob:
 
     def list_directory(self, number: int, attempt: int, path: str) -> list[dict[str, Any]]:
         """Return entries like those of an agent. A store keeps neither owners nor times."""
-        with self._store_errors():
+        with self._store_errors(self._prefix_of(number, attempt)):
             _, _, manifest = self._open_attempt(number, attempt)
             return [_describe(name, file) for name, file in list_stored(manifest, path).items()]
 
@@ -93,13 +103,16 @@ class StoredJob:
         """Open the store with the rights of this process. Raises StoreError."""
         return open_store(self.url)
 
+    def _prefix_of(self, number: int, attempt: int) -> str:
+        return f"{self.prefix}/{number}/{attempt}"
+
     def _open_attempt(self, number: int, attempt: int) -> tuple[StoreReader, str, Manifest]:
         store = self._open_store()
-        prefix = f"{self.prefix}/{number}/{attempt}"
+        prefix = self._prefix_of(number, attempt)
         return store, prefix, read_manifest(store, prefix)
 
     def _open_matching(self, number: int, attempt: int, query: FileQuery) -> Iterator[File]:
-        with self._store_errors():
+        with self._store_errors(self._prefix_of(number, attempt)):
             store, prefix, manifest = self._open_attempt(number, attempt)
             _check_covered(query.pattern, manifest)
         for file in manifest.files:
@@ -112,7 +125,7 @@ class StoredJob:
     def _read(
         self, store: StoreReader, prefix: str, file: StoredFile, part: FileRange
     ) -> Iterator[bytes]:
-        with self._store_errors():
+        with self._store_errors(prefix):
             if part == WHOLE:
                 yield from read_verified(store, prefix, file)
             elif part.length:
@@ -124,15 +137,26 @@ class StoredJob:
         return read_verified_range(store, prefix, file, part)
 
     @contextmanager
-    def _store_errors(self) -> Iterator[None]:
+    def _store_errors(self, prefix: str) -> Iterator[None]:
         try:
             yield
-        except (NotStored, ObjectLost) as error:
-            is_lost = isinstance(error, ObjectLost)
-            raise ReadError(f"in {self.url}, {error}", is_lost=is_lost) from None
-        except StoreError as error:
+        except StoreError as observed:
+            error = allow_for_cache(observed, self.url, prefix, self.known_since_s)
+            if isinstance(error, NotVisibleYet):
+                raise HiddenByCache(f"in {self.url}, {error}") from None
+            if isinstance(error, NotStored | ObjectLost):
+                is_lost = isinstance(error, ObjectLost)
+                raise ReadError(f"in {self.url}, {error}", is_lost=is_lost) from None
             message = f"cannot read the result store {self.url}: {error}"
             raise ReadError(message, 503, is_transient=not error.is_permanent) from None
+
+
+def wait_for_cache(error: HiddenByCache, waits: int) -> None:
+    """Sleep before the next try, after `waits` earlier ones. The first tells the user why."""
+    if not waits:
+        _log.warning("trimast: waiting: %s", error)
+    delay_ms = exponential_delay_ms(waits, first_ms=_FIRST_POLL_MS, max_ms=_LONGEST_POLL_MS)
+    time.sleep(delay_ms / 1000)
 
 
 def read_verified_range(

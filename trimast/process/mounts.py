@@ -30,16 +30,22 @@ def read_mounts() -> list[Mount]:
         return parse_mounts(os.fsdecode(file.read()))
 
 
+def find_mount(path: os.PathLike[str]) -> Mount | None:
+    """Return the mount of a path, which need not exist, or None if that is unknown."""
+    try:
+        mounts = {mount.path: mount for mount in read_mounts()}
+    except OSError:
+        return None
+    enclosing = os.path.realpath(path)
+    while enclosing not in mounts and enclosing != "/":
+        enclosing = os.path.dirname(enclosing)
+    return mounts.get(enclosing)
+
+
 def is_on_network_file_system(path: os.PathLike[str]) -> bool:
     """Return whether a path, which need not exist, is known to be on a network file system."""
-    try:
-        kinds = {mount.path: mount.kind for mount in read_mounts()}
-    except OSError:
-        return False
-    enclosing = os.path.realpath(path)
-    while enclosing not in kinds and enclosing != "/":
-        enclosing = os.path.dirname(enclosing)
-    return kinds.get(enclosing) in _NETWORK_FILE_SYSTEMS
+    mount = find_mount(path)
+    return mount is not None and mount.kind in _NETWORK_FILE_SYSTEMS
 
 
 def parse_mounts(mountinfo: str) -> list[Mount]:

@@ -35,17 +35,25 @@ class StoreError(Exception):
 
 
 class InvalidSettings(StoreError):
-    """The settings of this process for a bucket are malformed or incomplete."""
+    """The settings of this process for a store are malformed or incomplete."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, is_permanent=True)
 
 
-class ObjectLost(StoreError):
+class Missing(StoreError):
+    """This machine does not find what should exist. Report it through `allow_for_cache`."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, is_permanent=True)
+
+
+class ObjectLost(Missing):
     """The store works, but an object is missing or does not match its manifest."""
 
-    def __init__(self, message: str) -> None:
-        super().__init__(message, is_permanent=True)
+
+class NotVisibleYet(StoreError):
+    """A file seems to be missing or incomplete, but the cache of a mount may be the cause."""
 
 
 class NotStored(StoreError):

@@ -28,6 +28,7 @@ from trimast.stores.bucket_settings import BucketSettings, load_settings
 from trimast.stores.errors import (
     PERMANENT_ERRNOS,
     InvalidSettings,
+    Missing,
     NotStored,
     ObjectLost,
     StoreError,
@@ -206,8 +207,7 @@ class DirectoryReader:
         except (FileNotFoundError, NotADirectoryError):
             if os.path.isdir(self._root):
                 raise ObjectLost(f"{_name_of(key)} is missing") from None
-            message = "its directory does not exist on this machine; mount it"
-            raise StoreError(message, is_permanent=True) from None
+            raise Missing("its directory does not exist on this machine; mount it") from None
         except PermissionError:
             user_directory = f"{self._root}/{key.partition('/')[0]}"
             message = f"permission denied; ask an operator for access to {user_directory}"

@@ -1,4 +1,4 @@
-"""The S3 server SeaweedFS, and the Azure emulator Azurite. `make test-long` installs them."""
+"""SeaweedFS for S3, Azurite for Azure, and mounts of rclone. `make test-long` installs them."""
 
 import base64
 import hmac
@@ -128,6 +128,20 @@ def azurite(directory: Path) -> Iterator[StoreServer]:
             wrong_environment={variable: f"{address};AccountKey={_WRONG_SECRET}"},
             program=program,
         )
+
+
+@contextmanager
+def rclone_mount(remote: Path, mount_point: Path, *options: str) -> Iterator[Path]:
+    """Mount a directory with caches of its own, as one machine would mount a bucket."""
+    mount_point.mkdir()
+    command = ["rclone", "mount", str(remote), str(mount_point), *options]
+    path = f"{PROGRAMS}:{os.environ['PATH']}"  # rclone runs fusermount3.
+    with closing(_Program(command, mount_point.parent, PATH=path)):
+        assert eventually(mount_point.is_mount), "see rclone.log; it needs fuse3 and /dev/fuse"
+        try:
+            yield mount_point
+        finally:
+            subprocess.run(["fusermount3", "-uz", str(mount_point)], check=True)
 
 
 def _create_bucket(port: int, path: str, headers: dict[str, str]) -> None:

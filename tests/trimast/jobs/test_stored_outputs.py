@@ -1,19 +1,16 @@
 """Readers and dependent jobs get exactly the deciding attempts from a result store."""
 
 import shutil
-import threading
 from contextlib import closing, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner, Result
-from msgspec.structs import replace
 
-from tests.harness.clients.job_output import A1, A2, EVE, JOB, NAME, get, run
+from tests.harness.clients.job_output import A1, A2, EVE, JOB, NAME, finish_stored, get, run
 from tests.harness.clients.served_cluster import ServedCluster
 from trimast.agent.results.inputs import InputDownload
-from trimast.agent.results.transfer import Transfer
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
@@ -22,9 +19,7 @@ from trimast.jobs import ResultsMissing
 from trimast.jobs.locations import locate
 from trimast.jobs.outputs import reader_for
 from trimast.master.registry.jobs.dependencies import locate_input, validate_inputs
-from trimast.model.ids import TaskId
 from trimast.model.jobs.parser import job_from_fields
-from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.http_peer import HttpPeer
 from trimast.output.tail import Tail
@@ -44,35 +39,15 @@ def run_task(served: ServedCluster, *arguments: str) -> Result:
         return CliRunner().invoke(task, arguments, catch_exceptions=False)
 
 
-def finish(
-    served: ServedCluster,
-    task_id: str,
-    state: TaskState = TaskState.FINISHED,
-    *,
-    is_kept: bool = False,
-) -> None:
-    """Let a task write its id, upload it, and exit. Its sandbox is then deleted, unless kept."""
-    agent_id = served.agent_of(task_id)
-    sandbox = served.write(task_id, stdout=f"{task_id}\n", a=task_id, scratch="x")
-    [plan] = [each.results for each in served.core.started if each.task.task_id == task_id]
-    assert plan is not None
-    Transfer(plan, sandbox, (), threading.Lock()).run()
-    report = served.core.ended(TaskId(task_id), state, agent_id)
-    served.core.report_from(agent_id, replace(report, summary=RunSummary(upload=Upload.STORED)))
-    served.core.wait(30)
-    if not is_kept:
-        served.collect_garbage(agent_id, sandbox)
-
-
 @pytest.fixture
 def stored(served: ServedCluster, tmp_path: Path) -> Path:
     """The directory of a job with two instances, of which the second needed two attempts."""
     (tmp_path / "store").mkdir()
     served.core.submit(count=2, retries=1, outputs=["a"], results=f"file://{tmp_path}/store")
-    finish(served, "job.0.0")
-    finish(served, "job.1.0", TaskState.FAILED)
+    finish_stored(served, "job.0.0")
+    finish_stored(served, "job.1.0", TaskState.FAILED)
     served.core.wait(2_000)
-    finish(served, "job.1.1")
+    finish_stored(served, "job.1.1")
     return Path(served.client.states(["job"])[0]["results"].removeprefix("file://"))
 
 
@@ -233,7 +208,7 @@ def test_a_master_follows_no_link_in_a_store(
 def test_the_store_is_read_if_only_the_agent_refuses(served: ServedCluster, tmp_path: Path) -> None:
     (tmp_path / "store").mkdir()
     served.core.submit(results=f"file://{tmp_path}/store")
-    finish(served, "job.0.0", is_kept=True)
+    finish_stored(served, "job.0.0", is_kept=True)
     assert get(served, f"{INSTANCE}/0/file")["source"] == "agent"
     served.user = EVE
     assert get(served, f"{INSTANCE}/0/file")["source"] == "store"
@@ -272,7 +247,7 @@ def test_a_follower_continues_in_the_store(
     monkeypatch.setattr("trimast.output.tail.PIECE_BYTES", 2)
     (tmp_path / "store").mkdir()
     served.core.submit(results=f"file://{tmp_path}/store")
-    finish(served, "job.0.0", is_kept=True)
+    finish_stored(served, "job.0.0", is_kept=True)
     found = locate(served.client, "job")
     tail = Tail(reader_for(found.job, found.locations[0]), "stdout")
     assert tail.read() == b"jo"
