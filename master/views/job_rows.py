@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from trimast.master.leader.jobs.samples import samples_of
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.attempts import Attempt
+from trimast.master.registry.jobs.input_changes import find_mixed_inputs
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -26,6 +27,7 @@ from trimast.master.views.rollouts import Rollout, describe_rollout
 from trimast.master.views.service_addresses import InstanceAddress, address_of, serving_task
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, ports_of, task_id_of
+from trimast.model.jobs.results import describe_mixed_inputs
 from trimast.model.strings import pluralize
 
 
@@ -77,6 +79,8 @@ class JobRow:
         healthy: For a service, the number of instances that run and pass their check; else null.
         calls: The counts of its calls, or null if the job has no `calls`.
         lost_results: The number of instances whose results a restart of a machine has destroyed.
+        mixed_inputs: The jobs in `input_from` of which its running and successful instances have
+            read different attempts. `reason` then has the remedy.
     """
 
     name: JobName
@@ -105,6 +109,7 @@ class JobRow:
     healthy: int | None
     calls: Calls | None
     lost_results: int = 0
+    mixed_inputs: tuple[JobName, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +176,11 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
     outgoing = len(jobs.surging.get(info.name, {}).keys() & jobs.waiting.get(info.name, {}).keys())
     idle = job.unstarted + jobs.number_idle(info.name) - outgoing
     waiting = 0 if job.cancelled else idle
+    reasons = [_describe_state(registry, job)]
+    mixed_inputs = find_mixed_inputs(registry, job)
+    if mixed_inputs:
+        is_service = info.policy.is_service
+        reasons.append(describe_mixed_inputs(info.name, mixed_inputs, is_service=is_service))
     return JobRow(
         name=info.name,
         state=jobs.state_of(job).value,
@@ -183,7 +193,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         cancelled=idle - waiting + job.withdrawn.bit_count(),
         priority=info.policy.priority,
         role=info.policy.role,
-        reason=_describe_state(registry, job),
+        reason="; ".join(filter(None, reasons)),
         index=job.index,
         owner=job.owner,
         submitted_at_ms=job.submitted_at_ms,
@@ -198,6 +208,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         healthy=_number_healthy(registry, job) if info.policy.is_service else None,
         calls=count_calls(state, job),
         lost_results=registry.jobs.count_lost(info.name),
+        mixed_inputs=mixed_inputs,
     )
 
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from trimast.model.jobs.choices import BUILD_FAILED
-from trimast.net.responses import Submission
+from trimast.net.responses import JobRow, Submission
 
 COMMAND_NOT_FOUND: Final = 127
 """The exit code of a shell that cannot find a command."""
@@ -39,6 +39,10 @@ class FailedInstances(UserWarning):
     """Some of the output comes from instances that have failed. The message names them."""
 
 
+class MixedInputs(UserWarning):
+    """The instances of a job have read different attempts of an input, which the message names."""
+
+
 class NeverStarts(UserWarning):
     """No agent can ever run the submitted job. The message gives the reason."""
 
@@ -50,6 +54,24 @@ def warn_about(submission: Submission) -> None:
     if submission["warnings"]:
         reason = "; ".join(submission["warnings"])
         warnings.warn(f"{submission['name']}: {reason}", NeverStarts, stacklevel=3)
+
+
+def validate_same_inputs(job: JobRow) -> str | None:
+    """Return a warning if the instances have read different attempts of an input, or None."""
+    inputs = job.get("mixed_inputs")
+    if not inputs:
+        return None
+    # Short commands avoid this slow import.
+    from trimast.model.jobs.results import describe_mixed_inputs
+
+    name = job["name"]
+    return f"{name}: {describe_mixed_inputs(name, inputs, is_service=job['is_service'])}"
+
+
+def warn_about_inputs(job: JobRow, stacklevel: int = 2) -> None:
+    """Warn with MixedInputs if that applies. `stacklevel` counts from the calling function."""
+    if message := validate_same_inputs(job):
+        warnings.warn(message, MixedInputs, stacklevel=stacklevel + 1)
 
 
 def find_remedy(message: str, exit_code: int) -> str | None:

@@ -15,7 +15,14 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
 from trimast.jobs.environments.build_log import append_build_log
-from trimast.jobs.errors import FailedInstances, JobFailed, PartialResults, find_remedy, warn_about
+from trimast.jobs.errors import (
+    FailedInstances,
+    JobFailed,
+    PartialResults,
+    find_remedy,
+    warn_about,
+    warn_about_inputs,
+)
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report
 from trimast.jobs.store_locations import locate_in_store
@@ -132,6 +139,7 @@ class Job:
             reason = reason or f"{row['cancelled']} of its instances did not run to the end"
             message = f"{row['name']} {row['state']}: {reason}"
             raise JobFailed(append_build_log(self._client, row["name"], message))
+        warn_about_inputs(row)
 
     @property
     def state(self) -> str:
@@ -244,7 +252,7 @@ class Job:
         decided = self._select_decided(found, is_partial=partial)
         paths, gaps = outputs.fetch(decided, pattern, target)
         self._report(found, gaps, is_partial=partial)
-        _warn_about_failed(found, stacklevel=3)
+        _warn_about_results(found, stacklevel=3)
         stale = outputs.find_stale(found, pattern, target, paths)
         if error := outputs.validate_not_stale(found.job, stale):
             if not partial:
@@ -336,7 +344,7 @@ class Job:
         contents, gaps = outputs.collect(self._select_decided(found, is_partial=is_partial), file)
         self._report(found, gaps, is_partial=is_partial)
         if file != "stderr":
-            _warn_about_failed(found, stacklevel=4)
+            _warn_about_results(found, stacklevel=4)
         return contents
 
     def _select_decided(self, found: JobLocations, *, is_partial: bool) -> JobLocations:
@@ -409,7 +417,8 @@ class Instance:
         return text
 
 
-def _warn_about_failed(found: JobLocations, stacklevel: int) -> None:
+def _warn_about_results(found: JobLocations, stacklevel: int) -> None:
+    warn_about_inputs(found.job, stacklevel)
     if failed := found.numbers_in("failed"):
         message = f"{format_instances(failed)} of {found.job['name']} failed; see its `attempts`"
         warnings.warn(message, FailedInstances, stacklevel=stacklevel)

@@ -193,4 +193,5 @@ def _describe(job_url: str, manifest: JobManifest) -> JobRow:
         is_cron=False,
         healthy=None,
         calls=None,
+        mixed_inputs=list(manifest.job.mixed_inputs),
     )

@@ -414,6 +414,7 @@ class JobRow(TypedDict):
     healthy: int | None
     calls: Calls | None
     lost_results: NotRequired[int]
+    mixed_inputs: NotRequired[list[str]]
 
 # trimast.master.api.job_routes.JobStates
 class JobStates(TypedDict):

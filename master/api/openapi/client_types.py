@@ -27,7 +27,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "ClusterSummary": {"lost_results", "master_identities", "master_tokens"},
     "InstanceOutput": {"agent_name"},
     "InstanceRow": {"agent_key", "agent_name"},
-    "JobRow": {"lost_results", "modify_index"},
+    "JobRow": {"lost_results", "mixed_inputs", "modify_index"},
     "JobSummary": {"set_aside"},
     "KnownName": {"expires_at_ms"},
     "KnownToken": {"author", "digest", "login_ms"},

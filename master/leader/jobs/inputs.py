@@ -36,6 +36,9 @@ class InputLocator:
         self, registry: RegistryState, job: JobRecord, name: JobName, fence: int
     ) -> JobInput:
         """Return an input for the tasks of a job that were started with this fence."""
+        # The registry concludes from the fence what a task has read, even if its order is late.
+        if any(change.job == name and change.index > fence for change in job.input_changes):
+            return JobInput(name, error="it was started again meanwhile", is_pending=True)
         record = registry.jobs.find(name)
         cached = self._cache.get((job.index, name))
         if cached is None or cached.record is not record:

@@ -65,12 +65,15 @@ def describe_job(
     """Return the manifest of a job. That of an unfinished job only revokes the earlier ones."""
     has_finished = job.ended_at_ms is not None
     count = job.info.count if has_finished else 0
+    changes = job.input_changes if has_finished else ()
+    mixed = {change.job for change in changes if 0 < job.count_done_after(change) < job.done}
     summary = JobSummary(
         prefix=job.store_prefix,
         owner=job.owner,
         state=state.value if has_finished else UNFINISHED,
         count=count,
         at_ms=job.ended_at_ms or at_ms,
+        mixed_inputs=tuple(sorted(mixed)),
     )
     never_started = -1 << job.next
     rows = JobAttempts(

@@ -217,6 +217,29 @@ class IdBlock(Value):
     size: int
 
 
+class InputChange(Value):
+    """The reopening of a job in `input_from` after its reader had started; see `input_changes.py`.
+
+    Attributes:
+        index: The log index of the command that has reopened the job.
+        done_after: A little-endian bit set of the reader's instances whose latest success had a
+            higher fence.
+    """
+
+    job: JobName
+    index: int
+    done_after: bytes = b""
+
+    def with_success(self, number: int, fence: int) -> "InputChange":
+        position, bit = divmod(number, 8)
+        bits = bytearray(self.done_after.ljust(position + 1, b"\0"))
+        if fence > self.index:
+            bits[position] |= 1 << bit
+        else:
+            bits[position] &= ~(1 << bit)
+        return replace(self, done_after=bytes(bits))
+
+
 class JobRecord(Value):
     """A job and its progress.
 
@@ -262,6 +285,7 @@ class JobRecord(Value):
         image_pins: The images of the recent versions that name a tag.
         slurm_ids: The numbers for its instances, in their order; see `slurm_ids.py`.
         updated_index: See `modify_index`. It is 0 until `info` changes under the rules of 1.2.
+        input_changes: The changes of its inputs that may lie between its instances.
     """
 
     info: JobInfo
@@ -300,6 +324,7 @@ class JobRecord(Value):
     image_pins: tuple[ImagePin, ...] = ()
     slurm_ids: tuple[IdBlock, ...] = ()
     updated_index: int = 0
+    input_changes: tuple[InputChange, ...] = ()
 
     @property
     def modify_index(self) -> int:
@@ -447,6 +472,23 @@ class JobRecord(Value):
         if attempt <= self.highest_attempt:
             return self
         return replace(self, first_attempt=attempt, highest_attempt=attempt - 1)
+
+    def with_success(self, number: int, fence: int) -> "JobRecord":
+        """Return the job with this instance done, by the task with this fence."""
+        changes = self.input_changes
+        if changes:
+            changes = tuple(change.with_success(number, fence) for change in changes)
+        return replace(self, done=self.done + 1, input_changes=changes)
+
+    def count_done_after(self, change: InputChange, open_numbers: Iterable[int] = ()) -> int:
+        """Return how many of the instances that are done have started after a change."""
+        bits = bytearray(change.done_after)
+        for number in open_numbers:
+            position, bit = divmod(number, 8)
+            if position < len(bits):
+                bits[position] &= ~(1 << bit)
+        have_no_success = self.again | self.failed | self.withdrawn
+        return (int.from_bytes(bits, "little") & ~have_no_success).bit_count()
 
     def without_result(self, number: int) -> "JobRecord":
         """Return the job with this instance marked as closed without a result."""

@@ -191,7 +191,7 @@ def _finish_attempt(
     calls = (update.summary or NO_SUMMARY).calls
     if attempt != instance.attempt or not instance.is_running:
         return _finish_replaced_attempt(
-            state, job.counting_calls(number, calls), instance, record, at_ms
+            state, job.counting_calls(number, calls), instance, record, at_ms, fence=task.fence
         )
 
     # This is the current attempt, so it decides what happens to the instance.
@@ -216,7 +216,7 @@ def _finish_attempt(
     if isinstance(step, Instance) and not instance.is_prefetched:
         step = replace(step, restart_reason=record.message)
     if step is Result.DONE:
-        job = replace(job.counting_calls(number, calls), done=job.done + 1)
+        job = job.counting_calls(number, calls).with_success(number, task.fence)
     elif step is Result.FAILED and _keeps_failure(job, number, instance):
         job = job.counting_calls(number, calls)
         job = fail(job, record, is_invalid=finished.outcome is AttemptOutcome.INVALID)
@@ -250,7 +250,13 @@ def _keeps_failure(job: JobRecord, number: int, instance: Instance) -> bool:
 
 
 def _finish_replaced_attempt(
-    state: RegistryState, job: JobRecord, instance: Instance, record: Attempt, at_ms: int
+    state: RegistryState,
+    job: JobRecord,
+    instance: Instance,
+    record: Attempt,
+    at_ms: int,
+    *,
+    fence: int,
 ) -> list[TaskRecord]:
     """Handle an attempt that was replaced while its agent was unreachable.
 
@@ -264,7 +270,7 @@ def _finish_replaced_attempt(
         stopped.append(stop_task(state, replacement))
     state.jobs.attempts.add(job.info.name, record)
     state.jobs.set_instance(job.info.name, record.number, None)
-    state.jobs.put(replace(job, done=job.done + 1), at_ms)
+    state.jobs.put(job.with_success(record.number, fence), at_ms)
     return stopped
 
 

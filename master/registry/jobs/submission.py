@@ -16,6 +16,7 @@ from trimast.master.registry.jobs.dependencies import (
 )
 from trimast.master.registry.jobs.history import note_submission, note_verdict
 from trimast.master.registry.jobs.images import find_pin, pin_update, pinned_image_of, with_open_pin
+from trimast.master.registry.jobs.input_changes import note_if_reopened
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from trimast.master.registry.jobs.limits import (
     JobBudget,
@@ -292,6 +293,7 @@ class ControlJob(JobCommand):
             changed = replace(changed, progress=RolloutProgress(commit.at_ms))
         state.jobs.put(changed, commit.at_ms)
         if self.action is JobAction.RETRY:
+            note_if_reopened(state, job, commit.at_ms)
             return Applied(revived=_revive_dependents(state, self.job, commit.at_ms))
         return APPLIED
 
@@ -473,6 +475,7 @@ def change_job(
             image=pinned_image,
         )
     state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
+    note_if_reopened(state, job, at_ms)  # A higher count adds results.
     return APPLIED
 
 

@@ -16,7 +16,7 @@ from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import print_message
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, is_over
-from trimast.jobs.errors import ResultsMissing
+from trimast.jobs.errors import ResultsMissing, validate_same_inputs
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize
@@ -173,7 +173,7 @@ def _print_outputs(
     sys.stdout.flush()
     sys.stderr.buffer.writelines(errors.values())
     sys.stderr.flush()
-    _note_failures(found)
+    _print_caveats(found)
     if found.in_states("cancelled").locations and not job["is_service"]:
         gaps.merge(undecided)
     elif not any(location.attempt is not None for location in found.locations):
@@ -192,8 +192,10 @@ def _print_outputs(
         _report_stale(job, stale, is_partial=is_partial)
 
 
-def _note_failures(found: JobLocations) -> None:
-    """Say which output is that of a failure, since it looks like any other."""
+def _print_caveats(found: JobLocations) -> None:
+    """Say if output comes from a failure or from mixed inputs, since it looks like any other."""
+    if warning := validate_same_inputs(found.job):
+        print_message(warning)
     failed = found.numbers_in("failed")
     if failed:
         name = found.job["name"]
@@ -307,6 +309,8 @@ class _Follower:
             print_message(f"{name}.{row['number']} failed: {row['message']}")
         if shown["job"]["state"] == "cancelled":
             print_message(f"{name} was cancelled")
+        if warning := validate_same_inputs(shown["job"]):
+            print_message(warning)
 
     def _update(self, job: JobRow, location: Location, file: Entry) -> _FollowedFile:
         """Print what is new in a file, after the rest of any attempt that it replaces."""
@@ -390,7 +394,7 @@ def fetch(
         source.confirm(found)
         gaps.merge(undecided)
         _report(found, gaps, is_partial=is_partial)
-    _note_failures(found)
+    _print_caveats(found)
     _report_stale(found.job, stale, is_partial=is_partial)
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")

@@ -14,7 +14,13 @@ from trimast.cli.job.task_input import TaskInput
 from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
-from trimast.jobs.errors import COMMAND_NOT_FOUND, JobFailed, ResultsMissing, find_remedy
+from trimast.jobs.errors import (
+    COMMAND_NOT_FOUND,
+    JobFailed,
+    ResultsMissing,
+    find_remedy,
+    validate_same_inputs,
+)
 from trimast.jobs.report import describe_group, describe_time_left
 from trimast.model.jobs.choices import BUILD_FAILED
 from trimast.model.strings import printable
@@ -247,6 +253,8 @@ class JobWatch:
         job = shown["job"]
         failures = shown["failures"]
         if job["state"] == "done":
+            if warning := validate_same_inputs(job):
+                print_message(warning)
             return
         if job["count"] > 1 and job["failed"]:
             groups = self._client.report(self._name)["failure_groups"]
@@ -270,7 +278,8 @@ class JobWatch:
         if job["cancelled"] and not job["reason"]:
             print_message(f"{job['cancelled']} of {job['count']} instances were cancelled")
         if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):
-            print_message(f"{self._name} was cancelled: {job['reason']}")
+            outcome = "was cancelled" if job["state"] == "cancelled" else "has failed"
+            print_message(f"{self._name} {outcome}: {job['reason']}")
 
     def _print_build_log(self) -> None:
         from trimast.jobs.environments.build_log import read_build_log

@@ -26,7 +26,7 @@ InstanceResult = tuple[InstanceState, int | None, bool]
 _Count = Annotated[int, Meta(ge=0, le=COUNT_MAX)]
 
 
-class JobSummary(Struct, frozen=True):
+class JobSummary(Struct, frozen=True, omit_defaults=True):
     """The part of a manifest that describes the whole job.
 
     Attributes:
@@ -34,6 +34,7 @@ class JobSummary(Struct, frozen=True):
         state: done, failed, cancelled, or `UNFINISHED` after a retry or with a higher count.
         count: The number of instances, or 0 if the job is unfinished.
         at_ms: When the job entered this state, in milliseconds since the Unix epoch.
+        mixed_inputs: The jobs of which its instances have read different attempts.
     """
 
     prefix: str
@@ -41,6 +42,7 @@ class JobSummary(Struct, frozen=True):
     state: str
     count: _Count
     at_ms: int
+    mixed_inputs: tuple[str, ...] = ()
 
 
 class JobManifest(Struct, frozen=True):

@@ -97,6 +97,15 @@ class InputRead(Value):
     index: int
 
 
+def describe_mixed_inputs(name: str, inputs: Sequence[str], *, is_service: bool) -> str:
+    """Return the note, with its remedy, for a job whose instances differ in these inputs."""
+    remedy = "submit the job again under a new name"
+    if is_service:
+        remedy = f"run: trimast job restart {name}"
+    sources = ", ".join(inputs)
+    return f"its instances have read different attempts of {sources}; if these differ, {remedy}"
+
+
 def is_in_store(location: str) -> bool:
     """Return whether a location is a URL, and not a path on one machine."""
     return "://" in location
