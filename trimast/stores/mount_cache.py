@@ -7,7 +7,9 @@ the mount caches, by its own monotonic clock. See docs/decisions/0122-caches-and
 
 import math
 import os
+import re
 import time
+from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
@@ -18,8 +20,11 @@ from trimast.stores.errors import InvalidSettings, Missing, NotVisibleYet, Store
 from trimast.stores.result_store import FILE_SCHEME
 
 CACHE_TIME_VARIABLE: Final = "TRIMAST_STORE_CACHE_TIME"
-_DEFAULT_CACHE_MS: Final = 360_000
-"""rclone caches a directory for five minutes. The rest allows for a writer's delayed upload."""
+_UPLOAD_MARGIN_MS: Final = 60_000
+"""The writer's mount may upload a file only after it was closed."""
+_DEFAULT_CACHE_MS: Final = 300_000 + _UPLOAD_MARGIN_MS
+"""By default, rclone caches a directory for five minutes."""
+_RCLONE_OPTION: Final = re.compile(r"dir[-_]cache[-_]time[=\0]([^\0,]+)", re.IGNORECASE)
 _NFS_DEFAULT_S: Final = 60
 _NFS_MARGIN_S: Final = 10
 _MISSES_MAX: Final = 10_000
@@ -51,7 +56,31 @@ def find_cache_time_ms(url: str) -> int:
         return 0
     if mount.kind in ("nfs", "nfs4"):
         return _find_nfs_cache_time_ms(mount.options)
+    if mount.kind == "fuse.rclone":
+        return _find_rclone_cache_time_ms(mount.path, tuple(mount.options), int(time.monotonic()))
     return _DEFAULT_CACHE_MS
+
+
+@lru_cache(16)
+def _find_rclone_cache_time_ms(mount_point: str, options: tuple[str, ...], _second: int) -> int:
+    """Return the default, or more if the process of this mount is visible and asks for more."""
+    longest_ms = _DEFAULT_CACHE_MS
+    for pid in filter(str.isdecimal, os.listdir("/proc")):
+        process = Path("/proc", pid)
+        with suppress(OSError, ValueError):
+            # The process of another user must not be able to postpone the report of a loss.
+            if f"user_id={process.stat().st_uid}" not in options:
+                continue
+            if "rclone" not in (process / "comm").read_text():
+                continue
+            settings = os.fsdecode((process / "cmdline").read_bytes())
+            if mount_point not in map(os.path.normpath, settings.split("\0")):
+                continue
+            with suppress(PermissionError):
+                settings += os.fsdecode((process / "environ").read_bytes())
+            if option := _RCLONE_OPTION.search(settings):
+                longest_ms = max(longest_ms, duration_ms(option[1]) + _UPLOAD_MARGIN_MS)
+    return longest_ms
 
 
 def _find_nfs_cache_time_ms(options: list[str]) -> int:

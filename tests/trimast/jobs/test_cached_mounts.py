@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import os
+import subprocess
 import threading
 from contextlib import closing
 from pathlib import Path
@@ -130,6 +131,20 @@ def test_an_instance_waits_for_a_new_store_for_as_long_as_its_mount_caches(
     with pytest.raises(StoreError, match=f"for up to {limit}") as raised:
         asyncio.run(probe())
     assert not raised.value.is_permanent
+
+
+def test_a_longer_cache_time_is_taken_from_the_arguments_of_rclone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pretend_mount(monkeypatch, "fuse.rclone", f"user_id={os.geteuid()}")
+    program = tmp_path / "rclone"
+    program.symlink_to("/bin/sh")
+    command = [str(program), "-c", "echo; read line", "mount", "/", "--dir-cache-time", "1h"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        with pytest.raises(Unavailable, match="for up to 61m"):
+            download(JobInput("job", f"file://{tmp_path}", PREFIX, attempts=(0,)), tmp_path)
 
 
 @pytest.mark.long
