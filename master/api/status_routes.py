@@ -139,6 +139,7 @@ class StatusRoutes:
             members=self._health.members(),
             impairment=status.health.impairment,
             can_commit=status.can_commit,
+            files_error=self._health.validate_files() or "",
         )
 
     @route("GET", CLUSTER_STATUS_PATH, Verb.VIEW, is_local=True)

@@ -31,7 +31,7 @@ POLL_S: Final = 0.05
 
 
 class ContentReplicator:
-    """Keeps the content store complete. A master is not ready while it lacks a file.
+    """Keeps the content store complete.
 
     A file is missing if this master is new, or was down or slow during the upload.
     """
@@ -57,7 +57,7 @@ class ContentReplicator:
         self._wake = asyncio.Event()
         Gauge(
             "trimast_master_content_missing_files",
-            "Files of unfinished jobs that this master still has to copy. It is not ready before.",
+            "Files of unfinished jobs that this master still has to copy.",
             registry=registry,
         ).set_function(lambda: len(self._missing))
 

@@ -28,7 +28,8 @@ class MasterHealth:
 
     Attributes:
         peers: Returns the status of the other masters.
-        validate_files: Returns which files of jobs this master lacks, or None.
+        validate_files: Returns which files of jobs this master lacks, or None. Readiness
+            does not depend on it, or one job could take all masters out of a load balancer.
     """
 
     leader_check: LeaderCheck
@@ -42,11 +43,8 @@ class MasterHealth:
         status = replicated_log.status()
         voters = membership.configuration.members
         peers = [peer for peer in self.peers() if peer.replica_id in voters]
-        return (
-            validate_ready(status, is_voter=membership.is_voter)
-            or validate_links(status.leader_id, peers)
-            or self.validate_files()
-        )
+        error = validate_ready(status, is_voter=membership.is_voter)
+        return error or validate_links(status.leader_id, peers)
 
     def members(self) -> list[MemberHealth]:
         """Return the members of the quorum. Only a leader knows their health."""
@@ -126,7 +124,7 @@ def add_health_routes(
 
     `/health` returns 200 as long as the process serves requests, on followers too.
 
-    `/ready` returns 503 until this master votes and has all state, including the files of jobs.
+    `/ready` returns 503 until this master votes and has caught up with the log.
     A rolling update that did not wait for it would stop the second of three masters while the first
     is still catching up. It also returns 503 while this master is impaired, lacks a link to a
     running master, or no write can commit.

@@ -57,6 +57,7 @@ class MasterStatus:
         members: The members of the quorum.
         impairment: Why the quorum cannot rely on it, such as `disk_stalled`; or null.
         can_commit: Whether it knows a leader, and a majority that can write follows that leader.
+        files_error: Which files of jobs it still has to copy, or "". It can be ready meanwhile.
     """
 
     id: str
@@ -77,6 +78,7 @@ class MasterStatus:
     members: list[MemberHealth]
     impairment: str | None = None
     can_commit: bool = True
+    files_error: str = ""
 
 
 class FailureKind(StrEnum):

@@ -549,6 +549,7 @@ class MasterStatus(TypedDict):
     members: list[MemberHealth]
     impairment: NotRequired[str | None]
     can_commit: NotRequired[bool]
+    files_error: NotRequired[str]
 
 # trimast.model.status.MasterToken
 class MasterToken(TypedDict):

@@ -32,7 +32,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "KnownName": {"expires_at_ms"},
     "KnownToken": {"author", "digest", "login_ms"},
     "Lane": {"agent_name"},
-    "MasterStatus": {"can_commit", "impairment"},
+    "MasterStatus": {"can_commit", "files_error", "impairment"},
     "MemberHealth": {"impairment"},
     "MissingAgent": {"name", "stall"},
     "OutputLocation": {"agent_key", "is_interrupted"},

@@ -3,6 +3,7 @@
 This guards against mistakes, and is not a lock: two masters that stop at once may both pass.
 """
 
+import time
 from collections.abc import Collection
 from typing import Final
 
@@ -17,6 +18,9 @@ from trimast.net.errors import ClusterError
 from trimast.net.responses import MasterStatus
 
 POLL_TIMEOUT_S: Final = 3.0
+COPY_WAIT_S: Final = 10.0
+"""How long to wait for masters that are copying files, as they do after each restart."""
+COPY_POLL_S: Final = 0.2
 
 
 def check_quorum_survives(master: Machine) -> None:
@@ -26,7 +30,11 @@ def check_quorum_survives(master: Machine) -> None:
     address = master.master_addresses(host)["http"]
     try:
         with Masters((address,), POLL_TIMEOUT_S, master.identity).api() as api:
+            deadline_s = time.monotonic() + COPY_WAIT_S
             reports = api.poll_masters(is_patient=True)
+            while _find_copying(reports.values()) and time.monotonic() < deadline_s:
+                time.sleep(COPY_POLL_S)
+                reports = api.poll_masters(is_patient=True)
     except ClusterError:
         reports = {}
     if not reports:
@@ -52,10 +60,20 @@ def validate_stop(master_id: str, reports: Collection[MasterStatus]) -> str | No
         return None  # The quorum is lost already, and no election can bring it back.
     # Each master speaks for itself, since the leader notices a stopped one only after a while.
     ready = voters & {report["id"] for report in reports if not report["error"]}
-    remaining = len(ready - {master_id})
-    if remaining >= majority:
-        return None
-    return (
-        f"stopping {master_id} would break the quorum: it needs {majority} ready masters, and "
-        f"would have {remaining}. See `trimast status`"
-    )
+    remaining = ready - {master_id}
+    if len(remaining) < majority:
+        return (
+            f"stopping {master_id} would break the quorum: it needs {majority} ready masters, and "
+            f"would have {len(remaining)}. See `trimast status`"
+        )
+    copying = _find_copying(reports)
+    if len(remaining - copying.keys()) < majority:
+        name = min(remaining & copying.keys())
+        return f"stopping {master_id} would leave too few copies; {name} reports: {copying[name]}"
+    return None
+
+
+def _find_copying(reports: Collection[MasterStatus]) -> dict[str, str]:
+    """Return the ready masters that lack files of jobs, each with its explanation."""
+    ready = (report for report in reports if not report["error"])
+    return {report["id"]: error for report in ready if (error := report.get("files_error"))}

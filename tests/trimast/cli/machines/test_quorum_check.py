@@ -45,6 +45,16 @@ def test_a_master_may_stop_unless_the_quorum_needs_it(
     assert (reason is None) == may_stop
 
 
+@pytest.mark.parametrize(("copying", "may_stop"), [("a", True), ("b", False)])
+def test_a_master_may_not_stop_while_another_copies_files(copying: str, may_stop: bool) -> None:
+    members = [{"id": name} for name in "abc"]
+    ready = {"configuration": 1, "term": 1, "leader": "a", "is_voter": True, "error": ""}
+    reports = {name: {**ready, "id": name, "members": members} for name in "abc"}
+    reports[copying]["files_error"] = "this master lacks 1 file"
+    reason = validate_stop("a", cast("list[MasterStatus]", list(reports.values())))
+    assert (reason is None) == may_stop
+
+
 @pytest.mark.long
 def test_the_second_of_three_masters_stops_only_with_force(tmp_path: Path) -> None:
     with closing(JoinedCluster(tmp_path)) as cluster:
