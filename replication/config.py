@@ -5,19 +5,14 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from trimast.model.units import MIB
+from trimast.replication.membership import PeerAddress as PeerAddress
+from trimast.replication.membership import SealCheck
 
 STATE_FORMAT_CHARS_MAX: Final = 64
 ID_PATTERN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-
-
-class PeerAddress(NamedTuple):
-    """The address of another replica's Raft link."""
-
-    host: str
-    port: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +74,13 @@ class ReplicationConfig:
 
     is_upgrade_complete: Callable[[], bool] = lambda: True
     """Returns whether no release before 1.2 will read this replica's snapshots anymore."""
+
+    validate_seal: SealCheck = lambda _configuration, _is_final: None
+    """Returns why the next members lack state that the application keeps beside the log, or None.
+
+    After a delay, the leader asks several times a second until the change is over. If the second
+    argument is true and the result is None, it appends the seal at once.
+    """
 
     advertised: PeerAddress | None = None
     """The address at which peers reach this replica. None means the listening address."""

@@ -6,8 +6,14 @@ Each configuration ends with a log entry, its seal, that names the next one.
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import NamedTuple
 
-from trimast.replication.config import PeerAddress
+
+class PeerAddress(NamedTuple):
+    """The address of another replica's Raft link."""
+
+    host: str
+    port: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +115,19 @@ class ChangeRefused:
     detail: str
 
 
+@dataclass(frozen=True, slots=True)
+class SealDelay:
+    """The application's reason why the next configuration may not begin yet.
+
+    Attributes:
+        progress: The change is refused if this number stays the same for `change_timeout_ms`.
+    """
+
+    detail: str
+    progress: int
+
+
+SealCheck = Callable[[Configuration, bool], SealDelay | None]
 ChangeOutcome = MembershipChanged | ChangeRefused
 ChangeListener = Callable[[ChangeOutcome], None]
 

@@ -31,6 +31,7 @@ from trimast.replication.membership import (
     MembershipChange,
     MembershipChanged,
     NewMember,
+    SealDelay,
     intersects_every_majority,
 )
 from trimast.replication.raft.core import RaftCore
@@ -50,6 +51,7 @@ _LAG_MAX: Final = 64
 _READMIT_PAUSE_S: Final = 1.0
 _RECONNECT_S: Final = 1.0
 """The time in which members open their sessions again when a configuration has begun."""
+_DELAY_POLL_S: Final = 0.02
 _PROBE_TIMEOUT_S: Final = 10.0
 _HANDOVER_AFTER_S: Final = 2.5
 """The time in which healthy members store the probe and report their links."""
@@ -66,6 +68,7 @@ class _Change:
         progress_s: When that lag last decreased.
         probe_index, probe_s: The empty entry of `quorum_check.py`, and when it was appended.
         is_handed_over: Whether another member was asked to lead, and so to make the change.
+        delay, was_delayed: Why the application delays the seal, and whether it ever has.
         is_sealed: Whether the seal is in this replica's log.
     """
 
@@ -78,6 +81,8 @@ class _Change:
     probe_index: int | None = None
     probe_s: float = 0.0
     is_handed_over: bool = False
+    delay: SealDelay | None = None
+    was_delayed: bool = False
     is_sealed: bool = False
 
 
@@ -128,6 +133,14 @@ class MembershipChanger:
         return self._change.progress_s + self.config.change_timeout_ms / 1000
 
     @property
+    def next_step_s(self) -> float:
+        """The deadline, or the time at which to ask the application again."""
+        change = self._change
+        if change is not None and change.was_delayed and not change.is_sealed:
+            return self.now_s() + _DELAY_POLL_S
+        return self.deadline_s
+
+    @property
     def learners(self) -> Mapping[str, NewMember]:
         if self._change is None:
             return {}
@@ -150,6 +163,10 @@ class MembershipChanger:
     def begin(
         self, change: MembershipChange, on_outcome: ChangeListener, *, is_leading: bool
     ) -> None:
+        running = self._change
+        if running is not None and running.on_outcome is _log_outcome and running.delay:
+            # A readmission starts again and again, so it would keep the operator from the remedy.
+            self._fail(ChangeRefusalCause.UNREADY, running.delay.detail)
         refused = self._validate_change(change, is_leading=is_leading)
         if refused is not None:
             self._outcomes.append((on_outcome, refused))
@@ -183,7 +200,7 @@ class MembershipChanger:
             if self.now_s() >= self.deadline_s:
                 self._fail(ChangeRefusalCause.UNREADY, self._unready_detail(change))
             return None
-        if not self._probe_quorum(change):
+        if not self._prepare_seal(change):
             return None
         change.is_sealed = True
         return self._next_configuration(change)
@@ -314,6 +331,23 @@ class MembershipChanger:
             elif lacks > _LAG_MAX:
                 unready.append(f"{name} is still {describe_lag(lacks)}")
         return "; ".join(unready)
+
+    def _prepare_seal(self, change: _Change) -> bool:
+        """Return whether the next members can commit, and have the application's own state."""
+        can_commit = change.delay is None and self._probe_quorum(change)
+        if self._change is not change or not (can_commit or change.was_delayed):
+            return False
+        previous = change.delay
+        change.delay = self.config.validate_seal(self._next_configuration(change), can_commit)
+        if change.delay is None:
+            return can_commit
+        change.was_delayed = True
+        change.probe_index = None  # The delay may be long, so the quorum is probed again after it.
+        if previous is None or previous.progress != change.delay.progress:
+            change.progress_s = self.now_s()
+        if self.now_s() >= self.deadline_s:
+            self._fail(ChangeRefusalCause.UNREADY, change.delay.detail)
+        return False
 
     def _probe_quorum(self, change: _Change) -> bool:
         """Return whether the next members can commit, and refuse the change if they cannot."""

@@ -265,7 +265,7 @@ class RaftInstance:
     def next_deadline_s(self) -> float:
         timers = self.replicator if self.core.is_leader else self.elections
         others = (self.transfer.deadline_s, self.reads.next_deadline_s())
-        return min(timers.deadline_s, *others, self.member_changer.deadline_s)
+        return min(timers.deadline_s, *others, self.member_changer.next_step_s)
 
     def is_seal_replicated(self, configuration: Configuration) -> bool:
         """Return whether a majority of the configuration's members has its base entry."""

@@ -16,6 +16,7 @@ from trimast.replication.membership import (
     MembershipChange,
     MembershipChanged,
     NewMember,
+    SealDelay,
 )
 from trimast.replication.raft.health_monitor import HealthMonitor
 from trimast.replication.raft.leader import Progress
@@ -38,6 +39,7 @@ class Leader:
         self.now_s = -60.0
         self.outcomes: list[ChangeOutcome] = []
         self.matched: dict[str, int] = {}
+        self.delay: SealDelay | None = None
         self.healing: set[str] = set()
         self.peer_infos: dict[str, ReplicaInfo] = {}
         members = {name: Member(f"{name}1", WHERE[name]) for name in names}
@@ -54,7 +56,10 @@ class Leader:
             is_learner=lambda peer: peer in self.healing,
         )
         config = ReplicationConfig(
-            cluster_id="blue", replica_id="a", data_directory=Path("nowhere")
+            cluster_id="blue",
+            replica_id="a",
+            data_directory=Path("nowhere"),
+            validate_seal=lambda _configuration, _is_final: self.delay,
         )
         self.member_changer = MembershipChanger(
             config,
@@ -310,3 +315,29 @@ def test_a_change_by_an_operator_readmits_a_replaced_disk_too() -> None:
     sealed = leader.run()
     assert sealed is not None
     assert sealed.members["c"].disk_id == "c2"
+
+
+def test_the_application_delays_a_seal_for_as_long_as_it_makes_progress() -> None:
+    leader = Leader()
+    leader.ask(remove="c")
+    for progress in range(3):
+        leader.delay = SealDelay("b lacks files", progress)
+        assert leader.run() is None
+        leader.now_s += 20
+    assert leader.outcomes == []
+    leader.now_s += 20
+    assert leader.run() is None
+    assert leader.refusal() == ChangeRefused(ChangeRefusalCause.UNREADY, "b lacks files")
+
+
+def test_a_delayed_readmission_gives_way_to_the_operator() -> None:
+    leader = Leader()
+    leader.delay = SealDelay("c lacks files", 0)
+    leader.meet("c", disk=2)
+    leader.healing.add("c")
+    assert [leader.run(), leader.run()] == [None, None]
+    leader.ask(remove="c")
+    assert leader.run() is None
+    leader.delay = None
+    assert leader.run() is None  # The quorum is probed again first.
+    assert names_of(leader.run()) == "ab"
