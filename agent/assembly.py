@@ -75,7 +75,7 @@ from trimast.auth.principal import current_user
 from trimast.model.addresses import join_host_port, local_host
 from trimast.model.agent_link import MachineReport
 from trimast.model.ids import JOBS, LaunchId
-from trimast.net.content import read_content
+from trimast.net.content import ContentReader
 from trimast.net.errors import CannotListen
 from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
 from trimast.net.leader_finder import LeaderFinder
@@ -238,13 +238,14 @@ class RunningAgent:
             find_writable=self._find_writable,
             registry=registry,
         )
+        content = ContentReader(
+            lambda: {address: finder.channel(address) for address in finder.addresses}
+        )
         self._fetcher = Fetcher(
             work_dir.fetcher,
             fetch_rules(config),
             FetchMetrics(registry),
-            lambda sha256: read_content(
-                lambda: {address: finder.channel(address) for address in finder.addresses}, sha256
-            ),
+            content.read,
             identity=self._access.identity,
         )
         self._caches = UserCaches(work_dir.caches, self._state.incarnation.id)

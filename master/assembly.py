@@ -44,6 +44,7 @@ from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.auth.secret_cipher import SecretCipher
 from trimast.master.config import MasterConfig
+from trimast.master.content.quorum import ContentQuorum
 from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentStore
@@ -157,6 +158,7 @@ class _Servers:
     zookeeper: ZooKeeperServer
     publisher: LeaderPublisher
     replicator: ContentReplicator
+    content_quorum: ContentQuorum
     addresses: AddressReader
     files: FileWatch
 
@@ -354,6 +356,7 @@ def _build_servers(
     grpc_server = new_grpc_server(limits, connections_max=connections.grpc)
     cluster_pb2_grpc.add_ClusterServicer_to_server(leader.cluster, grpc_server)
     content, replicator = _add_content_service(grpc_server, config, replica)
+    content_quorum = _build_content_quorum(replica, replicator)
     _add_link_services(grpc_server, replica, leader, limits)
 
     health = MasterHealth(
@@ -371,7 +374,7 @@ def _build_servers(
         health=health,
         addresses=addresses,
         uploads=uploads,
-        replicator=replicator,
+        content_quorum=content_quorum,
     )
     _mount_web_ui(app, config, replica)
     _mount_mesos_api(app, replica, leader, limits)
@@ -400,6 +403,7 @@ def _build_servers(
         zookeeper=zookeeper,
         publisher=publisher,
         replicator=replicator,
+        content_quorum=content_quorum,
         addresses=addresses,
         files=files,
     )
@@ -431,9 +435,22 @@ def _add_content_service(
 
     # Set this after the start, so that restoring the master's own snapshot does not trigger it.
     registry_log.replaced = on_snapshot_installed
-    service = ContentService(content, replica.prometheus, replicator.may_get)
+    service = ContentService(content, replica.prometheus, replicator)
     content_pb2_grpc.add_ContentServicer_to_server(service, server)
     return content, replicator
+
+
+def _build_content_quorum(replica: Replica, replicator: ContentReplicator) -> ContentQuorum:
+    quorum = ContentQuorum(
+        replicator.surveyor,
+        replica.registry_log.state,
+        replica.prometheus,
+        status=replica.replicated_log.status,
+        configuration=lambda: replica.replicated_log.membership().configuration,
+        leader=lambda: replica.leadership.leader,
+    )
+    replica.registry_log.validate_seal = quorum.validate_seal
+    return quorum
 
 
 def _add_link_services(
@@ -490,7 +507,7 @@ def _mount_api(
     health: MasterHealth,
     addresses: AddressReader,
     uploads: FileRoutes,
-    replicator: ContentReplicator,
+    content_quorum: ContentQuorum,
 ) -> None:
     """Mount Trimast's own HTTP API, and the endpoints for service discovery."""
     access = replica.access
@@ -513,6 +530,7 @@ def _mount_api(
             leader_check=leader_check,
             health=health,
             reader=addresses,
+            content_quorum=content_quorum,
             certificates=partial(_certificate_expiry_times, access, replica.replicated_log),
             admission=leader.admission,
         ),
@@ -527,8 +545,8 @@ def _mount_api(
         ),
         AgentRoutes(),
         FrameworkRoutes(),
-        JobRoutes(waits, replicator.obtain, config.default_store),
-        VersionRoutes(replicator.obtain),
+        JobRoutes(waits, content_quorum.hold, config.default_store),
+        VersionRoutes(content_quorum.hold),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
         RoleRoutes(),
@@ -616,6 +634,7 @@ def _start_background_tasks(
         start_critical_task(servers.files.run()),
         start_critical_task(replica.access.run(replica.leadership.submit, replica.replicated_log)),
         start_critical_task(servers.replicator.run()),
+        start_critical_task(servers.content_quorum.run()),
         start_critical_task(leader.deaf_time.run(replica.throttle)),
         start_critical_task(leader.pauses.run()),
         start_critical_task(replica.leadership.publish_clock()),

@@ -69,6 +69,7 @@ async def start_replica(config: MasterConfig) -> Replica:
     raft = replace(
         replication_config(config),
         is_cold=warm_up.is_cold,
+        validate_seal=lambda sealed, is_final: registry_log.validate_seal(sealed, is_final),
         is_upgrade_complete=lambda: registry_log.state.has_rules_of_1_2,
     )
     if raft.tls is not None:

@@ -230,6 +230,19 @@ tests:
               summary: "3 finished jobs of c have lost results."
               runbook_url: "docs/runbook.md#trimastresultslost"
       - {eval_time: 9m, alertname: TrimastResultsLost}
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_jobs_with_underreplicated_files{cluster="c", instance="m2"}', values: "0x1 3x4 0x4"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: TrimastFilesUnderreplicated}
+      - eval_time: 5m
+        alertname: TrimastFilesUnderreplicated
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "3 jobs of c have files with too few copies."
+              runbook_url: "docs/runbook.md#trimastfilesunderreplicated"
+      - {eval_time: 9m, alertname: TrimastFilesUnderreplicated}
   - interval: 15s
     input_series:
       - {series: 'trimast_master_agents{cluster="c", state="unreachable", instance="m2"}', values: "1x4 5x20"}

@@ -23,7 +23,7 @@ from trimast.master.api.job_waiters import JobWaiters
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
 from trimast.master.api.redaction import may_read_output, redact_details, redact_job, without_output
 from trimast.master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
-from trimast.master.api.stored_files import ObtainFile, check_retry, check_revival
+from trimast.master.api.stored_files import HoldFiles, require_files
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.leader.jobs.replacements import can_move
 from trimast.master.registry.jobs.dependencies import MissingDependency
@@ -153,10 +153,8 @@ class JobStates:
 
 
 class JobRoutes:
-    def __init__(
-        self, waiters: JobWaiters, obtain_file: ObtainFile, default_store: str = ""
-    ) -> None:
-        self._obtain_file = obtain_file
+    def __init__(self, waiters: JobWaiters, hold_files: HoldFiles, default_store: str = "") -> None:
+        self._hold_files = hold_files
         self._default_store = default_store
         self._waiters = waiters
 
@@ -229,9 +227,8 @@ class JobRoutes:
         job = bind_stored_files(call.registry, job, principal.uploader)
         if known := call.registry.jobs.records.get(job.name):
             job = await keep_grace_of_1_0(job, known.info, body)
-            if job != known.info:
-                await check_revival(self._obtain_file, known, job)
-        return await commit_job(call, SubmitJob(job, call.request_id, check_index=check_index))
+        command = SubmitJob(job, call.request_id, check_index=check_index)
+        return await commit_job(call, command, self._hold_files)
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
     async def get_job_states(
@@ -390,9 +387,9 @@ class JobRoutes:
             name: The name of the job, or `last`.
         """
         job = find_job(call, name)
-        if job.failed or job.cancelled or job.withdrawn or body.lost:
-            await check_retry(self._obtain_file, call.registry.jobs, job)
-        return await _control(call, job.info.name, JobAction.RETRY, body)
+        retry = ControlJob(job.info.name, JobAction.RETRY, lost=body.lost)
+        async with require_files(self._hold_files, call, retry):
+            return await _control(call, job.info.name, JobAction.RETRY, body)
 
     @route("POST", "/v1/jobs/{name}/restart", Verb.CONTROL, replay=replay_action)
     async def restart_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
@@ -414,7 +411,9 @@ class JobRoutes:
             check_index: Respond with 412 unless the job has this `modify_index`.
         """
         name = find_job(call, name).info.name
-        response = await call.commit(ScaleJob(name, body.count, check_index=check_index))
+        command = ScaleJob(name, body.count, check_index=check_index)
+        async with require_files(self._hold_files, call, command):
+            response = await call.commit(command)
         is_changed = not isinstance(response.outcome, Refused)
         return describe_submission(call, _find_revision(call, name), is_changed=is_changed)
 
@@ -489,13 +488,14 @@ class JobRoutes:
         return JobActionResult(name, is_changed, item_of(job, index))
 
 
-async def commit_job(call: Call, command: SubmitJob) -> Submission:
+async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> Submission:
     """Submit a parsed job in the name of the caller."""
     job = command.info
     request_id = command.request_id
     before = call.registry.jobs.records.get(job.name)
     try:
-        response = await call.commit(command)
+        async with require_files(hold_files, call, command):
+            response = await call.commit(command)
     except ApiError as error:
         # The registry knows that a dependency is missing, but not what the caller may have meant.
         refusal = error.refusal

@@ -13,6 +13,7 @@ from trimast.master.api.drill_routes import is_owner
 from trimast.master.api.redaction import redact_summary
 from trimast.master.api.router import ApiError, Call, route
 from trimast.master.config import MasterConfig
+from trimast.master.content.quorum import ContentQuorum
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.leader.agents import brake
 from trimast.master.leader.agents.foreign_agents import list_foreign
@@ -90,6 +91,7 @@ class StatusRoutes:
         leader_check: LeaderCheck,
         health: MasterHealth,
         reader: AddressReader,
+        content_quorum: ContentQuorum,
         certificates: Callable[[], Mapping[str, float]],
         admission: Admission,
     ) -> None:
@@ -97,6 +99,7 @@ class StatusRoutes:
         self._leader_check = leader_check
         self._health = health
         self._reader = reader
+        self._content_quorum = content_quorum
         self._certificates = certificates
         self._admission = admission
 
@@ -165,6 +168,7 @@ class StatusRoutes:
             master_tokens=self._list_master_tokens(),
             master_identities=registry.access.master_ids,
             lost_results=registry.jobs.list_lost(),
+            underreplicated_jobs=dict(self._content_quorum.scarce_jobs),
         )
 
     def _list_master_tokens(self) -> list[MasterToken]:

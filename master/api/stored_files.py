@@ -1,52 +1,108 @@
-"""Refuses to start a job again whose files the masters have deleted."""
+"""Lets a command start a job only when a majority of the masters holds its files."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 from trimast.auth.principal import current_principal
-from trimast.master.api.router import ApiError
-from trimast.master.content.store import files_of
+from trimast.master.api.router import ApiError, Call, NotLeader
+from trimast.master.content.quorum import FileLost, LeaderChanged, TooFewCopies
+from trimast.master.content.references import files_of
+from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.jobs.dependencies import dependents_of
+from trimast.master.registry.jobs.needs import find_reader
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.jobs.submission import ControlJob, ScaleJob, SubmitJob
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.operator_requests import validate_request_access
 from trimast.model.access import Verb
-from trimast.model.jobs.info import JobInfo
+from trimast.model.ids import JobName
 
-ObtainFile = Callable[[str], Awaitable[str | None]]
-"""Makes sure that this master has a stored file. Returns why that has failed, or None."""
-
-
-async def obtain_files(obtain_file: ObtainFile, names: Iterable[str]) -> str | None:
-    """Make sure that this master has these files. Return the first error, or None."""
-    for name in names:
-        if error := await obtain_file(name):
-            return error
-    return None
+HoldFiles = Callable[[Collection[str]], AbstractAsyncContextManager[None]]
+"""See `ContentQuorum.hold`."""
+_Start = SubmitJob | ScaleJob | ControlJob
 
 
-async def check_retry(obtain_file: ObtainFile, jobs: JobsState, job: JobRecord) -> None:
-    """Raise ApiError if a retry would start a job, or revive a dependent, without its files."""
-    if job.info.name not in jobs.records or not _may_control(job):
-        return  # The retry is refused for that reason.
-    dependents = [jobs.records[name] for name in dependents_of(jobs, job.info.name)]
-    revived = [dependent for dependent in dependents if dependent.is_cancelled_by_dependency]
-    for retried in (job, *revived):
-        await check_revival(obtain_file, retried, retried.info)
+@asynccontextmanager
+async def require_files(hold: HoldFiles, call: Call, command: _Start) -> AsyncIterator[None]:
+    """Raise ApiError unless a majority holds the files. Commit the command within the block.
 
-
-async def check_revival(obtain_file: ObtainFile, job: JobRecord, info: JobInfo) -> None:
-    """Raise ApiError if a finished job would run as `info` with a file that it has lost."""
-    # A dependent that the caller cannot forget must not prevent a retry.
-    if job.ended_at_ms is None or not _may_control(job):
+    Args:
+        command: A submission, a new size or a retry.
+    """
+    files = _find_files(call.registry, command)
+    request = CommandRequested(0, command)
+    # The commit refuses a forbidden command. Its files are not looked up, because the caller may
+    # have guessed those of another user.
+    if not files or validate_request_access(current_principal(), request, call.leader):
+        yield
         return
-    # Other names are not looked up, because the caller may have guessed those of another user.
-    kept = set(files_of(info)).intersection(files_of(job.info))
-    if error := await obtain_files(obtain_file, kept):
-        raise ApiError(
-            409,
-            f"a file of {info.name} is not available: {error}; masters keep the files of a finished"
-            f" job for up to an hour, so run `trimast job forget {info.name}` and submit it again",
-        )
+    target = _find_target(call.registry, command)
+    try:
+        async with hold(files):
+            if _find_target(call.registry, command) != target:
+                raise ApiError(404, "the job was forgotten meanwhile")
+            yield
+    except FileLost as error:
+        job = files[error.name]
+        remedy = _advise(call.registry, job)
+        raise ApiError(409, f"a file of {job} is not available: {error}; {remedy}") from None
+    except TooFewCopies as error:
+        problem = f"too few masters hold the files of the job: {error}"
+        raise ApiError(503, f"{problem}; nothing was changed, so try again") from None
+    except LeaderChanged:
+        raise NotLeader from None
 
 
-def _may_control(job: JobRecord) -> bool:
-    return current_principal().validate_permission(Verb.CONTROL, job.owner) is None
+def _find_target(registry: RegistryState, command: _Start) -> int | None:
+    """Return the index of the job that the command is meant for, or None if it may create one."""
+    job = None
+    if not isinstance(command, SubmitJob):
+        job = registry.jobs.records.get(command.job)
+    elif command.keeps_count:  # This is a rollback or a pull.
+        job = registry.jobs.records.get(command.info.name)
+    return None if job is None else job.index
+
+
+def _find_files(registry: RegistryState, command: _Start) -> dict[str, JobName]:
+    """Return the files that the command would put to use, each with one of its jobs."""
+    records = registry.jobs.records
+    if isinstance(command, SubmitJob):
+        known = records.get(command.info.name)
+        if known is not None and command.request_id:
+            is_repeated = known.request_id == command.request_id and known.info == command.info
+            if is_repeated:
+                return {}  # The job was accepted, and its files may have expired since.
+        return dict.fromkeys(files_of(command.info), command.info.name)
+    job = records.get(command.job)
+    if job is None:
+        return {}
+    if isinstance(command, ScaleJob):
+        # A service whose file is lost can still be scaled down.
+        started = [job] if command.count > job.info.count else []
+    else:
+        started = _list_retried(registry, job, command)
+    return {name: record.info.name for record in started for name in files_of(record.info)}
+
+
+def _list_retried(registry: RegistryState, job: JobRecord, retry: ControlJob) -> list[JobRecord]:
+    if not (job.failed or job.cancelled or job.withdrawn or retry.lost):
+        return []
+    retried = [job]
+    for name in dependents_of(registry.jobs, retry.job):
+        dependent = registry.jobs.records[name]
+        # A dependent that the caller cannot forget must not prevent a retry.
+        may_control = current_principal().validate_permission(Verb.CONTROL, dependent.owner) is None
+        if dependent.is_cancelled_by_dependency and may_control:
+            retried.append(dependent)
+    return retried
+
+
+def _advise(registry: RegistryState, name: JobName) -> str:
+    """Return the remedy for a job whose file no master has."""
+    job = registry.jobs.records.get(name)
+    if job is None or job.ended_at_ms is None:
+        return "submit this version of the job with its files; only your own uploads count"
+    steps = f"run `trimast job forget {name}` and submit it again"
+    if reader := find_reader(registry, job):
+        steps = f"cancel {reader}, which reads its results, then {steps}"
+    return f"masters keep the files of a finished job for up to an hour, so {steps}"

@@ -8,11 +8,10 @@ from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.job_responses import Submission, replay_submission
-from trimast.master.api.job_routes import commit_job, find_job, refresh_job
+from trimast.master.api.job_routes import commit_job, find_job
 from trimast.master.api.redaction import may_read_output, without_output
 from trimast.master.api.router import ApiError, Body, Call, Count, route
-from trimast.master.api.stored_files import ObtainFile, obtain_files
-from trimast.master.content.store import files_of
+from trimast.master.api.stored_files import HoldFiles
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
 from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
@@ -91,8 +90,8 @@ class PullRequest(Body, frozen=True):
 
 
 class VersionRoutes:
-    def __init__(self, obtain_file: ObtainFile) -> None:
-        self._obtain_file = obtain_file
+    def __init__(self, hold_files: HoldFiles) -> None:
+        self._hold_files = hold_files
 
     @route("GET", "/v1/jobs/{name}/versions", Verb.VIEW)
     async def list_versions(self, call: Call, name: str) -> ServiceVersions:
@@ -125,10 +124,6 @@ class VersionRoutes:
             advice = f"see: trimast job versions {job.info.name}"
             raise ApiError(404, f"{job.info.name} has no version {body.version}; {advice}")
         info = _definition_of(job, version)
-        if error := await obtain_files(self._obtain_file, files_of(info)):
-            problem = f"a file of version {version.number} is not available: {error}"
-            raise ApiError(409, f"{problem}; submit the job file of that version instead")
-        job = refresh_job(call, job)
         if not info.run.items:  # Otherwise there is one instance for each item.
             info = replace(info, count=job.info.count)
         command = SubmitJob(
@@ -137,7 +132,7 @@ class VersionRoutes:
             pinned_image=pinned_image_of(job, version.number),
             check_index=check_index,
         )
-        submission = await commit_job(call, command)
+        submission = await commit_job(call, command, self._hold_files)
         warnings = [*submission.warnings, *warn_about_unpinned_rollback(job, version)]
         return dataclasses.replace(submission, warnings=warnings)
 
@@ -153,7 +148,7 @@ class VersionRoutes:
         if not image or "@" in image:
             raise ApiError(409, f"{info.name} follows no tag; submit it with --image NAME:TAG")
         command = SubmitJob(info, f"pull-{body.nonce}", keeps_count=True, pulls=True)
-        return await commit_job(call, command)
+        return await commit_job(call, command, self._hold_files)
 
 
 def _find_service(call: Call, name: str) -> JobRecord:

@@ -78,6 +78,7 @@ _SETTING: Final[Mapping[Caller, str]] = {
 
 _LOOKUPS: Final[Mapping[str, Caller]] = {
     "GetLeader": Caller.LOOKUP,
+    "Survey": Caller.LOOKUP,  # Submissions wait for it, so downloads must not crowd it out.
     "WatchLeader": Caller.WATCHER,
 }
 

@@ -106,6 +106,7 @@ FOR_AGENTS: Final = frozenset(
 _CONTENT: Final = "/trimast.v1.Content/"
 FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})
 """Methods for agents and masters. An agent requests only the files that a task may have."""
+FOR_MASTERS: Final = frozenset({_CONTENT + "Survey"})
 
 VERBS: Final[Mapping[str, Verb]] = {
     _CONTENT + "Put": Verb.RUN,
@@ -132,6 +133,10 @@ def validate_method_access(method: str, principal: Principal) -> str | None:
         if principal.kind is not IdentityKind.USER:
             return None
         return f"{principal.name} is not an agent or master"
+    if method in FOR_MASTERS:
+        if principal.kind in {None, IdentityKind.MASTER}:
+            return None
+        return f"{principal.kind} {principal.name} is not a master"
     verb = VERBS.get(method)
     if verb is None:
         return "no permission allows this method"

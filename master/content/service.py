@@ -1,6 +1,6 @@
 """Serves the input files of jobs."""
 
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -10,7 +10,9 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
+from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.store import ContentStore, NoSpace
+from trimast.master.content.survey import NAMES_MAX, Survey
 from trimast.net.content import NOT_COPIED_YET
 from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
@@ -34,19 +36,10 @@ def recording_refusal() -> Iterator[None]:
 
 
 class ContentService(content_pb2_grpc.ContentServicer):
-    """The content service.
-
-    Args:
-        may_get: Returns whether a file that the store lacks may still arrive.
-    """
-
     def __init__(
-        self,
-        store: ContentStore,
-        registry: CollectorRegistry,
-        may_get: Callable[[str], bool] = lambda _name: False,
+        self, store: ContentStore, registry: CollectorRegistry, replicator: ContentReplicator
     ) -> None:
-        self._may_get = may_get
+        self._replicator = replicator
         self._store = store
         Gauge(
             "trimast_master_content_bytes",
@@ -75,6 +68,20 @@ class ContentService(content_pb2_grpc.ContentServicer):
             async for data in self._store.read(request.name, request.offset):
                 yield content_pb2.ContentChunk(data=data)
         except FileNotFoundError:
-            if self._may_get(request.name):
+            if self._replicator.may_get(request.name):
                 await context.abort(NOT_COPIED_YET, "it has not copied the file yet")
             await context.abort(grpc.StatusCode.NOT_FOUND, "it does not have the file")
+
+    async def Survey(  # noqa: N802 - gRPC's name
+        self, request: content_pb2.SurveyRequest, context: _Context
+    ) -> content_pb2.SurveyReply:
+        if len(request.names) > NAMES_MAX:
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"at most {NAMES_MAX} names")
+        survey = Survey(frozenset(request.names), keep=request.keep, copy=request.copy)
+        try:
+            holdings = await self._replicator.respond(survey)
+        except OSError as error:
+            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error.strerror))
+        return content_pb2.SurveyReply(
+            held=holdings.held, partial_bytes=holdings.partial_bytes, error=holdings.error
+        )

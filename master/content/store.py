@@ -1,7 +1,9 @@
 """Stores the input files of jobs by their SHA-256 digest and uploader, within a budget per user."""
 
 import asyncio
+import errno
 import hashlib
+import math
 import os
 import re
 import shutil
@@ -13,13 +15,12 @@ from collections.abc import (
     AsyncIterator,
     Callable,
     Collection,
-    Container,
     Iterable,
     Iterator,
     Mapping,
 )
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 from threading import Lock
@@ -30,10 +31,10 @@ import structlog
 from trimast.auth.call_limits import is_limited, usable_limit
 from trimast.auth.principal import Principal, current_user
 from trimast.master.config import CONTENT_BYTES_MAX
+from trimast.master.content.references import ITEMS_PER_BATCH, ContentReferences, find_references
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.command import content_name
 from trimast.model.ids import JobName
-from trimast.model.jobs.info import JobInfo
 from trimast.model.units import MIB, format_mib
 from trimast.net.content import PIECE_BYTES
 from trimast.process.durable_files import sync_directory, write_all
@@ -69,65 +70,17 @@ class ContentBudget:
     bytes: int
 
 
-JOBS_PER_BATCH: Final = 1_000
-
-
-@dataclass(frozen=True, slots=True)
-class ContentReferences:
-    """The references from jobs to stored files, keyed by the name of the file.
-
-    Attributes:
-        owners: The owners of the unfinished jobs that need each file.
-        jobs: One of the unfinished jobs that need each file.
-        submitted_ms: The submission time of the latest job with each file, finished or not.
-        earlier: The files in the histories of unfinished services. They are charged to nobody and
-            evicted last, so that a history never keeps its service from being updated.
-    """
-
-    owners: dict[str, set[str]] = field(default_factory=dict)
-    jobs: dict[str, JobName] = field(default_factory=dict)
-    submitted_ms: dict[str, int] = field(default_factory=dict)
-    earlier: set[str] = field(default_factory=set)
-
-
-async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
-    references = ContentReferences()
-    visited = 0  # Jobs and their files.
-    for job in list(jobs.values()):
-        visited += 1
-        for name in content_of(job):
-            visited += 1
-            latest_ms = references.submitted_ms.get(name, 0)
-            references.submitted_ms[name] = max(latest_ms, job.submitted_at_ms)
-            if job.ended_at_ms is None:
-                references.owners.setdefault(name, set()).add(job.owner)
-                references.jobs[name] = job.info.name
-        if job.history and job.ended_at_ms is None:
-            earlier_uris = job.earlier_uris
-            visited += len(earlier_uris)
-            references.earlier.update(uri.content_name for uri in earlier_uris)
-        if visited >= JOBS_PER_BATCH:
-            visited = 0
-            await asyncio.sleep(0)
-    return references
-
-
-def content_of(job: JobRecord) -> Iterator[str]:
-    """Yield the name of each stored file that the job may need."""
-    return (uri.content_name for uri in job.stored_uris)
-
-
-def files_of(job: JobInfo) -> Iterator[str]:
-    """Yield the name of each stored file of a job."""
-    return (uri.content_name for uri in job.run.template.command.uris if uri.is_stored)
-
-
 UNUSED_MAX_S: Final = 3600.0
 """How long a file is kept that no unfinished job needs. Its job may still be submitted or
 retried.
 """
 SUBMITTED_WITHIN_S: Final = 60.0
 """How long a new file is protected from eviction while its job has not been submitted."""
+VERIFIED_AHEAD_BYTES_MAX: Final = 16 * MIB
+"""A file up to this size is verified before it is served, since agents of 1.0 and 1.1 try no second
+copy. A larger one would keep its reader waiting, and is verified while it is served.
+"""
+_DAMAGE_ERRNOS: Final = frozenset({errno.EIO, errno.EBADMSG})
 THREADS: Final = 4
 """The number of threads that read files, and of those that write files."""
 _NAME: Final = re.compile(r"[0-9a-f]{64}(\.[A-Za-z0-9_.~%-]{1,190})?")
@@ -147,7 +100,8 @@ class _PartialFile:
 
     def __init__(self, directory: Path) -> None:
         self.digest: Final = hashlib.sha256()
-        self._path = directory / f".{uuid.uuid4().hex}"
+        self.name: Final = f".{uuid.uuid4().hex}"
+        self._path = directory / self.name
         # The operation of a cancelled upload may still run, and must not create the file again.
         self._lock = Lock()
         self._is_discarded = False
@@ -194,6 +148,7 @@ class ContentStore:
     Attributes:
         held_bytes: The size of all files, including partial uploads. It is exact after each
             `collect`.
+        on_loss: Called when a file turns out to be damaged or deleted.
     """
 
     def __init__(
@@ -213,6 +168,14 @@ class ContentStore:
         self._uploading: Counter[str] = Counter()  # Bytes of partial uploads, by user.
         self._uploads: dict[str, tuple[str, float]] = {}  # Uploader and time of each new file.
         self._charged: Counter[str] = Counter()  # Bytes by user; an upper bound between counts.
+        self.on_loss: Callable[[], None] = lambda: None
+        # All times are monotonic, so a restart counts as a use of every file.
+        self._started_s = time.monotonic()
+        self._used_s: dict[str, float] = {}
+        self._kept_until_s: dict[str, float] = {}
+        self._unsynced: set[str] = set()  # New files whose names a power cut could still undo.
+        self._eviction_lock = Lock()  # It is never held during I/O.
+        self._evicted = ""  # The file that a thread is removing.
         self._counts = 0
         self._counting = FairSlots("recounts", 1)  # No upload completes while this is held.
         # A frozen file system blocks all writes, but its files can still be served.
@@ -223,6 +186,7 @@ class ContentStore:
         sync_directory(directory.parent)
         for partial_path in directory.glob(".*"):  # Partial uploads left by a crash.
             partial_path.unlink()
+        sync_directory(directory)  # The last process may have crashed right after a rename.
         self.held_bytes = self._count_bytes()
         self._names = {name for name, _ in self._files()}
 
@@ -269,10 +233,13 @@ class ContentStore:
                 self.held_bytes += more
                 self._uploading[user] += more
                 self._charged[user] += more
+                self._used_s[file.name] = time.monotonic()
                 await self._writers.run(file.append, chunk)
             await self._writers.run(file.append, b"", sync=True)
             async with self._counting.hold(user):
                 name = content_name(file.digest.hexdigest(), uploader)
+                if not self.has(name):
+                    self._unsynced.add(name)
                 await self._writers.run(file.publish, name)
                 self._record_upload(name, user)
         except BaseException as error:
@@ -287,6 +254,7 @@ class ContentStore:
             raise
         self._uploading[user] -= size
         await self._writers.run(sync_directory, self._directory)
+        self._unsynced.discard(name)
         return file.digest.hexdigest()
 
     async def renew(self, names: Collection[str], budget: ContentBudget) -> set[str]:
@@ -298,7 +266,7 @@ class ContentStore:
             return set()
         user = budget.user
         async with self._counting.hold(user):
-            sizes = await self._writers.run(self._touch_and_measure, names)
+            sizes = await self._writers.run(self._measure, names)
             earlier = {name: self._uploads[name] for name in sizes if name in self._uploads}
             for name in sizes:
                 self._record_upload(name, user)
@@ -316,10 +284,11 @@ class ContentStore:
                 )
         # The upload that has created a file may not have made its name durable yet.
         await self._writers.run(sync_directory, self._directory)
+        self._unsynced.difference_update(sizes)
         return set(sizes)
 
-    def _touch_and_measure(self, names: Iterable[str]) -> dict[str, int]:
-        present = filter(self._touch, names)
+    def _measure(self, names: Iterable[str]) -> dict[str, int]:
+        present = filter(self._exists, names)
         return {name: _size_of((self._directory / name).stat()) for name in present}
 
     def _discard(self, file: _PartialFile) -> asyncio.Task[None]:
@@ -333,55 +302,131 @@ class ContentStore:
         return name in self._names
 
     async def read(self, name: str, offset: int = 0) -> AsyncIterator[bytes]:
-        """Yield the file's chunks from `offset`, or raise FileNotFoundError."""
+        """Yield the file's chunks from `offset`.
+
+        Raises:
+            FileNotFoundError: The file is missing, or was damaged and has been removed.
+        """
         if not _NAME.fullmatch(name):
             raise FileNotFoundError(name)
-        is_whole = offset == 0
+        file_stat = await self._readers.run((self._directory / name).stat)
+        is_small = file_stat.st_size <= VERIFIED_AHEAD_BYTES_MAX
+        if is_small:
+            await self.verify(name)
+        async for chunk in self._read_chunks(name, offset, verify=offset == 0 and not is_small):
+            yield chunk
+
+    async def verify(self, name: str, bytes_per_s: float = math.inf) -> None:
+        """Compare a file with its digest. Raises FileNotFoundError like `read`."""
+        async for chunk in self._read_chunks(name, 0, verify=True):
+            await asyncio.sleep(max(len(chunk), FILE_BYTES_MIN) / bytes_per_s)
+
+    async def _read_chunks(self, name: str, offset: int, *, verify: bool) -> AsyncIterator[bytes]:
         digest = hashlib.sha256()
 
         def read_chunk() -> bytes:
             with (self._directory / name).open("rb") as file:
                 chunk = os.pread(file.fileno(), PIECE_BYTES, offset)
-            digest.update(chunk)
+            if verify:
+                digest.update(chunk)
             return chunk
 
-        while chunk := await self._readers.run(read_chunk):
-            offset += len(chunk)
-            yield chunk
-        if is_whole and not is_name_of(name, digest.hexdigest()):
-            # Neither clients nor other masters replace a file that this master seems to have.
-            log.error("content_corrupt", remedy="check the disk of this master")
-            with suppress(OSError):
-                await self._writers.run(self._unlink, name)
-
-    async def missing(self, needed: Iterable[str]) -> list[str]:
-        """Refresh the timestamps of the needed files, and return those that this master lacks."""
-        return await self._writers.run(lambda: [name for name in needed if not self._touch(name)])
-
-    def _touch(self, name: str) -> bool:
-        """Refresh the timestamp of a file, and return whether it exists."""
         try:
-            os.utime(self._directory / name)
-        except FileNotFoundError:
-            self._names.discard(name)
-            return False
-        self._names.add(name)
-        return True
+            while chunk := await self._readers.run(read_chunk):
+                offset += len(chunk)
+                yield chunk
+        except OSError as error:
+            if error.errno not in _DAMAGE_ERRNOS:
+                raise
+        else:
+            if not verify or is_name_of(name, digest.hexdigest()):
+                return
+        # Neither clients nor other masters replace a file that this master seems to have.
+        log.error("content_corrupt", remedy="check the disk of this master")
+        with suppress(OSError):
+            await self._writers.run(self._unlink, name)
+        self.on_loss()
+        raise FileNotFoundError(name)
 
-    async def collect(self, needed: Container[str]) -> None:
+    def list_names(self) -> list[str]:
+        return list(self._names)
+
+    async def missing(self, names: Collection[str]) -> list[str]:
+        """Return those of the files that are not durably on the disk. Raises OSError."""
+        lost: list[str] = []
+
+        def is_missing(name: str) -> bool:
+            was_stored = self.has(name)
+            if self._exists(name):
+                return name in self._unsynced
+            if was_stored:
+                lost.append(name)
+            return True
+
+        missing = await self._readers.run(lambda: list(filter(is_missing, names)))
+        if lost:
+            self.on_loss()
+        return missing
+
+    def _exists(self, name: str) -> bool:
+        if not _NAME.fullmatch(name) or name == self._evicted:
+            return False
+        if (self._directory / name).exists():
+            self._names.add(name)
+            return True
+        self._names.discard(name)
+        return False
+
+    def keep(self, names: Iterable[str]) -> None:
+        """Protect files until their job is submitted. Only a later `missing` proves they exist."""
+        until_s = time.monotonic() + SUBMITTED_WITHIN_S
+        with self._eviction_lock:
+            self._kept_until_s.update(dict.fromkeys(filter(self.has, names), until_s))
+
+    def on_submitted(self, names: Iterable[str]) -> None:
+        """Leave the protection of these files to their job, which is now in the registry."""
+        now_s = time.monotonic()
+        for name in filter(self.has, names):
+            self._uploads.pop(name, None)
+            self._used_s[name] = now_s
+            self._kept_until_s[name] = now_s  # A scan that began earlier has missed the job.
+
+    async def collect(self) -> None:
         """Remove the files that have been unused for too long."""
         async with self._counting.hold(""):  # A file that was just renewed must not be removed.
-            await self._writers.run(self._remove_expired, needed)
+            scanned_s = time.monotonic()
+            references = await find_references(self._jobs())
+            await self._writers.run(self._remove_expired, references, scanned_s)
         self.held_bytes = await self._writers.run(self._count_bytes)
 
-    def _remove_expired(self, needed: Container[str]) -> None:
-        oldest_s = time.time() - UNUSED_MAX_S
-        for name, file_stat in self._files():
-            if name not in needed and file_stat.st_mtime < oldest_s:
-                self._unlink(name)
+    def _remove_expired(self, references: ContentReferences, scanned_s: float) -> None:
+        gone = set(self._used_s)
+        for name, _ in self._files():
+            gone.discard(name)
+            if name in references.owners or name in references.earlier:
+                self._used_s[name] = scanned_s
+            elif self._used_s.setdefault(name, scanned_s) < scanned_s - UNUSED_MAX_S:
+                self._evict(name, scanned_s)
+        for name in gone:
+            del self._used_s[name]
+
+    def _evict(self, name: str, scanned_s: float) -> bool:
+        """Remove a file that no job needed at `scanned_s`, unless it has been claimed since."""
+        with self._eviction_lock:
+            if self._kept_until_s.get(name, -math.inf) >= scanned_s:
+                return False
+            self._evicted = name
+        try:
+            self._unlink(name)
+        except FileNotFoundError:
+            return False
+        finally:
+            self._evicted = ""
+        return True
 
     def _unlink(self, name: str) -> None:
         self._names.discard(name)
+        self._kept_until_s.pop(name, None)
         (self._directory / name).unlink()
 
     def _count_bytes(self) -> int:
@@ -395,7 +440,8 @@ class ContentStore:
 
     def _record_upload(self, name: str, user: str) -> None:
         self._names.add(name)
-        now_s = time.time()
+        now_s = time.monotonic()
+        self._used_s[name] = now_s
         self._uploads.pop(name, None)
         self._uploads[name] = user, now_s
         for oldest, (_, sent_s) in list(islice(self._uploads.items(), 2)):
@@ -445,12 +491,13 @@ class ContentStore:
 
     async def _evict_unused(self, more: int, budget: ContentBudget) -> None:
         """Recount, and evict unused files if space is short."""
+        scanned_s = time.monotonic()
         unused = await self._recount()
         excess = self._excess(more, budget)
         if excess > 0:
             # Make room for further chunks too, so that not each of them triggers a scan.
             excess += min(EVICTED_AHEAD_BYTES, self._share_bytes)
-            removed_bytes = await self._writers.run(self._remove, unused, excess)
+            removed_bytes = await self._writers.run(self._remove, unused, excess, scanned_s)
             self.held_bytes -= removed_bytes
             await self._measure_free_space()
 
@@ -463,36 +510,36 @@ class ContentStore:
         unused = list[tuple[float, str, int]]()
         held = charged.total()
         for number, (name, file_stat) in enumerate(files, 1):
-            if number % JOBS_PER_BATCH == 0:
+            if number % ITEMS_PER_BATCH == 0:
                 await asyncio.sleep(0)
             if name.startswith("."):
                 continue
             held += _size_of(file_stat)
-            users = references.owners.get(name, set()) | self._pending_uploader(name, references)
+            users = references.owners.get(name, set()) | self._pending_uploader(name)
             charged.update(dict.fromkeys(users, _size_of(file_stat)))
             if not users:
-                unused.append((file_stat.st_mtime, name, _size_of(file_stat)))
+                used_s = self._used_s.get(name, self._started_s)
+                unused.append((used_s, name, _size_of(file_stat)))
         self._charged = charged
         self.held_bytes = held
         return sorted(unused, key=lambda file: (file[1] in references.earlier, file))
 
-    def _pending_uploader(self, name: str, references: ContentReferences) -> set[str]:
+    def _pending_uploader(self, name: str) -> set[str]:
         """Return the user who has just uploaded the file and not yet submitted its job, if any."""
-        user, sent_s = self._uploads.get(name, ("", 0.0))
-        is_new = time.time() < sent_s + SUBMITTED_WITHIN_S
-        is_submitted = references.submitted_ms.get(name, 0) >= sent_s * 1000
-        if is_new and not is_submitted:
+        user, sent_s = self._uploads.get(name, ("", -math.inf))
+        if time.monotonic() < sent_s + SUBMITTED_WITHIN_S:
             return {user}
         return set()
 
-    def _remove(self, oldest_first: Iterable[tuple[float, str, int]], excess: int) -> int:
+    def _remove(
+        self, oldest_first: Iterable[tuple[float, str, int]], excess: int, scanned_s: float
+    ) -> int:
         """Remove files until `excess` bytes are freed, and return the number of bytes removed."""
         removed = 0
         for _, name, size in oldest_first:
             if removed >= excess:
                 break
-            with suppress(FileNotFoundError):
-                self._unlink(name)
+            if self._evict(name, scanned_s):
                 removed += size
         return removed
 

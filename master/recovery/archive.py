@@ -14,7 +14,8 @@ from typing import Final
 
 from msgspec import msgpack
 
-from trimast.master.content.store import content_of, is_name_of
+from trimast.master.content.references import find_references_blocking
+from trimast.master.content.store import is_name_of
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.master.server.registry_codec import snapshot_chunks
@@ -156,14 +157,9 @@ class ArchiveWriter:
 
 
 def files_needed_by(jobs: Iterable[JobRecord]) -> dict[str, list[JobName]]:
-    """Return the unfinished jobs that need each file, by the file's name."""
-    needed: dict[str, list[JobName]] = {}
-    for job in jobs:
-        if job.ended_at_ms is not None:
-            continue
-        for name in content_of(job):
-            needed.setdefault(name, []).append(job.info.name)
-    return needed
+    """Return each needed file by its name, with the unfinished jobs that depend on it."""
+    references = find_references_blocking({job.info.name: job for job in jobs})
+    return {name: references.jobs.get(name, []) for name in references.owners}
 
 
 def format_incomplete(jobs: list[JobName]) -> str:

@@ -54,12 +54,12 @@ class OperatorRequests:
         number = next(self._numbers)
         request = event(number)
         principal = current_principal()
-        error = _validate_permission(principal, request, leader)
+        error = validate_request_access(principal, request, leader)
         if error is None and (action := _action_of(request)):
             await self.record(leader, action)
             # In the meantime, the task may have finished, and another user may have reused its
             # name.
-            error = _validate_permission(principal, request, leader)
+            error = validate_request_access(principal, request, leader)
         if error is not None:
             record_refused(_describe(request), error)
             return RespondToOperator(number, Refused(RefusalReason.NOT_ALLOWED, error), 0)
@@ -148,7 +148,7 @@ def _describe(event: LeaderEvent) -> str:
     return _action_of(event) or type(event).__name__
 
 
-def _validate_permission(
+def validate_request_access(
     principal: Principal, event: LeaderEvent, leader: ActiveLeader
 ) -> str | None:
     """Return why the principal may not make the request, or None. Local users may do everything."""

@@ -24,6 +24,7 @@ from trimast.master.server.registry_codec import (
 from trimast.master.views.history import ClusterHistory
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.net.messages import BadMessage
+from trimast.replication.membership import SealCheck
 from trimast.replication.state_machine import SnapshotUnreadable
 
 log = structlog.get_logger()
@@ -62,6 +63,8 @@ class RegistryLog:
         before it is written."""
         self.request_failed: Callable[[RecordInternalError, int], None] = lambda _record, _at: None
         """Called with a leader's record of an internal error, and the time of the record."""
+        self.validate_seal: SealCheck = lambda _configuration, _is_final: None
+        """Called before a change of members; see `ReplicationConfig.validate_seal`."""
         self.observers: list[Callable[[Entry], None]] = []
         """Called for each command that was not refused."""
         self.jobs_changed: Callable[[], None] = lambda: None

@@ -280,6 +280,8 @@ class ClusterSummary:
         master_tokens: The tokens for masters that can still be used.
         master_identities: The ids of all machines that have the keys of a master.
         lost_results: The number of lost results of each finished job that has some.
+        underreplicated_jobs: The unfinished jobs with a file that no majority of the masters holds,
+            each with the number of copies of its rarest file. Only the leader knows them.
     """
 
     agents: AgentSummary
@@ -289,6 +291,7 @@ class ClusterSummary:
     master_tokens: list[MasterToken] = field(default_factory=list)
     master_identities: list[str] = field(default_factory=list)
     lost_results: dict[str, int] = field(default_factory=dict)
+    underreplicated_jobs: dict[str, int] = field(default_factory=dict)
 
 
 def majority_of(members: int) -> int:

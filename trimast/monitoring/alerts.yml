@@ -371,6 +371,16 @@ groups:
           summary: "{{ $value }} finished jobs of {{ $labels.cluster }} have lost results."
           runbook_url: "docs/runbook.md#trimastresultslost"
       - record: trimast:problem
+        labels: {alertname: TrimastFilesUnderreplicated}
+        expr: max by (cluster) (trimast_master_jobs_with_underreplicated_files) > 0
+      - alert: TrimastFilesUnderreplicated
+        expr: trimast:problem{alertname="TrimastFilesUnderreplicated"} or trimast:held{alertname="TrimastFilesUnderreplicated"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} jobs of {{ $labels.cluster }} have files with too few copies."
+          runbook_url: "docs/runbook.md#trimastfilesunderreplicated"
+      - record: trimast:problem
         labels: {alertname: TrimastBrakeEngaged}
         # The only agent of a cluster is left to TrimastAgentUnreachable.
         expr: >

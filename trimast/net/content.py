@@ -29,38 +29,59 @@ class ContentUnavailable(Exception):
     """The file cannot be read now, but perhaps later."""
 
 
-async def read_content(
-    masters: Callable[[], Mapping[str, grpc.aio.Channel]], name: str
-) -> AsyncIterator[bytes]:
-    """Read a file from any master, and wait as long as one may still provide it.
-
-    If a master fails in the middle, the next one continues.
+class ContentReader:
+    """Reads files for an agent. It first asks the master that has served the last file.
 
     Args:
         masters: Returns the current channels, by name.
-        name: The file; see `content_name`.
-
-    Raises:
-        ContentMissing: The masters that respond are sure that none of them will get the file.
     """
-    download = _Download(name, PIECE_TIMEOUT_S)
-    denials = 0
-    while True:
-        async for data in download.ask(masters()):
-            yield data
-        if download.is_complete:
-            return
-        # A master that has just fallen behind denies a file, too, but not for long.
-        codes = download.codes
-        may_arrive = NOT_COPIED_YET in codes or grpc.StatusCode.DEADLINE_EXCEEDED in codes
-        is_denied = grpc.StatusCode.NOT_FOUND in codes and not may_arrive
-        if is_denied:
-            denials += 1
-        else:
-            denials = 0
-        if codes == {grpc.StatusCode.NOT_FOUND} or denials >= DENIALS_MAX:
-            raise ContentMissing(f"no master has it: {download}")
-        await asyncio.sleep(ROUND_S)
+
+    def __init__(self, masters: Callable[[], Mapping[str, grpc.aio.Channel]]) -> None:
+        self._masters = masters
+        self._preferred = ""
+
+    async def read(self, name: str, tried: set[str]) -> AsyncIterator[bytes]:
+        """Read a file from any master, and wait as long as one may still provide it.
+
+        If a master fails in the middle, the next one continues.
+
+        Args:
+            name: The file; see `content_name`.
+            tried: The masters to leave out. One that serves the whole file is added, so that a
+                caller who finds the file damaged gets another copy from the next call.
+
+        Raises:
+            ContentMissing: The masters that respond are sure that none of them will get the file.
+        """
+        download = _Download(name, PIECE_TIMEOUT_S)
+        denials = 0
+        while True:
+            masters = self._choose_masters(tried)
+            if tried and not masters:
+                raise ContentMissing("the copy of every master is corrupt")
+            async for data in download.ask(masters):
+                yield data
+            if download.completed_by:
+                self._preferred = download.completed_by
+                if not download.is_resumed:
+                    tried.add(download.completed_by)
+                return
+            # A master that has just fallen behind denies a file, too, but not for long.
+            codes = download.codes
+            may_arrive = NOT_COPIED_YET in codes or grpc.StatusCode.DEADLINE_EXCEEDED in codes
+            is_denied = grpc.StatusCode.NOT_FOUND in codes and not may_arrive
+            if is_denied:
+                denials += 1
+            else:
+                denials = 0
+            if codes == {grpc.StatusCode.NOT_FOUND} or denials >= DENIALS_MAX:
+                raise ContentMissing(f"no master has it: {download}")
+            await asyncio.sleep(ROUND_S)
+
+    def _choose_masters(self, tried: set[str]) -> dict[str, grpc.aio.Channel]:
+        masters = self._masters()
+        names = sorted(masters, key=lambda name: name != self._preferred)
+        return {name: masters[name] for name in names if name not in tried}
 
 
 async def copy_content(masters: Mapping[str, grpc.aio.Channel], name: str) -> AsyncIterator[bytes]:
@@ -73,7 +94,7 @@ async def copy_content(masters: Mapping[str, grpc.aio.Channel], name: str) -> As
     download = _Download(name, COPY_TIMEOUT_S)
     async for data in download.ask(masters):
         yield data
-    if not download.is_complete:
+    if not download.completed_by:
         is_lost = download.codes <= {grpc.StatusCode.NOT_FOUND, NOT_COPIED_YET}
         if is_lost:
             raise ContentMissing(str(download))
@@ -89,7 +110,8 @@ class _Download:
         self._timeout_s = timeout_s
         self._errors: dict[str, str] = {}
         self.codes: set[grpc.StatusCode] = set()
-        self.is_complete = False
+        self.completed_by = ""
+        self.is_resumed = False
 
     def __str__(self) -> str:
         return "; ".join(f"{name}: {message}" for name, message in self._errors.items())
@@ -117,7 +139,8 @@ class _Download:
                     self._errors[master] = str(error.details())
                 self.codes.add(error.code())
             else:
-                self.is_complete = True
+                self.completed_by = master
+                self.is_resumed = request.offset > 0
                 return
             finally:
                 call.cancel()

@@ -161,6 +161,7 @@ class ClusterSummary(TypedDict):
     master_tokens: NotRequired[list[MasterToken]]
     master_identities: NotRequired[list[str]]
     lost_results: NotRequired[dict[str, int]]
+    underreplicated_jobs: NotRequired[dict[str, int]]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):

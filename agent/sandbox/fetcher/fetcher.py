@@ -7,6 +7,7 @@ import stat
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -42,6 +43,7 @@ from trimast.stores.errors import StoreError
 log = structlog.get_logger()
 
 _EXECUTABLE: Final = 0o755
+_COPIES_TRIED_MAX: Final = 10
 
 
 @dataclass(slots=True)
@@ -72,7 +74,7 @@ class Fetcher:
 
     Args:
         directory: The directory for the cache and temporary files; emptied by `open`.
-        content: Reads a file that the masters store, by its name. Raises ContentMissing.
+        content: Reads a file that the masters store; see `ContentReader.read`.
         identity: The certificate with which this agent reads from others, if it has one.
     """
 
@@ -81,7 +83,7 @@ class Fetcher:
         directory: Path,
         rules: FetchRules,
         metrics: FetchMetrics,
-        content: Callable[[str], AsyncIterator[bytes]],
+        content: Callable[[str, set[str]], AsyncIterator[bytes]],
         *,
         identity: HasContext | None = None,
     ) -> None:
@@ -255,20 +257,25 @@ class Fetcher:
         self._metrics.bytes.inc(writer.written)
 
     async def _receive(self, uri: Uri, writer: CheckedWriter) -> None:
-        """Copy a file from the masters."""
+        """Copy a file from the masters, and try another master if a copy is damaged."""
         stop = StopFlag()
-        try:
-            async for chunk in self._content(uri.content_name):
-                await run_stoppable(self._pool, stop, partial(writer.write, chunk))
-        except ContentMissing as error:
-            raise FetchFailed(
-                f"{error}; submit the job again with its files, since a job can use only the files"
-                " that its own user has uploaded"
-            ) from None
-        try:
-            writer.check()
-        except FetchFailed:  # Its message has the hash, which would confirm a guess of the bytes.
-            raise FetchFailed("the copy of a master is corrupt") from None
+        tried: set[str] = set()
+        for _ in range(_COPIES_TRIED_MAX):
+            try:
+                async for chunk in self._content(uri.content_name, tried):
+                    await run_stoppable(self._pool, stop, partial(writer.write, chunk))
+            except ContentMissing as error:
+                raise FetchFailed(
+                    f"{error}; submit the job again with its files, since a job can use only the"
+                    " files that its own user has uploaded"
+                ) from None
+            # The error has the hash, which would confirm a guess of the bytes.
+            with suppress(FetchFailed):
+                writer.check()
+                return
+            log.warning("content_download_corrupt", masters=sorted(tried))
+            await run_stoppable(self._pool, stop, writer.restart)
+        raise FetchFailed("every download was corrupt; check the disks of the masters")
 
     async def _copy_from_cache(self, uri: Uri, source: int, tree: SandboxTree) -> None:
         """Copy a cached file into the sandbox. A hard link would let the task change the cache."""

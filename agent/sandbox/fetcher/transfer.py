@@ -77,6 +77,14 @@ class CheckedWriter:
             self._hash.update(data)
         write_all(self._file, data)
 
+    def restart(self) -> None:
+        """Discard what was written. Raises OSError."""
+        os.ftruncate(self._file, 0)
+        os.lseek(self._file, 0, os.SEEK_SET)
+        self.written = 0
+        if self._checksum is not None:
+            self._hash = hashlib.new(self._checksum[0])
+
     def check(self) -> None:
         """Raise FetchFailed unless the written data has the expected checksum."""
         if self._checksum is None:

@@ -24,7 +24,12 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "AgentRow": {"key", "name", "no_limits_reason", "stall", "usage"},
     "AgentSummary": {"copies", "foreign", "successors", "without_limits"},
     "AttemptRow": {"agent_name"},
-    "ClusterSummary": {"lost_results", "master_identities", "master_tokens"},
+    "ClusterSummary": {
+        "lost_results",
+        "master_identities",
+        "master_tokens",
+        "underreplicated_jobs",
+    },
     "InstanceOutput": {"agent_name"},
     "InstanceRow": {"agent_key", "agent_name"},
     "JobRow": {"lost_results", "mixed_inputs", "modify_index"},

@@ -44,6 +44,11 @@ class ContentStub(object):
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
                 _registered_method=True)
+        self.Survey = channel.unary_unary(
+                '/trimast.v1.Content/Survey',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.SurveyRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.SurveyReply.FromString,
+                _registered_method=True)
 
 
 class ContentServicer(object):
@@ -64,6 +69,13 @@ class ContentServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Survey(self, request, context):
+        """Tells another master which of some files this one has on its disk. Since release 1.2.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ContentServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -76,6 +88,11 @@ def add_ContentServicer_to_server(servicer, server):
                     servicer.Get,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
+            ),
+            'Survey': grpc.unary_unary_rpc_method_handler(
+                    servicer.Survey,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.SurveyRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.SurveyReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -132,6 +149,33 @@ class Content(object):
             '/trimast.v1.Content/Get',
             trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Survey(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.Content/Survey',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.SurveyRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.SurveyReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -20,6 +20,8 @@ class ContentStub:
     """
     Get: _aio.UnaryStreamMultiCallable[_content_pb2.GetContentRequest, _content_pb2.ContentChunk]
     """NOT_FOUND if this master does not have it, or FAILED_PRECONDITION if it may still get it."""
+    Survey: _aio.UnaryUnaryMultiCallable[_content_pb2.SurveyRequest, _content_pb2.SurveyReply]
+    """Tells another master which of some files this one has on its disk. Since release 1.2."""
 
 class ContentServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -39,5 +41,13 @@ class ContentServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_content_pb2.GetContentRequest, _abc.AsyncIterator[_content_pb2.ContentChunk]],
     ) -> _abc.AsyncIterator[_content_pb2.ContentChunk]:
         """NOT_FOUND if this master does not have it, or FAILED_PRECONDITION if it may still get it."""
+
+    @_abc_1.abstractmethod
+    def Survey(
+        self,
+        request: _content_pb2.SurveyRequest,
+        context: _aio.ServicerContext[_content_pb2.SurveyRequest, _abc.Awaitable[_content_pb2.SurveyReply]],
+    ) -> _abc.Awaitable[_content_pb2.SurveyReply]:
+        """Tells another master which of some files this one has on its disk. Since release 1.2."""
 
 def add_ContentServicer_to_server(servicer: ContentServicer, server: _aio.Server) -> None: ...

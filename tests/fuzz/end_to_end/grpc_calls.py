@@ -97,4 +97,5 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     ),
     "Content/Put": lambda _: content_pb2.ContentChunk(data=b"x"),
     "Content/Get": lambda _: content_pb2.GetContentRequest(name="0" * 64),
+    "Content/Survey": lambda _: content_pb2.SurveyRequest(names=["0" * 64]),
 }

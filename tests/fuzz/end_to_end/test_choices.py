@@ -7,7 +7,7 @@ from tests.fuzz.end_to_end.extreme_values import NUMBERS, OTHERS, TEXTS
 from tests.fuzz.end_to_end.grpc_calls import METHODS
 from tests.fuzz.end_to_end.requests import GrpcRequest, KnownIds, Request
 from tests.fuzz.end_to_end.valid_jobs import JOBS
-from trimast.master.auth.permissions import FOR_AGENTS, FOR_ALL, FOR_MACHINES, VERBS
+from trimast.master.auth.permissions import FOR_AGENTS, FOR_ALL, FOR_MACHINES, FOR_MASTERS, VERBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.spec import JobSpec
 
@@ -32,7 +32,7 @@ def test_every_method_is_called_with_every_oddity() -> None:
 
 
 def test_every_method_of_a_master_is_known() -> None:
-    assert set(METHODS) == {*VERBS, *FOR_ALL, *FOR_AGENTS, *FOR_MACHINES}
+    assert set(METHODS) == {*VERBS, *FOR_ALL, *FOR_AGENTS, *FOR_MACHINES, *FOR_MASTERS}
 
 
 def test_the_jobs_are_valid_and_have_every_field() -> None:

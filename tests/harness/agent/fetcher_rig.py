@@ -86,7 +86,7 @@ class Rig:
     async def fetch(self, *uris: Uri) -> None:
         await self.fetcher.fetch(uris, self.box, None)
 
-    async def _read(self, sha256: str) -> AsyncIterator[bytes]:
+    async def _read(self, sha256: str, _tried: set[str]) -> AsyncIterator[bytes]:
         """Yield the content as a master would."""
         if sha256 not in self.content:
             raise ContentMissing("no master has it")

@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS, WALL_OFFSET_MS
-from tests.harness.master.job_api import JobEdge, obtain_no_file
+from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.agent.sandbox.collector.collector import Collector
 from trimast.agent.sandbox.collector.policy import Limits, Reason
 from trimast.agent.sandbox.output_routes import OutputRoutes
@@ -62,8 +62,8 @@ class ServedCluster:
         app.middlewares.append(self._identify_caller)
         reports = ReportRoutes(ClusterHistory(), lambda: self.core.now_ms + WALL_OFFSET_MS)
         routes = [
-            JobRoutes(edge.waits, obtain_no_file),
-            VersionRoutes(obtain_no_file),
+            JobRoutes(edge.waits, hold_no_file),
+            VersionRoutes(hold_no_file),
             reports,
             AgentRoutes(),
             VolumeRoutes(),

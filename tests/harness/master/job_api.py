@@ -1,12 +1,13 @@
 """A leader with jobs, as the services for jobs see it."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NoReturn
 
 from tests.harness.leader.job_cluster import JobCluster
 from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.content.quorum import FileLost
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
 from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome
@@ -74,6 +75,6 @@ class JobEdge:
         )
 
 
-async def obtain_no_file(_name: str) -> str:
-    """Answer like masters that have evicted all files."""
-    return "no master has it any more"
+def hold_no_file(names: Collection[str]) -> NoReturn:
+    """Respond like masters that have evicted all files."""
+    raise FileLost(min(names))

@@ -6,7 +6,7 @@ from typing import Any
 
 from aiohttp.test_utils import TestClient, TestServer
 
-from tests.harness.master.job_api import JobEdge, obtain_no_file
+from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.job_routes import JobRoutes
 from trimast.master.api.role_routes import RoleRoutes
@@ -30,8 +30,8 @@ def served(story: Story) -> Callable[[], None]:
         Router(edge.leader_check, edge.cluster.registry, edge).mount(
             app,
             [
-                JobRoutes(edge.waits, obtain_no_file),
-                VersionRoutes(obtain_no_file),
+                JobRoutes(edge.waits, hold_no_file),
+                VersionRoutes(hold_no_file),
                 AgentRoutes(),
                 RoleRoutes(),
                 TaskRoutes(ClusterHistory()),

@@ -7,6 +7,7 @@ from trimast.master.auth.permissions import (
     FOR_AGENTS,
     FOR_ALL,
     FOR_MACHINES,
+    FOR_MASTERS,
     VERBS,
     validate_method_access,
 )
@@ -34,7 +35,7 @@ def all_methods() -> set[str]:
 
 
 def test_every_method_is_in_the_table() -> None:
-    assert all_methods() == {*FOR_ALL, *FOR_AGENTS, *FOR_MACHINES, *VERBS}
+    assert all_methods() == {*FOR_ALL, *FOR_AGENTS, *FOR_MACHINES, *FOR_MASTERS, *VERBS}
 
 
 @pytest.mark.parametrize("level", list(Level))
@@ -43,6 +44,7 @@ def test_a_client_may_call_what_its_level_allows(level: Level) -> None:
     for method, verb in VERBS.items():
         assert (validate_method_access(method, client) is None) == bool(Grant(level).extent(verb))
     assert all(validate_method_access(method, client) is None for method in FOR_ALL)
+    assert all(validate_method_access(method, client) for method in FOR_MASTERS)
     assert all(
         "is not an agent" in str(validate_method_access(method, client))
         for method in FOR_AGENTS | FOR_MACHINES

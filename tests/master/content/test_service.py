@@ -16,11 +16,11 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.conditions import until
 from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.master.content_masters import lone_service
 from tests.harness.master.http_port import http_port
 from trimast.master.api.file_routes import FileRoutes
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.content.replicator import ContentReplicator
-from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentStore
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
@@ -28,7 +28,7 @@ from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.addresses import split_host_port
 from trimast.model.ids import MasterId
 from trimast.net.compat.grpc_transfers import put_file
-from trimast.net.content import ContentMissing, read_content
+from trimast.net.content import ContentMissing, ContentReader
 from trimast.net.errors import ClusterError
 from trimast.net.leader_finder import LeaderFinder
 from trimast.net.master_locator import MasterLocator
@@ -55,7 +55,7 @@ async def masters(
             server = grpc.aio.server()
             store = ContentStore(directory / f"m{number}", 0)
             content_pb2_grpc.add_ContentServicer_to_server(
-                ContentService(store, CollectorRegistry()), server
+                await lone_service(store, CollectorRegistry()), server
             )
             addresses[f"m{number}"] = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
             await server.start()
@@ -309,10 +309,13 @@ def test_a_file_is_read_from_any_master(tmp_path: Path) -> None:
             sha256 = await put_file(addresses["m2"], None, DATA, 10)
             channels = {name: finder.channel(addresses[name]) for name in ("m3", "m2")}
             assert (
-                b"".join([piece async for piece in read_content(lambda: channels, sha256)]) == DATA
+                b"".join(
+                    [piece async for piece in ContentReader(lambda: channels).read(sha256, set())]
+                )
+                == DATA
             )
             with pytest.raises(ContentMissing, match="does not have the file"):
-                [piece async for piece in read_content(lambda: {"m2": channels["m2"]}, "0" * 64)]
+                await anext(ContentReader(lambda: channels).read("0" * 64, {"m3"}))
             await finder.close()
 
     asyncio.run(story())
@@ -372,7 +375,8 @@ def test_a_reader_waits_while_the_masters_are_away(
             finder = LeaderFinder([addresses["m1"]], random=Random(0))
             uri = await put_over_grpc(addresses["m1"])
             rounds = iter(["127.0.0.1:1"] * 3 + [addresses["m1"]])
-            chunks = read_content(lambda: {"m1": finder.channel(next(rounds))}, uri[-64:])
+            reader = ContentReader(lambda: {"m1": finder.channel(next(rounds))})
+            chunks = reader.read(uri[-64:], set())
             assert b"".join([chunk async for chunk in chunks]) == DATA
             await finder.close()
 
@@ -392,7 +396,8 @@ def test_a_download_leaves_a_master_whose_disk_hangs(
             finder = LeaderFinder(addresses.values(), random=Random(0))
             channels = {master: finder.channel(address) for master, address in addresses.items()}
             try:
-                pieces = [piece async for piece in read_content(lambda: channels, name)]
+                reader = ContentReader(lambda: channels)
+                pieces = [piece async for piece in reader.read(name, set())]
             finally:
                 os.close(os.open(tmp_path / "m1" / name, os.O_RDWR))
                 await finder.close()

@@ -11,9 +11,9 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.master.content_masters import lone_service, uris_of
 from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.master.content import store as content_store
-from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentBudget, ContentStore, NoSpace
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.access import Grant, Level
@@ -47,7 +47,7 @@ def test_a_file_is_found_by_its_hash(tmp_path: Path) -> None:
         for _ in range(2):
             assert await store.put(pieces(DATA[:4], DATA[4:])) == SHA256
         registry = CollectorRegistry()
-        ContentService(ContentStore(tmp_path, 0), registry)
+        await lone_service(ContentStore(tmp_path, 0), registry)
         assert registry.get_sample_value("trimast_master_content_bytes") == len(DATA)
         assert await contents(ContentStore(tmp_path, 0), SHA256) == DATA
         assert await contents(store, SHA256, 5) == DATA[5:]
@@ -76,17 +76,38 @@ def test_space_is_limited(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_files_that_no_job_needs_are_removed_after_an_hour(tmp_path: Path) -> None:
-    store = ContentStore(tmp_path, 0)
+def test_files_that_no_job_needs_are_removed_after_an_hour(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    store = ContentStore(tmp_path, 0, lambda: cluster.registry.jobs.records)
+
+    def is_kept() -> bool:
+        asyncio.run(store.collect())
+        return (tmp_path / SHA256).exists()
+
     asyncio.run(store.put(pieces(DATA)))
-    asyncio.run(store.collect(set()))
-    assert asyncio.run(store.missing([SHA256])) == []
-    os.utime(tmp_path / SHA256, (0, 0))
-    asyncio.run(store.collect({SHA256}))
-    assert asyncio.run(store.missing([SHA256])) == []
-    os.utime(tmp_path / SHA256, (0, 0))
-    asyncio.run(store.collect(set()))
-    assert asyncio.run(store.missing([SHA256])) == [SHA256]
+    os.utime(tmp_path / SHA256, (0, 0))  # This is what a jump of the wall clock looks like.
+    assert is_kept()
+    monkeypatch.setattr(content_store, "UNUSED_MAX_S", 0.0)
+    prep = cluster.submit(name="prep", uris=uris_of(SHA256))
+    assert is_kept()
+    # Lost results may have to be computed again for as long as a job waits for them.
+    train = cluster.submit(name="train", input_from=["prep"], cpus=1000)
+    cluster.end("prep.0.0")
+    assert cluster.job(prep).ended_at_ms is not None
+    assert is_kept()
+    cluster.order(train, JobAction.CANCEL)
+    assert not is_kept()
+
+
+def test_a_file_that_the_leader_has_counted_is_not_evicted(tmp_path: Path) -> None:
+    (tmp_path / SHA256).write_bytes(DATA)
+    store = ContentStore(tmp_path, 0)
+    store.keep([SHA256])
+    with pytest.raises(NoSpace, match="no space"):
+        asyncio.run(store.put(pieces(b"other"), ContentBudget("bob", 10, 10)))
 
 
 def test_a_client_has_a_limit_for_the_files_of_its_open_jobs(
@@ -147,7 +168,7 @@ def test_the_service_limits_the_client_that_calls(tmp_path: Path) -> None:
             yield content_pb2.ContentChunk(data=data)
 
         store = ContentStore(tmp_path, 0, bytes_max=4 * len(DATA))
-        service = ContentService(store, CollectorRegistry())
+        service = await lone_service(store, CollectorRegistry())
         with acting_for(principal):
             for data in (DATA, DATA.upper()):
                 await service.Put(messages(data), Context())  # type: ignore[arg-type]
@@ -174,7 +195,7 @@ def test_a_renewed_file_is_protected_and_charged_like_a_new_one(tmp_path: Path) 
             await store.renew([SHA256], ContentBudget("alice", 5, 10))
         for _ in range(3):
             assert await store.renew([SHA256, "0" * 64], ContentBudget("alice", 10, 10)) == {SHA256}
-        await store.collect(set())
+        await store.collect()
         with pytest.raises(NoSpace, match="no space"):
             await store.put(pieces(b"other"), ContentBudget("bob", 10, 10))
         assert os.listdir(tmp_path) == [SHA256]
@@ -185,7 +206,8 @@ def test_a_renewed_file_is_protected_and_charged_like_a_new_one(tmp_path: Path) 
 def test_a_corrupt_file_counts_as_missing_once_it_was_read(tmp_path: Path) -> None:
     (tmp_path / SHA256).write_bytes(DATA.upper())
     store = ContentStore(tmp_path, 0)
-    asyncio.run(contents(store, SHA256))
+    with pytest.raises(FileNotFoundError):
+        asyncio.run(contents(store, SHA256))
     assert asyncio.run(store.missing([SHA256])) == [SHA256]
 
 
@@ -210,7 +232,8 @@ def test_each_user_has_separate_files(tmp_path: Path) -> None:
 
         store = ContentStore(tmp_path, 0)
         with acting_for(DEVELOPER):
-            await ContentService(store, CollectorRegistry()).Put(messages(), Context())  # type: ignore[arg-type]
+            service = await lone_service(store, CollectorRegistry())
+            await service.Put(messages(), Context())  # type: ignore[arg-type]
         names = [content_name(SHA256, user) for user in ("alice", "bob", "")]
         assert await store.missing(names) == names[1:]
         assert await contents(store, names[0]) == DATA

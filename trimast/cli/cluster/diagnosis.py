@@ -457,7 +457,27 @@ def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:
         )
 
 
+def _file_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    jobs = summary.underreplicated_jobs
+    for name in sorted(jobs, key=lambda name: (jobs[name], name))[:NAMED_MAX]:
+        if jobs[name]:
+            yield Problem(
+                f"a file of job {name} is on only {pluralize(jobs[name], 'master')}",
+                "start the masters that are down; look for content_copy_failed in the others' logs",
+            )
+        else:
+            yield Problem(
+                f"a file of job {name} is on no master that responds",
+                f"submit the job again with its files, or: trimast job cancel {name}",
+            )
+    if len(jobs) > NAMED_MAX:
+        yield Problem(
+            f"{len(jobs)} jobs in total have files with too few copies", "trimast status --json"
+        )
+
+
 def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    yield from _file_problems(summary)
     jobs = summary.jobs
     for name, count in list(summary.lost_results.items())[:NAMED_MAX]:
         yield Problem(

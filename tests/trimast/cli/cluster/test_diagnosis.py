@@ -242,6 +242,14 @@ def test_the_former_agent_of_a_reinstalled_machine_is_to_be_removed() -> None:
     assert found.remedy.endswith("trimast agent remove a1")
 
 
+def test_jobs_whose_files_have_too_few_copies_are_named() -> None:
+    summary = replace(SUMMARY, underreplicated_jobs={"rare": 1, "lost": 0})
+    assert [found.problem for found in diagnose(reports(), summary, 0).problems] == [
+        "a file of job lost is on no master that responds",
+        "a file of job rare is on only 1 master",
+    ]
+
+
 def test_a_few_jobs_with_lost_results_are_named_and_all_are_counted() -> None:
     lost = {f"job{number}": 2 for number in range(27)}
     problems = diagnose(reports(), replace(SUMMARY, lost_results=lost), 0).problems
