@@ -21,8 +21,8 @@ from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.api.drill_routes import DrillRoutes
 from trimast.master.api.file_routes import FileRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
-from trimast.master.api.job_routes import JobRoutes
-from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.api.jobs.routes import JobRoutes
+from trimast.master.api.jobs.waiters import JobWaiters
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.master_routes import MasterRoutes
 from trimast.master.api.openapi.document import OpenApiRoutes

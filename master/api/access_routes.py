@@ -9,7 +9,8 @@ import msgspec
 from aiohttp import web
 
 from trimast.auth.principal import current_principal
-from trimast.master.api.router import ApiError, Body, Call, Count, route
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.registry.auth import (
     CreateToken,

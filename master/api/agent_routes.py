@@ -3,8 +3,9 @@
 from dataclasses import dataclass
 from typing import Literal
 
+from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
-from trimast.master.api.router import ApiError, Body, Call, Count, has_labels, route
+from trimast.master.api.router import Body, Call, Count, has_labels, route
 from trimast.master.leader.agents import brake
 from trimast.master.leader.agents.drain import validate_activation
 from trimast.master.leader.events import BrakeReleased

@@ -4,8 +4,9 @@ from dataclasses import dataclass
 
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
-from trimast.master.api.job_routes import find_with_attempts, parse_number
-from trimast.master.api.router import ApiError, Call
+from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.routes import find_with_attempts, parse_number
+from trimast.master.api.router import Call
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.views.attempts import OutputLocation, locate_attempt
 from trimast.model.access import Verb

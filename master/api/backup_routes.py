@@ -12,7 +12,8 @@ from google.protobuf.message import Message
 
 from trimast.auth.access_log import record_read
 from trimast.auth.recovery_key import is_recipient
-from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Body, Call, route
 from trimast.master.recovery.online_backups import (
     AUDITED_ACTION,
     AUDITED_READ,

@@ -10,7 +10,8 @@ from typing import Any, Final, Literal
 
 from aiohttp import web
 
-from trimast.master.api.router import WAIT_MAX_MS, ApiError, Call, route
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import WAIT_MAX_MS, Call, route
 from trimast.master.api.status_routes import TargetGroup
 from trimast.master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
 from trimast.master.registry.jobs.records import JobRecord

@@ -15,7 +15,8 @@ from trimast.auth.access_log import record_refused
 from trimast.auth.allowed_users import allowed_uids, name_of
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.auth.principal import current_principal
-from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Call, Count, route
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.failovers import BeginDiskDrill, BeginDrill, BeginIsolationDrill
 from trimast.master.registry.request_outcomes import RequestOutcome

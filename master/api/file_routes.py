@@ -14,7 +14,8 @@ from aiohttp import web
 
 from trimast.auth.http_guard import identity_headers
 from trimast.auth.principal import current_principal
-from trimast.master.api.router import ApiError, Body, Call, Count, route
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.content.service import recording_refusal, store_upload
 from trimast.master.content.store import ContentStore, NoSpace

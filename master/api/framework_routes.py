@@ -3,9 +3,10 @@
 from dataclasses import dataclass
 from operator import attrgetter
 
+from trimast.master.api.errors import ApiError
 from trimast.master.api.offer_explanations import explain_offers
 from trimast.master.api.pages import Listing
-from trimast.master.api.router import ApiError, Call, route
+from trimast.master.api.router import Call, route
 from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.registry.records import FrameworkRecord
 from trimast.master.views.details import FrameworkDetails, framework_details

@@ -22,7 +22,8 @@ from trimast.auth.access_log import FailedAttempts, current_peer
 from trimast.auth.authority import NoAuthority, authority_to_json
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import ANYBODY, acting_for
-from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Body, Call, route
 from trimast.master.auth.certificates import BadSigningRequest, Signer, SigningRequest
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.auth import EnrollIdentity

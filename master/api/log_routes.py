@@ -11,8 +11,9 @@ import msgspec
 
 from trimast.auth.principal import current_user
 from trimast.master.api.attempt_results import LocatedAttempt, check_may_read, find_instance
-from trimast.master.api.job_routes import find_with_attempts, refresh_job
-from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.routes import find_with_attempts, refresh_job
+from trimast.master.api.router import Call, Count, route
 from trimast.master.api.sandbox_routes import SandboxRoutes
 from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.attempts import InstanceStates, locate_attempt

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from trimast.master.api.router import ApiError, Body, Call, NotLeader, route
+from trimast.master.api.errors import ApiError, NotLeader
+from trimast.master.api.router import Body, Call, route
 from trimast.master.registry.epochs import ConfirmQuorum
 from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.server.leader_check import LeaderCheck, await_callback, transfer_leadership

@@ -8,8 +8,9 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
-from trimast.master.api.router import SETTINGS_BYTES_MAX, ApiError, Body, Call, route
+from trimast.master.api.router import SETTINGS_BYTES_MAX, Body, Call, route
 from trimast.master.registry.pool_records import MACHINE_ATTRIBUTE, POOL_ATTRIBUTE, PoolInfo
 from trimast.master.registry.pools import RemovePool, SetPool
 from trimast.master.registry.request_outcomes import RequestOutcome

@@ -11,10 +11,11 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 
 from trimast.auth.principal import current_principal, current_user
-from trimast.master.api.job_routes import find_job, find_like, refresh_job
+from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.routes import find_job, find_like, refresh_job
 from trimast.master.api.pages import Listing, PageRequest
 from trimast.master.api.redaction import may_read_output, without_output
-from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.api.router import Call, Count, route
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.views.attempts import InstanceStates

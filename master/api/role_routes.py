@@ -5,8 +5,9 @@ from typing import Annotated
 
 import msgspec
 
+from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
-from trimast.master.api.router import SETTINGS_BYTES_MAX, ApiError, Call, Count, route
+from trimast.master.api.router import SETTINGS_BYTES_MAX, Call, Count, route
 from trimast.master.registry.roles import RoleSpec, change_from_fields
 from trimast.master.views.role_warnings import validate_guarantees, validate_names
 from trimast.master.views.roles import RoleRow, role_rows

@@ -27,8 +27,7 @@ from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.auth.principal import current_user
 from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.changes import AttemptLocks, Change, ChangeOptions, identify_request
-from trimast.master.api.errors import ApiError as ApiError
-from trimast.master.api.errors import NotLeader as NotLeader
+from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.forwarder import RequestForwarder
 from trimast.master.api.pages import Listing, PageRequest, encode_page
 from trimast.master.leader.effects import RespondToOperator

@@ -21,7 +21,8 @@ from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
 from trimast.master.api.agent_reads import AgentReads
 from trimast.master.api.attempt_results import LocatedAttempt, find_instance
-from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Call, Count, route
 from trimast.master.registry.ownership import owner_of_task
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId

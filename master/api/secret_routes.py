@@ -5,8 +5,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.auth.principal import current_principal
+from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
-from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.api.router import Body, Call, route
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.registry.records import SecretKey, SecretRecord
 from trimast.master.registry.request_outcomes import RequestOutcome

@@ -8,7 +8,8 @@ import msgspec
 
 from trimast.auth.http_guard import caller_certificate_of
 from trimast.auth.principal import ANYBODY, acting_for, current_user
-from trimast.master.api.router import ApiError, Body, Call, NotLeader, route
+from trimast.master.api.errors import ApiError, NotLeader
+from trimast.master.api.router import Body, Call, route
 from trimast.master.api.web.routes import SESSION_PAGE
 from trimast.master.auth.http_credentials import digest_of_secret
 from trimast.master.leader.events import CommandRequested

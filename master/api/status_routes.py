@@ -10,8 +10,9 @@ from typing import Final, Literal
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.drill_routes import is_owner
+from trimast.master.api.errors import ApiError
 from trimast.master.api.redaction import redact_summary
-from trimast.master.api.router import ApiError, Call, route
+from trimast.master.api.router import Call, route
 from trimast.master.config import MasterConfig
 from trimast.master.content.quorum import ContentQuorum
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry

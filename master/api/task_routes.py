@@ -6,9 +6,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.auth.principal import current_principal
+from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing, PageRequest
 from trimast.master.api.redaction import may_read_output, redact_task, without_output
-from trimast.master.api.router import ApiError, Body, Call, Count, has_labels, route
+from trimast.master.api.router import Body, Call, Count, has_labels, route
 from trimast.master.leader.events import PauseRequested
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord

@@ -7,11 +7,12 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
-from trimast.master.api.job_responses import Submission, replay_submission
-from trimast.master.api.job_routes import commit_job, find_job
+from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.responses import Submission, replay_submission
+from trimast.master.api.jobs.routes import commit_job, find_job
+from trimast.master.api.jobs.stored_files import HoldFiles
 from trimast.master.api.redaction import may_read_output, without_output
-from trimast.master.api.router import ApiError, Body, Call, Count, route
-from trimast.master.api.stored_files import HoldFiles
+from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
 from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord

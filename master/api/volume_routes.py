@@ -1,8 +1,9 @@
 """The HTTP API for the volumes of jobs."""
 
 from trimast.auth.principal import current_principal
+from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
-from trimast.master.api.router import ApiError, Call, route
+from trimast.master.api.router import Call, route
 from trimast.master.registry.jobs.volume_commands import DeleteVolume
 from trimast.master.registry.records import JobVolume
 from trimast.master.views.volumes import JobVolumeRow, describe_volume

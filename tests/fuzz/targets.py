@@ -15,7 +15,7 @@ from tests.harness.master.applied_log import FakeAppliedLog
 from trimast.agent.core.records import records_from_bytes
 from trimast.agent.launcher.journal_format import JournalDamagedError, read_frames
 from trimast.agent.launcher.json_codec import DecodeError as AgentDecodeError
-from trimast.master.api.job_parser import parse_job
+from trimast.master.api.jobs.parser import parse_job
 from trimast.master.api.log_routes import select_lines
 from trimast.master.discovery.catalog import AddressReader
 from trimast.master.discovery.dns_resolver import HostAddresses, QueryHandler

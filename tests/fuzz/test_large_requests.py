@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.fuzz.cpu_budget import cpu_budget
-from trimast.master.api.job_parser import parse_job
+from trimast.master.api.jobs.parser import parse_job
 from trimast.model.ports import as_resources
 
 NAMES = [f"n{number}" for number in range(30_000)]

@@ -344,7 +344,7 @@ class Isolation(TypedDict):
     kind: str
     reason: str
 
-# trimast.master.api.job_responses.JobActionResult
+# trimast.master.api.jobs.responses.JobActionResult
 class JobActionResult(TypedDict):
     name: str
     is_changed: bool
@@ -417,7 +417,7 @@ class JobRow(TypedDict):
     lost_results: NotRequired[int]
     mixed_inputs: NotRequired[list[str]]
 
-# trimast.master.api.job_routes.JobStates
+# trimast.master.api.jobs.routes.JobStates
 class JobStates(TypedDict):
     jobs: list[JobRow | None]
 
@@ -613,7 +613,7 @@ class OutputLocation(TypedDict):
     agent_key: NotRequired[str | None]
     is_interrupted: NotRequired[bool]
 
-# trimast.master.api.job_routes.OutputLocations
+# trimast.master.api.jobs.routes.OutputLocations
 class OutputLocations(TypedDict):
     job: JobRow
     locations: list[OutputLocation]
@@ -721,7 +721,7 @@ class Straggler(TypedDict):
     run_ms: int
     is_running: bool
 
-# trimast.master.api.job_responses.Submission
+# trimast.master.api.jobs.responses.Submission
 class Submission(TypedDict):
     name: str
     index: int

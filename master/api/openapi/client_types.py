@@ -66,7 +66,7 @@ _SIMPLE_TYPES: Final[Mapping[type, str]] = {
 def find_route_owners() -> set[type]:
     """Return all classes of the API that declare routes."""
     owners: set[type] = set()
-    for module in pkgutil.iter_modules(trimast.master.api.__path__, "trimast.master.api."):
+    for module in pkgutil.walk_packages(trimast.master.api.__path__, "trimast.master.api."):
         for member in vars(importlib.import_module(module.name)).values():
             if isinstance(member, type) and routes_of(member):
                 owners.add(member)

@@ -20,7 +20,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
 from trimast.master.api.agent_routes import AgentRoutes
-from trimast.master.api.job_routes import JobRoutes
+from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.report_routes import ReportRoutes
 from trimast.master.api.router import Router

@@ -6,7 +6,7 @@ from random import Random
 from typing import Any, Final
 
 from tests.harness.agent.job_tasks import ENVIRONMENT, ENVIRONMENT_URI
-from trimast.master.api.job_parser import check_launchable
+from trimast.master.api.jobs.parser import check_launchable
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.records import SecretKey

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any, NoReturn
 
 from tests.harness.leader.job_cluster import JobCluster
-from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.api.jobs.waiters import JobWaiters
 from trimast.master.content.quorum import FileLost
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent

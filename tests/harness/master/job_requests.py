@@ -8,7 +8,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.master.api.agent_routes import AgentRoutes
-from trimast.master.api.job_routes import JobRoutes
+from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.role_routes import RoleRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.task_routes import TaskRoutes

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.master.api import drill_routes
 from trimast.master.api.drill_routes import DrillRoutes, parse_drill, validate_quorum
-from trimast.master.api.router import ApiError
+from trimast.master.api.errors import ApiError
 from trimast.master.config import MasterConfig
 from trimast.master.registry.command import Entry
 from trimast.master.registry.failovers import (

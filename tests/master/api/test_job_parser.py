@@ -8,8 +8,8 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.master.job_api import JobEdge
-from trimast.master.api.job_parser import parse_job
-from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.api.jobs.parser import parse_job
+from trimast.master.api.jobs.waiters import JobWaiters
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.ids import JobName
 from trimast.model.jobs.spec import DURATION_MAX

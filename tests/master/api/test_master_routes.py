@@ -6,8 +6,8 @@ from typing import Any, cast
 
 import pytest
 
+from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.master_routes import MasterRoutes, MemberChange, Membership, NewMaster
-from trimast.master.api.router import ApiError, NotLeader
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.operator_requests import LeadershipLost
 from trimast.master.server.peers import MasterAddress, PeerDirectory

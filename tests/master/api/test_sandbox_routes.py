@@ -16,7 +16,7 @@ from tests.harness.master.mounted_routes import application
 from trimast.auth.http_guard import ASKED_FROM, ON_BEHALF_OF
 from trimast.auth.principal import Principal, acting_for
 from trimast.master.api import sandbox_routes
-from trimast.master.api.router import ApiError
+from trimast.master.api.errors import ApiError
 from trimast.master.api.sandbox_routes import DOWNLOADS_MAX, SandboxRoutes
 from trimast.master.registry.records import AgentRecord, AgentState, FrameworkRecord, FrameworkState
 from trimast.master.registry.state import RegistryState

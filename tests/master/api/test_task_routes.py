@@ -16,7 +16,7 @@ from tests.harness.leader.led_cluster import (
     a_report,
 )
 from trimast.auth.principal import Principal, acting_for
-from trimast.master.api.router import ApiError
+from trimast.master.api.errors import ApiError
 from trimast.master.api.task_routes import TaskDetails, TaskRoutes
 from trimast.master.leader.events import ReportAcknowledged
 from trimast.master.registry.state import RegistryState

@@ -8,7 +8,7 @@ import pytest
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.service import HEALTHY_MS, Service
 from tests.harness.programs.containers import ROOT
-from trimast.master.api.job_parser import check_launchable
+from trimast.master.api.jobs.parser import check_launchable
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction
 from trimast.master.views.job_explanations import warnings_about
 from trimast.master.views.service_addresses import address_of

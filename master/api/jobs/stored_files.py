@@ -4,7 +4,8 @@ from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 from trimast.auth.principal import current_principal
-from trimast.master.api.router import ApiError, Call, NotLeader
+from trimast.master.api.errors import ApiError, NotLeader
+from trimast.master.api.router import Call
 from trimast.master.content.quorum import FileLost, LeaderChanged, TooFewCopies
 from trimast.master.content.references import files_of
 from trimast.master.leader.events import CommandRequested

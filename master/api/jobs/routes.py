@@ -10,20 +10,21 @@ import msgspec
 import structlog
 
 from trimast.auth.principal import current_principal
+from trimast.master.api.errors import ApiError
 from trimast.master.api.framework_routes import Explanation
-from trimast.master.api.job_parser import keep_grace_of_1_0, parse_job
-from trimast.master.api.job_responses import (
+from trimast.master.api.jobs.parser import keep_grace_of_1_0, parse_job
+from trimast.master.api.jobs.responses import (
     JobActionResult,
     Submission,
     describe_submission,
     replay_action,
     replay_submission,
 )
-from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.api.jobs.stored_files import HoldFiles, require_files
+from trimast.master.api.jobs.waiters import JobWaiters
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
 from trimast.master.api.redaction import may_read_output, redact_details, redact_job, without_output
-from trimast.master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
-from trimast.master.api.stored_files import HoldFiles, require_files
+from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, has_labels, route
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.leader.jobs.replacements import can_move
 from trimast.master.registry.jobs.dependencies import MissingDependency
