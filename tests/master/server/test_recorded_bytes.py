@@ -36,6 +36,7 @@ from trimast.master.registry.jobs.manifests import describe_job
 from trimast.master.registry.jobs.records import (
     IdBlock,
     ImagePin,
+    InputChange,
     JobRecord,
     JobState,
     RolloutProgress,
@@ -324,6 +325,7 @@ def a_full_registry() -> RegistryState:
     failed = JobRecord(replace(jobs[0], name=JobName("past")), 4, 5, failed=1 << 70)
     failed = replace(failed, history=(VersionRecord(1, jobs[0], 5, failures=(failure,)),))
     failed = replace(failed, slurm_ids=(IdBlock(3, 71),))
+    failed = replace(failed, input_changes=(InputChange(JobName("batch"), 6, b"\x01"),))
     state.slurm_ids = IdCounter(74, 5)
     state.identity = ClusterIdentity("blue", follows_restore=True)
     state.removed_agents[AgentId("a4")] = None
