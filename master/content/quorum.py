@@ -261,9 +261,24 @@ class ContentQuorum:
             await self._hand_over(handover, batch)
         for batch in split_names(needed):
             await self._hand_over(handover, batch)
+        if self._registry.has_rules_of_1_2:
+            for batch in split_names([*references.earlier, *references.retryable]):
+                await self._hand_over_optional(handover, batch)
 
-    async def _hand_over(self, handover: _Handover, names: frozenset[str]) -> None:
-        """Wait until each of these files is on a majority of the next members, or is lost."""
+    async def _hand_over_optional(self, handover: _Handover, names: frozenset[str]) -> None:
+        """Hand over the files for rollbacks and retries that have not expired yet."""
+        current = self._current_members
+        count = await self._count(current, Survey(names))
+        await self._hand_over(handover, names - count.find_lost(current), is_optional=True)
+
+    async def _hand_over(
+        self, handover: _Handover, names: frozenset[str], *, is_optional: bool = False
+    ) -> None:
+        """Wait until each of these files is on a majority of the next members, or is lost.
+
+        Args:
+            is_optional: Give up if a copy fails, since masters keep the files only if they fit.
+        """
         members = self._members_of(handover.configuration)
         best = (-1, 0)
         while self._find_handover() is handover:
@@ -275,6 +290,8 @@ class ContentQuorum:
                 best = reached
                 handover.progress += 1
             if not count.scarce or count.scarce <= self._find_hopeless(handover, count):
+                return
+            if is_optional and any(holdings.error for holdings in count.responses.values()):
                 return
             handover.detail = count.explain()
             await asyncio.sleep(POLL_S)

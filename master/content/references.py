@@ -22,11 +22,13 @@ class ContentReferences:
             belongs only to finished jobs: it may have expired before their readers were submitted.
         earlier: The files in the histories of unfinished services. They are charged to nobody and
             evicted last, so that a history never keeps its service from being updated.
+        retryable: The files of finished jobs. A retry can use them until they expire.
     """
 
     owners: dict[str, set[str]] = field(default_factory=dict)
     jobs: dict[str, list[JobName]] = field(default_factory=dict)
     earlier: set[str] = field(default_factory=set)
+    retryable: set[str] = field(default_factory=set)
 
 
 def _scan(jobs: Mapping[JobName, JobRecord], references: ContentReferences) -> Iterator[int]:
@@ -39,7 +41,11 @@ def _scan(jobs: Mapping[JobName, JobRecord], references: ContentReferences) -> I
     for job in list(jobs.values()):
         if job.ended_at_ms is None:
             pending.append(job)
-        yield 1
+            yield 1
+        else:
+            uris = job.stored_uris
+            references.retryable.update(uri.content_name for uri in uris)
+            yield 1 + len(uris)
     sources: set[JobName] = set()
     while pending:
         job = pending.pop()

@@ -47,14 +47,21 @@ def test_files_survive_the_replacement_of_all_masters(start_cluster: StartCluste
     for name in NEW:
         asyncio.run(members_by(cluster, name))
     with ApiClient(cluster.master_addresses, WAIT_MAX_S) as api:
-        submit(api, "waits", *digests)
+        submit(api, "waits", *digests[2:])
+        submit(api, "retryable", digests[0])
+        api.write("POST", "/v1/jobs/retryable/cancel")
+        service = {"name": "web", "service": True, "count": 0, "command": "true"}
+        api.write("POST", "/v1/jobs", service | {"uris": uris_of(digests[1])})
+        api.write("POST", "/v1/jobs", service)
         api.write("POST", "/v1/masters/changes", {"add": added})
         assert min(count_copies(cluster, OLD + NEW, digest) for digest in digests) >= 4
         api.write("POST", "/v1/masters/changes", {"remove": OLD})
     assert min(count_copies(cluster, NEW, digest) for digest in digests) >= 2
     for name in OLD:
         kill_member(cluster_in(cluster.directory), name)
-    assert eventually(lambda: all(count_copies(cluster, NEW, digest) == 3 for digest in digests))
+    assert eventually(
+        lambda: all(count_copies(cluster, NEW, digest) == 3 for digest in digests[2:])
+    )
 
 
 @pytest.mark.long
