@@ -562,7 +562,11 @@ def _mount_api(
         from trimast.master.api.join_routes import JoinRoutes  # See `master/auth/guard.py`.
 
         join_routes = JoinRoutes(
-            leader_check, leader.operator_requests, access.signer, lambda: registry_log.state.access
+            leader_check,
+            leader.operator_requests,
+            access.signer,
+            lambda: registry_log.state.access,
+            now_ms=registry_log.clock.read,
         )
         route_owners.append(join_routes)
     route_owners.append(OpenApiRoutes(route_owners))
@@ -656,6 +660,7 @@ def _start_background_tasks(
 def _add_collector(replica: Replica) -> None:
     replica.prometheus.register(
         StateCollector(
+            clock_ms=replica.registry_log.clock.read,
             log_status=replica.replicated_log.status,
             peers=replica.replicated_log.peers,
             registry=replica.registry_log.state,

@@ -49,7 +49,9 @@ async def start_replica(config: MasterConfig) -> Replica:
     prometheus = new_registry()
     registry_log = RegistryLog()
     registry_log.clock.load(config.data_dir)
-    access = MasterAccess(config, lambda: registry_log.state.access, prometheus)
+    access = MasterAccess(
+        config, lambda: registry_log.state.access, prometheus, registry_log.clock.read
+    )
     registry_log.applied = access.on_applied
     registry_log.launched = access.launch_log.record_launch
     registry_log.before_snapshot = access.before_snapshot

@@ -23,6 +23,7 @@ from trimast.master.registry.auth import (
     SwitchAuthority,
 )
 from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.clock import ClockReading
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.access import (
     Grant,
@@ -39,7 +40,6 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.model.token_limits import validate_token_limits
 from trimast.model.units import DAY_MS
 from trimast.net.http_server import JSON_LINES
-from trimast.process.clock import wall_ms
 
 LOGIN_MAX_MS: Final = 3_650 * DAY_MS
 
@@ -83,6 +83,7 @@ class Token(Body, frozen=True):
         attributes: The attributes of its agents, such as `zone:a`.
         is_same_person: It is for the previous holder of a revoked user name.
         login_ms: How long a user's login with it lasts, in spite of renewals; 0 for no limit.
+        valid_ms: Its lifetime, which needs no correct clock. Unless 0, it replaces `expires_at_ms`.
     """
 
     kind: IdentityKind
@@ -93,6 +94,7 @@ class Token(Body, frozen=True):
     attributes: str = ""
     is_same_person: bool = False
     login_ms: Annotated[int, msgspec.Meta(ge=0, le=LOGIN_MAX_MS)] = 0
+    valid_ms: Count = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +165,7 @@ class Access:
         authorities: The trusted certificate authorities in PEM format. The first one signs.
         has_retired_authority: Whether the second authority is the old one instead of the next one.
         accounts: The uid of each user, or the name of the Unix account that replaces it.
+        now_ms: The leader's wall clock, to which the times of expiry refer.
     """
 
     identities: list[KnownName]
@@ -171,6 +174,7 @@ class Access:
     authorities: list[str]
     has_retired_authority: bool
     accounts: dict[str, str]
+    now_ms: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,11 +205,14 @@ class AccessRoutes:
         """Show the machines, users, tokens, permissions and certificate authorities."""
         access = call.registry.access.copy()
         access.assign_uids()  # After an upgrade, the next change of access stores the same uids.
+        clock = call.registry.clock
         return Access(
+            now_ms=clock.to_wall(call.leader.clock_ms()),
             identities=[
-                _describe_identity(access, identity) for identity in access.identities.values()
+                _describe_identity(access, identity, clock)
+                for identity in access.identities.values()
             ],
-            tokens=[_describe_token(token) for token in access.tokens.values()],
+            tokens=[_describe_token(token, clock) for token in access.tokens.values()],
             grants={
                 user: Permissions(grant.level, grant.roles, grant.users, grant.priority_max)
                 for user, grant in access.grants.items()
@@ -230,7 +237,8 @@ class AccessRoutes:
             _check_name(body.name)
         elif body.login_ms:
             raise ApiError(400, "login_ms: only the logins of users can expire")
-        valid_ms = body.expires_at_ms - wall_ms()
+        clock_ms = call.leader.clock_ms()
+        valid_ms = body.valid_ms or body.expires_at_ms - call.leader.state.to_wall(clock_ms)
         if error := validate_token_limits(body.kind, uses=body.uses, valid_ms=valid_ms):
             raise ApiError(400, error)
         # Masters of release 1.0 cannot store the author, and an upgrade may need new tokens.
@@ -249,7 +257,7 @@ class AccessRoutes:
             kind=body.kind,
             name=body.name,
             uses=body.uses,
-            ends_at_ms=body.expires_at_ms,
+            ends_at_ms=clock_ms + valid_ms,
             trusted=trusted,
             is_same_person=body.is_same_person,
             author=author,
@@ -401,10 +409,12 @@ class AccessRoutes:
         return web.Response(body=body, content_type=JSON_LINES)
 
 
-def _describe_identity(access: AccessState, identity: IdentityRecord) -> KnownName:
+def _describe_identity(
+    access: AccessState, identity: IdentityRecord, clock: ClockReading
+) -> KnownName:
     expires_at_ms = None
     if all(key in access.login_expiries for key in identity.keys):
-        expires_at_ms = max(access.login_expiries[key] for key in identity.keys)
+        expires_at_ms = clock.to_wall(max(access.login_expiries[key] for key in identity.keys))
     return KnownName(
         kind=identity.kind,
         name=identity.name,
@@ -414,14 +424,14 @@ def _describe_identity(access: AccessState, identity: IdentityRecord) -> KnownNa
     )
 
 
-def _describe_token(token: TokenRecord) -> KnownToken:
+def _describe_token(token: TokenRecord, clock: ClockReading) -> KnownToken:
     return KnownToken(
         digest=token.digest.hex(),
         author=token.author,
         kind=token.kind,
         name=token.name,
         uses=token.uses,
-        expires_at_ms=token.ends_at_ms,
+        expires_at_ms=clock.to_wall(token.ends_at_ms),
         login_ms=token.login_ms,
     )
 

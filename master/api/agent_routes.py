@@ -22,7 +22,6 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status import BRAKE_REMEDY
-from trimast.process.clock import wall_ms
 
 _State = Literal[
     "active",
@@ -150,7 +149,7 @@ class AgentRoutes:
         """
         deadline_ms: int | None = None
         if body.deadline_ms is not None:
-            deadline_ms = wall_ms() + body.deadline_ms
+            deadline_ms = call.leader.clock_ms() + body.deadline_ms
         await call.commit(DrainAgent(_find(call, agent_id).agent_id, Drain(deadline_ms)))
 
     @route("POST", "/v1/agents/{agent_id}/activate", Verb.OPERATE)

@@ -31,7 +31,6 @@ from trimast.model.drill import DRILL_PATH, DURATION_BOUNDS_S, RECOVERY_MAX_S, T
 from trimast.model.identity import is_name
 from trimast.model.ids import JobName, MasterId
 from trimast.net.http_peer import HttpPeer, detail_in
-from trimast.process.clock import wall_ms
 from trimast.replication.node.raft_log import RaftLog
 
 log = structlog.get_logger()
@@ -238,7 +237,7 @@ class DrillRoutes:
         if last is not None and last.canary != drill.canary:
             # A client that was killed leaves its canary behind, so the claim also expires.
             job = leader.state.registry.jobs.records.get(last.canary)
-            is_recent = wall_ms() - self.changes.drill_at_ms < RECOVERY_MAX_S * 1000
+            is_recent = leader.clock_ms() - self.changes.drill_at_ms < RECOVERY_MAX_S * 1000
             if is_recent and job is not None and job.ended_at_ms is None and not job.cancelled:
                 return f"another drill is in progress, with the canary job {last.canary}"
         if isinstance(drill, BeginDiskDrill | BeginIsolationDrill):
@@ -249,7 +248,8 @@ class DrillRoutes:
 
     async def _validate_masters(self) -> str | None:
         # A master whose disk has just begun to stall still looks healthy.
-        if (drill := self.changes.find_active_drill(wall_ms())) is not None:
+        clock_ms = self.leader_check.leadership.registry_log.clock.read()
+        if (drill := self.changes.find_active_drill(clock_ms)) is not None:
             return f"the fault of the last drill has not ended yet ({drill})"
         directory = self.leader_check.directory
         replicated_log = self.leader_check.replicated_log

@@ -100,7 +100,7 @@ class JoinRoutes:
     Args:
         signer: None if this master has no key for the authority in the registry.
         access: Returns the current access state.
-        now_ms: A wall clock, used for token expiry.
+        now_ms: The cluster clock, used for token expiry.
         now_s: A monotonic clock, used to rate-limit failed attempts.
     """
 
@@ -111,7 +111,7 @@ class JoinRoutes:
         signer: Signer | None,
         access: Callable[[], AccessState],
         *,
-        now_ms: Callable[[], int] = wall_ms,
+        now_ms: Callable[[], int],
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self._now_ms = now_ms
@@ -243,6 +243,8 @@ class JoinRoutes:
         ends_at_ms = access.login_expiries.get(signing.key_digest)
         if ends_at_ms is not None and self._now_ms() >= ends_at_ms:
             raise ApiError(403, f"the login of {name} has expired: ask for a new token")
+        if ends_at_ms is not None:
+            ends_at_ms += wall_ms() - self._now_ms()  # Certificates expire by the wall clock.
         issuer = access.authorities[0]
         if next_authority and not access.has_retired_authority:
             issuer = access.authorities[-1]

@@ -18,7 +18,6 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.access import Verb
 from trimast.model.identity import audit_name
 from trimast.model.refusal import RefusalReason
-from trimast.process.clock import wall_ms
 from trimast.process.fair_slots import FairSlots
 
 _Secret = Annotated[str, msgspec.Meta(min_length=32, max_length=128)]
@@ -84,7 +83,7 @@ class SessionRoutes:
         command = OpenSession(digest_of_secret(body.link), digest_of_secret(body.secret))
         async with self._proposing.hold(current_user()):
             access = call.registry.access
-            refusal = command.validate(access, wall_ms())
+            refusal = command.validate(access, call.leader.clock_ms())
             if refusal is None:
                 with acting_for(ANYBODY):  # The link is the permission.
                     await self._commit(call, command, access.sessions[command.link].key)

@@ -98,6 +98,7 @@ class StatusRoutes:
     ) -> None:
         self._config = config
         self._leader_check = leader_check
+        self._clock_ms = leader_check.leadership.registry_log.clock.read
         self._health = health
         self._reader = reader
         self._content_quorum = content_quorum
@@ -163,7 +164,7 @@ class StatusRoutes:
         paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
         return ClusterSummary(
             agents=agents,
-            jobs=redact_summary(summarize_jobs(registry, wall_ms())),
+            jobs=redact_summary(summarize_jobs(registry, self._clock_ms())),
             backup=backups,
             paused_pools=paused,
             master_tokens=self._list_master_tokens(),
@@ -173,9 +174,10 @@ class StatusRoutes:
         )
 
     def _list_master_tokens(self) -> list[MasterToken]:
-        now_ms = wall_ms()
+        now_ms = self._clock_ms()
+        to_wall = self._reader.registry.clock.to_wall
         return [
-            MasterToken(token.digest.hex()[:TOKEN_ID_CHARS], token.uses, token.ends_at_ms)
+            MasterToken(token.digest.hex()[:TOKEN_ID_CHARS], token.uses, to_wall(token.ends_at_ms))
             for token in self._reader.registry.access.tokens.values()
             if token.kind is IdentityKind.MASTER and token.uses and token.ends_at_ms > now_ms
         ]
@@ -217,7 +219,7 @@ class StatusRoutes:
             unresponsive=0 if leader is None else brake.count_unresponsive(leader.state),
             is_brake_engaged=leader is not None and leader.state.agents.is_brake_reported,
             distrusted=distrusted,
-            copies=addresses.list_copies(wall_ms()),
+            copies=addresses.list_copies(self._clock_ms()),
             successors=addresses.find_successors(agent.id for agent in missing),
             without_limits=without_limits,
             foreign=list_foreign(leader_state, monotonic_ms()),

@@ -39,6 +39,7 @@ from trimast.master.registry.auth import (
 )
 from trimast.master.registry.auth_state import AccessState, IdentityKey
 from trimast.master.registry.backups import SetRecoveryKey
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Entry
 from trimast.master.registry.logins import ExpireLogins, ExpireSessions
@@ -50,7 +51,6 @@ from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
 from trimast.net.grpc_server import start_grpc_server
-from trimast.process.clock import wall_ms
 from trimast.process.fair_threads import FairThreads
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
@@ -98,7 +98,9 @@ class MasterAccess:
         config: MasterConfig,
         access: Callable[[], AccessState],
         prometheus: CollectorRegistry,
+        clock_ms: Callable[[], ClusterMs],
     ) -> None:
+        self._clock_ms = clock_ms
         self._config = config
         self.cluster: Final = config.cluster
         self._prometheus = prometheus
@@ -211,7 +213,7 @@ class MasterAccess:
         while True:
             await asyncio.sleep(EXPIRY_INTERVAL_S)
             for command in (ExpireLogins(), ExpireSessions()):
-                if command.find_expired(self._access(), wall_ms()):
+                if command.find_expired(self._access(), self._clock_ms()):
                     submit(CommandRequested(0, command, by=by))
 
     async def _keep_certificate_current(self) -> None:
@@ -357,7 +359,7 @@ class MasterAccess:
             authenticate(app, self._config.host, self._credentials, self._prometheus)
             return
         credentials = HttpCredentials(
-            self._identifier, self._access, self._credentials, self._prometheus
+            self._identifier, self._access, self._credentials, self._prometheus, self._clock_ms
         )
         self._http = HttpAccess(self._identifier, MASTER_ROUTES, find_credential=credentials.find)
         app.middlewares.append(self._http.middleware)

@@ -12,8 +12,8 @@ from trimast.auth.http_guard import Credential, SessionEnded
 from trimast.auth.principal import Principal
 from trimast.master.auth.basic_auth import Authentication, Credentials
 from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.clock import ClusterMs
 from trimast.model.identity import IdentityKind
-from trimast.process.clock import wall_ms
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.identification import Identifier
@@ -35,7 +35,9 @@ class HttpCredentials:
         access: Callable[[], AccessState],
         passwords: Credentials | None,
         prometheus: CollectorRegistry,
+        clock_ms: Callable[[], ClusterMs],
     ) -> None:
+        self._clock_ms = clock_ms
         self._identifier = identifier
         self._access = access
         self._basic: Authentication | None = None
@@ -64,7 +66,7 @@ class HttpCredentials:
     def _identify_session(self, digest: bytes) -> Principal:
         access = self._access()
         session = access.sessions.get(digest)
-        if session is None or session.is_link or wall_ms() >= session.ends_at_ms:
+        if session is None or session.is_link or self._clock_ms() >= session.ends_at_ms:
             raise SessionEnded("the session has ended; get a new link: trimast web --link")
         return self._identifier.principal_named(*access.names_of_keys[session.key])
 

@@ -272,15 +272,18 @@ def propose(
         by: The user who requested the command.
         is_enrolled, budget, is_refusal_folded, client_request: See `Entry`.
     """
+    clock_ms = state.clock_ms(now_ms)
+    # Earlier rules know only one time, from which they compute deadlines.
+    at_ms = state.wall_ms(now_ms) if state.registry.has_rules_of_1_2 else clock_ms
     entry = Entry(
         epoch=state.epoch,
-        at_ms=state.wall_ms(now_ms),
+        at_ms=at_ms,
         command=command,
         by=by,
         is_enrolled=is_enrolled,
         budget=budget,
         is_refusal_folded=is_refusal_folded,
-        skew_ms=state.wall_ms(now_ms) - state.clock_ms(now_ms),
+        skew_ms=at_ms - clock_ms,
         client_request=client_request,
     )
     return Propose(entry, correlation_id)

@@ -10,21 +10,23 @@ from typing import Protocol
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import AgentPresence, FrameworkPresence
-from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.clock import ClusterMs, WallMs
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 
 
-class WallClock(Protocol):
-    """Converts the time of an event to the time in the registry's records."""
+class Clocks(Protocol):
+    """Converts the time of an event to the times in the registry's records."""
 
     def clock_ms(self, now_ms: int) -> ClusterMs: ...
 
-    def wall_ms(self, now_ms: int) -> int: ...
+    def wall_ms(self, now_ms: int) -> WallMs: ...
 
 
-class Proposer(WallClock, Protocol):
+class Proposer(Clocks, Protocol):
     """Stamps commands for the log. A function without it cannot call `propose`."""
+
+    registry: RegistryState
 
     @property
     def epoch(self) -> int: ...

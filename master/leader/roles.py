@@ -105,12 +105,14 @@ def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     today = state.wall_ms(now_ms) // DAY_MS
     if not state.days_to_count:
         first = today - HALF_LIVES * half_life_ms // DAY_MS
-        state.days_to_count = [day for day in state.registry.usage if day >= first]
+        # A later day comes from a wrong clock, and its weight would grow without a bound.
+        state.days_to_count = [day for day in state.registry.usage if first <= day <= today + 1]
         state.past_usage = {}
     if state.days_to_count:
         day = state.days_to_count.pop()
+        age_ms = max(0, today - day) * DAY_MS
         # The weight decays exponentially. It is scaled so that all days sum to an average.
-        weight = 0.5 ** ((today - day) * DAY_MS / half_life_ms) * 1000 * log(2) / half_life_ms
+        weight = 0.5 ** (age_ms / half_life_ms) * 1000 * log(2) / half_life_ms
         for use, seconds in state.registry.usage.get(day, {}).items():
             past = state.past_usage.setdefault((use.role, use.user), Counter())
             for name, milli in seconds.scalars:

@@ -18,7 +18,7 @@ from trimast.master.leader.pools.memory import PoolMemory
 from trimast.master.leader.presence import AgentPresence, FrameworkPresence, StreamId
 from trimast.master.leader.settings import MS_PER_AGENT, LeaderSettings
 from trimast.master.leader.steps import Step
-from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.clock import ClusterMs, WallMs
 from trimast.master.registry.command import Command
 from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
@@ -70,10 +70,8 @@ class LeaderState:
     Attributes:
         registry: The replicated state. Only `apply` changes it.
         id_prefix: The prefix of all generated ids. The epoch follows and makes them unique.
-        wall_offset_ms: The wall clock minus the monotonic clock at election. It is fixed, so the
-            leader's timestamps never go backwards.
+        wall_offset_ms: The wall clock minus the monotonic clock. The server updates it.
         clock_offset_ms: The cluster clock minus the monotonic clock. It is fixed for the epoch.
-        calendar_offset_ms: The current offset, including clock adjustments, for cron jobs.
         uncounted_ms: The time during which this leader could not hear its clients, and which
             deadlines do not count. The server sets it.
         proposed_uuid: A random id for the cluster, in case it has none. The server sets it.
@@ -121,13 +119,11 @@ class LeaderState:
     allocation_runs: int = 0
     uncounted_ms: int = 0
     proposed_uuid: str = ""
-    calendar_offset_ms: int = field(init=False)
     jobs: JobScheduler = field(init=False)
     _ids_given: int = 0
     _accepts_begun: int = 0
 
     def __post_init__(self) -> None:
-        self.calendar_offset_ms = self.wall_offset_ms
         self.allocator.order = RoleTree(roles=self.registry.roles)
         self.jobs = JobScheduler(self.registry.jobs)
         self.jobs.queue = JobQueue(self.settings.job_order, self.allocator.order.cluster)
@@ -157,8 +153,12 @@ class LeaderState:
     def clock_ms(self, now_ms: int) -> ClusterMs:
         return ClusterMs(now_ms + self.clock_offset_ms)
 
-    def wall_ms(self, now_ms: int) -> int:
-        return now_ms + self.wall_offset_ms
+    def wall_ms(self, now_ms: int) -> WallMs:
+        return WallMs(now_ms + self.wall_offset_ms)
+
+    def to_wall(self, clock_ms: int) -> WallMs:
+        """Return the wall time to display for a time on the cluster clock."""
+        return self.wall_ms(clock_ms - self.clock_offset_ms)
 
     def offer_soon(self, agent_ids: Iterable[AgentId], now_ms: int) -> None:
         """Offer resources of these agents that have become free, or may be wanted now."""

@@ -143,7 +143,8 @@ def drain_document(view: RegistryView, agent: AgentRecord) -> dict[str, Any]:
         config["max_grace_period"] = {"nanoseconds": agent.drain.grace_max_ms * 1_000_000}
     return {
         "drain_info": {"state": state, "config": config},
-        "estimated_drain_start_time_seconds": agent.drain.deadline_ms / 1000,
+        "estimated_drain_start_time_seconds": (agent.drain.deadline_ms + agent.change_skew_ms)
+        / 1000,
     }
 
 

@@ -71,7 +71,9 @@ def agent_to_proto(
         if agent.drain.grace_max_ms is not None:
             period = message.drain_info.config.max_grace_period
             period.nanoseconds = agent.drain.grace_max_ms * 1_000_000
-        message.estimated_drain_start_time.CopyFrom(_time(agent.drain.deadline_ms))
+        message.estimated_drain_start_time.CopyFrom(
+            _time(agent.drain.deadline_ms + agent.change_skew_ms)
+        )
     return message
 
 

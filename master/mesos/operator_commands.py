@@ -37,7 +37,6 @@ from trimast.model.resource_kind import kinds_in, names_in
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
 from trimast.net.large_input import read_input, size_of
 from trimast.net.messages import BadMessage, check_resource_count, check_resource_names
-from trimast.process.clock import wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.maintenance import maintenance_pb2
 from trimast.protos.mesos.v1.master import master_pb2
@@ -56,7 +55,7 @@ def agent_command(state: LeaderState, call: _Call, now_ms: int) -> DrainAgent | 
     """Return the command for a call, or None if the agent is already in the requested state.
 
     Args:
-        now_ms: The wall-clock time.
+        now_ms: The cluster time.
 
     Raises:
         Refusal: The call is invalid. The status and message are those of Mesos, where it has one.
@@ -136,7 +135,7 @@ def changed_agents(
     An agent that an operator has drained or deactivated stays so after the maintenance.
 
     Args:
-        now_ms: The wall clock time.
+        now_ms: The cluster time.
     """
     machines = frozenset(command.machines)
     for agent in list(state.registry.agents.values()):
@@ -332,7 +331,7 @@ class OperatorCommands:
                 return await self._change(leader, None)
             return await self._change(leader, roles)
         if call.type in AGENT_COMMANDS:
-            return await self._change(leader, agent_command(leader.state, call, wall_ms()))
+            return await self._change(leader, agent_command(leader.state, call, leader.clock_ms()))
         if call.type in MAINTENANCE_COMMANDS:
             return await self._maintain(leader, maintenance_command(call))
         agent_id, operation = await read_input(size_of(call), _operation, call)
@@ -350,7 +349,7 @@ class OperatorCommands:
             raise Refusal(400, problem)
         if isinstance(command, SetMachineMode):
             # Do this before the machines, so that the client can retry everything after a failover.
-            for change in changed_agents(leader.state, command, wall_ms()):
+            for change in changed_agents(leader.state, command, leader.clock_ms()):
                 await self._change(leader, change)
         return await self._change(leader, command)
 

@@ -12,6 +12,7 @@ from trimast.master.leader.agents import brake
 from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agent_lifecycle import AgentPhase
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.ownership import owner_of_job
 from trimast.master.registry.pool_records import Stage
 from trimast.master.registry.records import AgentRecord, FrameworkState
@@ -28,7 +29,7 @@ from trimast.model.status import MemberHealth, failure_tolerance
 from trimast.model.strings import is_countable_lag
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import MIB
-from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.process.clock import monotonic_ms
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 _RESOURCES: Final = (
@@ -54,7 +55,9 @@ class StateCollector:
         peers: Callable[[], Sequence[PeerStatus]],
         registry: RegistryState,
         leader: Callable[[], LeaderState | None],
+        clock_ms: Callable[[], ClusterMs],
     ) -> None:
+        self._clock_ms = clock_ms
         self._log_status = log_status
         self._peers = peers
         self._registry = registry
@@ -74,7 +77,7 @@ class StateCollector:
         yield from _log_metrics(status)
         yield from self._link_metrics()
         yield from self._registry_metrics()
-        yield from _job_metrics(self._registry)
+        yield from _job_metrics(self._registry, self._clock_ms())
         yield from self._resources(leader)
         yield from _role_metrics(self._registry, leader)
         yield from _pool_metrics(self._registry, leader)
@@ -293,10 +296,10 @@ def _log_metrics(status: LogStatus) -> Iterator[Metric]:
         yield _gauge(f"trimast_log_{name}", description, value)
 
 
-def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
+def _job_metrics(registry: RegistryState, clock_ms: ClusterMs) -> Iterator[Metric]:
     """Yield the metrics of unfinished jobs and their instances."""
     jobs = registry.jobs
-    summary = summarize_jobs(registry, wall_ms())
+    summary = summarize_jobs(registry, clock_ms)
     yield _gauge("trimast_master_jobs_waiting", "Jobs without a running instance.", summary.waiting)
     yield _gauge("trimast_master_jobs_running", "Jobs with running instances.", summary.running)
     yield _gauge(

@@ -143,7 +143,7 @@ class TaskStartMetrics:
             return
         record = self._state.jobs.records.get(instance_id.job)
         if record is not None and not record.info.policy.after:
-            self._queue.observe(max(0, task.launched_at_ms - record.submitted_at_ms) / 1000)
+            self._queue.observe(max(0, task.launched_clock_ms - record.submitted_clock_ms) / 1000)
 
     def _started(self, outcome: Applied) -> Iterator[TaskRecord]:
         for report in outcome.reports:
@@ -156,5 +156,5 @@ class TaskStartMetrics:
                     yield task
 
     def _observe(self, phase: Histogram, task: TaskRecord) -> None:
-        # An earlier leader may have launched the task, and its clock may be ahead.
-        phase.observe(max(0, wall_ms() - task.launched_at_ms) / 1000)
+        launched_at_ms = self._state.clock.to_wall(task.launched_clock_ms)
+        phase.observe(max(0, wall_ms() - launched_at_ms) / 1000)

@@ -202,17 +202,19 @@ class BackupScheduler:
         try:
             while True:
                 await asyncio.sleep(CHECK_EVERY_S)
-                await self.back_up_if_due(wall_ms(), monotonic_ms())
+                await self.back_up_if_due(
+                    self._source.leadership.registry_log.clock.read(), monotonic_ms()
+                )
         finally:
             self._is_stopped = True
 
-    async def back_up_if_due(self, calendar_ms: int, now_ms: int) -> None:
+    async def back_up_if_due(self, clock_ms: int, now_ms: int) -> None:
         registry = self._source.registry
         interval_ms = self._config.backup_interval_ms
         backups = registry.backups
         own_id = MasterId(self._config.id)
         self._notice_rotation()
-        is_recent = self._has_recent_backup(calendar_ms)
+        is_recent = self._has_recent_backup(clock_ms)
         is_early = now_ms < self._not_before_ms and backups.recipient == self._tried_recipient
         is_founding = self._source.seal_key is not None and not registry.access.has_authority
         if self._source.leadership.leader is None or is_recent or is_early or is_founding:
@@ -248,7 +250,7 @@ class BackupScheduler:
             self._not_before_ms = 0
         self._authorities = registry.access.authorities
 
-    def _has_recent_backup(self, calendar_ms: int) -> bool:
+    def _has_recent_backup(self, clock_ms: int) -> bool:
         backups = self._source.registry.backups
         if backups.error:
             return False  # The failed attempt may have had a shorter interval.
@@ -260,8 +262,8 @@ class BackupScheduler:
         store = self._config.backup_url
         if store and backups.path and not backups.path.startswith(f"{store}/"):
             return False  # The operator should learn at once whether a new store works.
-        # A last backup in the future was recorded by a master whose clock was wrong.
-        age_ms = calendar_ms - backups.scheduled_at_ms
+        # A last backup in the future was recorded before release 1.2, with a wrong clock.
+        age_ms = clock_ms - backups.scheduled_at_ms
         interval_ms = self._config.backup_interval_ms
         return -min(interval_ms, _CLOCK_SKEW_MS) < age_ms < interval_ms
 

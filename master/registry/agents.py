@@ -57,6 +57,7 @@ class AdmitAgent(Command):
             AgentState.ACTIVE,
             admitted_at_ms=commit.at_ms,
             changed_at_ms=commit.at_ms,
+            change_skew_ms=commit.skew_ms,
             claimed=None if info == self.info else self.info.traits,
         )
         if known is not None:
@@ -71,7 +72,7 @@ class AdmitAgent(Command):
             agent = self._with_incarnation(agent, known, commit.index)
             agent = _with_machine_name(state, agent)
         state.agents[self.agent_id] = agent
-        admit_machine(state, self.agent_id, info, commit.at_ms)
+        admit_machine(state, self.agent_id, info, commit.clock_ms)
         # This comes last, because the access state has no undo log.
         if identity is not None and trusted is not None:
             state.access.trust(identity, trusted)
@@ -137,7 +138,7 @@ class RecordAgentCopy(Command):
         agent = state.agents.get(self.agent_id)
         if agent is None:
             return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {self.agent_id}")
-        state.agents[self.agent_id] = replace(agent, copy=AgentCopy(self.address, commit.at_ms))
+        state.agents[self.agent_id] = replace(agent, copy=AgentCopy(self.address, commit.clock_ms))
         return APPLIED
 
     def __str__(self) -> str:
@@ -218,7 +219,9 @@ class DrainAgent(Command):
             return refused(RefusalReason.INVALID, f"pool {machine.pool} is releasing {machine.id}")
         if agent.drain == self.drain:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.agent_id} is already in that state")
-        state.agents[self.agent_id] = replace(agent, drain=self.drain, changed_at_ms=commit.at_ms)
+        state.agents[self.agent_id] = replace(
+            agent, drain=self.drain, changed_at_ms=commit.at_ms, change_skew_ms=commit.skew_ms
+        )
         return APPLIED
 
     def __str__(self) -> str:
@@ -300,7 +303,12 @@ class RemoveAgent(Command):
             return refused(RefusalReason.INVALID, detail)
         if state.number_holding_on(agent_id):
             if not agent.is_removed:
-                state.agents[agent_id] = replace(agent, is_removed=True, changed_at_ms=commit.at_ms)
+                state.agents[agent_id] = replace(
+                    agent,
+                    is_removed=True,
+                    changed_at_ms=commit.at_ms,
+                    change_skew_ms=commit.skew_ms,
+                )
             return APPLIED
         del state.agents[agent_id]
         _record_removal(state, agent_id)
@@ -326,7 +334,10 @@ class MarkAgentUnreachable(Command):
         # Reinserted last: the agents that have been unreachable for longest are forgotten first.
         del state.agents[self.agent_id]
         state.agents[self.agent_id] = replace(
-            agent, state=AgentState.UNREACHABLE, changed_at_ms=commit.at_ms
+            agent,
+            state=AgentState.UNREACHABLE,
+            changed_at_ms=commit.at_ms,
+            change_skew_ms=commit.skew_ms,
         )
         _forget_oldest_unreachable(state)
         return APPLIED

@@ -36,6 +36,7 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
         state.command_version = max(version, command.since)
         state.at_ms = entry.at_ms
         state.jobs.commit_index = index
+        state.jobs.skew_ms = state.clock.skew_ms
         state.jobs.has_rules_of_1_1 = state.has_rules_of_1_1
         state.jobs.has_rules_of_1_2 = state.has_rules_of_1_2
         request = entry.client_request

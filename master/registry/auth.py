@@ -23,13 +23,17 @@ class AccessCommand(Command):
         Copying is affordable because the access state rarely changes.
         """
         access = state.access.copy()
-        outcome = self.change(access, commit.at_ms)
+        outcome = self.change(access, self._read_time(commit))
         if outcome is APPLIED:
             # Agents learn of new uids only with a new version of the access rules.
             if state.rules_version >= MapAccount.SINCE and access.version != state.access.version:
                 access.assign_uids()
             state.access = access
         return outcome
+
+    def _read_time(self, commit: Commit) -> int:
+        """Return the `at_ms` of `change`. Credentials expire by the cluster clock."""
+        return commit.clock_ms
 
     def change(self, access: AccessState, at_ms: int) -> Outcome:
         outcome = self._change(access, at_ms)
@@ -173,7 +177,7 @@ class EnrollIdentity(AccessCommand):
         if token is None:
             return invalid("the token is unknown to this cluster, or it expired long ago")
         if at_ms >= token.ends_at_ms:
-            return invalid("the token has expired, by the clock of the leader")
+            return invalid("the token has expired")
         if not token.uses:
             return invalid("the token is used up")
         if token.kind is not wanted.kind:
@@ -205,6 +209,9 @@ class RevokeIdentity(AccessCommand):
 
     kind: IdentityKind
     name: str
+
+    def _read_time(self, commit: Commit) -> int:
+        return commit.at_ms  # The time of a revocation is only displayed.
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         key = (self.kind, self.name)

@@ -37,7 +37,7 @@ class BrowserSession(Value):
     Attributes:
         digest: The SHA-256 of the secret. The registry never stores the secret itself.
         key: The key of the login that has created the link. The session ends with that login.
-        ends_at_ms: The expiry time, by the leader's wall clock.
+        ends_at_ms: The expiry time, on the cluster clock.
         is_link: Whether the secret only serves to open a session.
     """
 

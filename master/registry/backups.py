@@ -56,7 +56,7 @@ class RecordBackup(Command):
             state.backups, made_at_ms=commit.at_ms, made_by=self.master_id, path=self.path
         )
         if self.path:
-            backups = replace(backups, scheduled_at_ms=commit.at_ms, error="")
+            backups = replace(backups, scheduled_at_ms=commit.clock_ms, error="")
         state.backups = backups
         return APPLIED
 

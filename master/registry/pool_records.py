@@ -44,7 +44,7 @@ class PoolRecord(Value):
     Attributes:
         failures: The consecutive failures. Machines that were requested together fail only once.
         error: The last failure.
-        failed_at_ms, retry_at_ms: The start and end of the backoff, by the leader's wall clock.
+        failed_at_ms, retry_at_ms: The start and end of the backoff, on the cluster clock.
     """
 
     info: PoolInfo
@@ -85,6 +85,7 @@ class PoolMachine(Value):
     """A machine that was requested from a pool.
 
     Attributes:
+        requested_at_ms, changed_at_ms: Times on the cluster clock.
         id: The id of the request, and also of the machine's agent.
         token: The digest of its join token, or b"" in a cluster without certificates.
         reason: Why it entered its stage, or why the hook could not release it.

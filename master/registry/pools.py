@@ -102,7 +102,7 @@ class RequestMachines(Command):
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         pool = state.pools.get(self.pool)
         known = state.pool_machines
-        at_ms = commit.at_ms
+        at_ms = commit.clock_ms
         if pool is None or any(name in known or name in state.agents for name, _ in self.machines):
             return invalid("the pool was removed, or an id is taken")
         count = sum(
@@ -164,12 +164,12 @@ class MoveMachine(Command):
         if stage is Stage.RELEASING and state.job_volumes_on(name):
             return nothing(f"{name} has volumes of jobs")
         if self.is_failure:
-            _record_failure(state, machine, self.reason, commit.at_ms)
+            _record_failure(state, machine, self.reason, commit.clock_ms)
         if stage is Stage.FORGOTTEN:
             del state.pool_machines[name]
             return APPLIED
         state.pool_machines[name] = replace(
-            machine, stage=stage, reason=self.reason, changed_at_ms=commit.at_ms
+            machine, stage=stage, reason=self.reason, changed_at_ms=commit.clock_ms
         )
         if agent is not None:
             drain: Drain | None = None

@@ -5,6 +5,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from trimast.master.registry.agent_lifecycle import LIFECYCLE, AgentPhase, PhaseRules
+from trimast.master.registry.clock import ClusterMs
 from trimast.model.agent import (
     NO_INCARNATION,
     AgentInfo,
@@ -65,7 +66,7 @@ class Drain(Value):
     """A request to move all work off an agent.
 
     Attributes:
-        deadline_ms: The wall clock time at which remaining tasks are killed, or None for never.
+        deadline_ms: The cluster time at which remaining tasks are killed, or None for never.
         is_maintenance: Whether the maintenance of the agent's machine is the only reason, so that
             the drain ends with it.
         grace_max_ms: The longest grace period of any task that is killed there, or None.
@@ -77,7 +78,7 @@ class Drain(Value):
 
 
 class Absence(Value):
-    """The deadlines of an agent that does not work, as wall clock times for the next leader.
+    """The deadlines of an agent that does not work, as cluster times for the next leader.
 
     Attributes:
         since_ms: The time from which `lost_after` counts.
@@ -91,7 +92,7 @@ class Absence(Value):
 
 
 class AgentCopy(Value):
-    """Another machine that was refused because it has claimed an agent's id."""
+    """Another machine that was refused because it has claimed an agent's id, at a cluster time."""
 
     address: str
     seen_at_ms: int
@@ -115,6 +116,7 @@ class AgentRecord(Value):
         is_audit_due: Whether the results of earlier incarnations have yet to be verified.
         machine_name: The host name that its machine is trusted to have, whereas `info.hostname`
             is often an IP address. It is "" with the agents or the rules of release 1.0.
+        change_skew_ms: The skew of `changed_at_ms`; see `clock.py`.
     """
 
     agent_id: AgentId
@@ -134,6 +136,12 @@ class AgentRecord(Value):
     absence: Absence | None = None
     copy: AgentCopy | None = None
     machine_name: str = ""
+    change_skew_ms: int = 0
+
+    @property
+    def changed_clock_ms(self) -> ClusterMs:
+        """The time of the last change on the cluster clock."""
+        return ClusterMs(self.changed_at_ms - self.change_skew_ms)
 
     @property
     def name(self) -> str:
@@ -252,7 +260,8 @@ class TaskRecord(Value):
             finishes. None once it has them. See `PrefetchInstances`.
         job_instance: The job instance that the task runs, or None for a framework's task.
         running_since_ms: When the task of a service, or of a job with a time limit, was first
-            reported as running, by the leader's wall clock, or 0.
+            reported as running, on the cluster clock, or 0.
+        launched_at_ms, launch_skew_ms: The wall time of the launch, and its skew; see `clock.py`.
     """
 
     framework_id: FrameworkId
@@ -271,6 +280,12 @@ class TaskRecord(Value):
     earlier: tuple[StatusUpdate, ...] = ()
     job_instance: InstanceId | None = None
     running_since_ms: int = 0
+    launch_skew_ms: int = 0
+
+    @property
+    def launched_clock_ms(self) -> ClusterMs:
+        """The time of the launch on the cluster clock."""
+        return ClusterMs(self.launched_at_ms - self.launch_skew_ms)
 
     @property
     def instance_id(self) -> InstanceId:
@@ -411,7 +426,7 @@ class BackupRecord(Value):
         recipient: The public half of the recovery key, or "" if the cluster has none.
         made_at_ms, made_by: The time and the master of the last complete backup; 0 and "" if none.
         path: The URL of that backup, its file on that master, or "" if a user fetched it.
-        scheduled_at_ms: The time of the last complete scheduled backup with the current key, or 0.
+        scheduled_at_ms: The cluster time of the last scheduled backup with the current key, or 0.
         error: Why the last scheduled backup failed, or "" if it did not.
     """
 
@@ -457,12 +472,14 @@ class RestoreRecord(Value):
         is_held: Whether the work of the backup waits for an operator to release it.
         backup_at_ms: The time at which the backup was made.
         base_index: The log index after which the restored cluster began.
+        skew_ms: The skew at the time of the restore; see `clock.py`.
     """
 
     first_attempt: int = 0
     is_held: bool = False
     backup_at_ms: int = 0
     base_index: int = 0
+    skew_ms: int = 0
 
     @property
     def has_happened(self) -> bool:

@@ -32,11 +32,13 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
     if slurm_ids != IdCounter():  # An unused counter begins at the clock anyway.
         slurm_ids = skip_unknown_ids(slurm_ids, now_ms)
     epoch = max(kept.epoch + 1, now_ms // EPOCH_MS)
+    restore = replace(kept.restore, first_attempt=first_attempt)
     clock = kept.clock
     if clock is not None:
         # The age of the backup counts, or tokens and logins that have expired would work again.
         clock_ms = max(clock.clock_ms, now_ms - clock.skew_ms)
         clock = ClockReading(epoch, ClusterMs(clock_ms), now_ms - clock_ms)
+        restore = replace(restore, skew_ms=clock.skew_ms)
     return dataclasses.replace(
         kept,
         epoch=epoch,
@@ -48,7 +50,7 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
         job_volumes=[replace(volume, has_data=True) for volume in kept.job_volumes],
         tasks=[_restore_task(task) for task in kept.tasks],
         jobs=[(job.starting_at(first_attempt), instances) for job, instances in kept.jobs],
-        restore=replace(kept.restore, first_attempt=first_attempt),
+        restore=restore,
     )
 
 

@@ -477,8 +477,14 @@ class RegistryState:
         return freed
 
     def _record_usage(self, task: TaskRecord, used: Resources) -> None:
+        start_ms = self.clock.to_wall(task.launched_clock_ms)
         record_usage(
-            self.usage, self.usage_key_of(task), used.amounts, task.launched_at_ms, self.at_ms
+            self.usage,
+            self.usage_key_of(task),
+            used.amounts,
+            start_ms,
+            self.at_ms,
+            expires_by_date=not self.has_rules_of_1_2,
         )
 
     def _index_reports(self, task: TaskRecord) -> None:
@@ -567,7 +573,7 @@ class RegistryState:
             return True
         assert successor.info.resources == finished.info.resources
         self.tasks[TaskKey(JOBS, next_id)] = replace(
-            successor, behind=None, launched_at_ms=self.at_ms
+            successor, behind=None, launched_at_ms=self.at_ms, launch_skew_ms=self.clock.skew_ms
         )
         self._record_usage(finished, finished.info.resources)
         return True

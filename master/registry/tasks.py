@@ -252,6 +252,7 @@ class LaunchTask(Command):
             self.task,
             fence=commit.index,
             launched_at_ms=commit.at_ms,
+            launch_skew_ms=commit.skew_ms,
             role=self.role,
         )
         state.add_task(record)
@@ -294,6 +295,7 @@ class LaunchGroup(Command):
                 task,
                 fence=commit.index,
                 launched_at_ms=commit.at_ms,
+                launch_skew_ms=commit.skew_ms,
                 group_size=group_size,
                 role=self.role,
             )

@@ -19,7 +19,7 @@ class LeaderChanges:
 
     Attributes:
         drill: The latest drill.
-        drill_at_ms: Its time, by the clock of its leader.
+        drill_at_ms: Its time, on the cluster clock.
         failover: The latest failover.
     """
 
@@ -43,25 +43,25 @@ class LeaderChanges:
         command = entry.command
         if isinstance(command, BeginDrill):
             self.drill = command
-            self.drill_at_ms = entry.at_ms
+            self.drill_at_ms = entry.at_ms - entry.skew_ms
             self._drill_epoch = entry.epoch
         elif isinstance(command, RecordFailover):
             is_new = self.failover is None or self.failover.epoch != command.epoch
             self.failover = command
             if is_new and entry.at_ms >= self._started_at_ms:
-                self._changes.labels(self._cause_of(command)).inc()
+                self._changes.labels(self._cause_of(command, entry.skew_ms)).inc()
 
     def find_active_drill(self, now_ms: int) -> BeginDrill | None:
-        """Return the drill whose fault still lasts at this wall clock time, or None."""
+        """Return the drill whose fault still lasts at this cluster time, or None."""
         if self.drill is None or not 0 <= now_ms - self.drill_at_ms < self.drill.duration_s * 1000:
             return None
         return self.drill
 
-    def _cause_of(self, failover: RecordFailover) -> str:
+    def _cause_of(self, failover: RecordFailover, skew_ms: int) -> str:
         if failover.is_handover and not failover.was_impaired:
             return "transfer"
         is_next = self.drill is not None and failover.epoch == self._drill_epoch + 1
-        is_soon = failover.began_at_ms - self.drill_at_ms < DRILL_BEGINS_WITHIN_MS
+        is_soon = failover.began_at_ms - skew_ms - self.drill_at_ms < DRILL_BEGINS_WITHIN_MS
         if is_next and is_soon:
             return "drill"
         if failover.was_impaired:

@@ -131,16 +131,16 @@ class RefusedRequests:
     The requests come from the replicated log, so all masters agree on them.
     """
 
+    clock_ms: Callable[[], int]
     _errors: dict[bytes, tuple[RecordInternalError, int]] = field(default_factory=dict)
 
     def add(self, error: RecordInternalError, at_ms: int) -> None:
         """Quarantine a request, unless its record has expired.
 
         Args:
-            at_ms: The leader's wall-clock time of the record. A restarted master replays old
-                records.
+            at_ms: The cluster time of the record. A restarted master replays old records.
         """
-        if at_ms + REFUSED_FOR_MS < wall_ms():
+        if at_ms + REFUSED_FOR_MS < self.clock_ms():
             return
         self._errors[error.request] = error, at_ms
         if len(self._errors) > REQUESTS_MAX:
@@ -154,7 +154,7 @@ class RefusedRequests:
         error, at_ms = self._errors.get(digest or b"", (None, 0))
         if error is None:
             return None
-        left_ms = at_ms + REFUSED_FOR_MS - wall_ms()
+        left_ms = at_ms + REFUSED_FOR_MS - self.clock_ms()
         if left_ms <= 0:
             del self._errors[error.request]
             return None
@@ -171,7 +171,8 @@ CLOCK_CHECK_MS: Final = 1_000
 CLOCK_PUBLISHED_MS: Final = 30_000
 """The longest time without a log entry. A master that leads right after its reboot loses this."""
 CLOCK_CHANGE_MAX_MS: Final = 60_000
-"""A larger step of the wall clock begins a new epoch. Smaller steps affect only cron jobs."""
+"""Before the rules of release 1.2, a larger step of the wall clock begins a new epoch."""
+CLOCK_JITTER_MS: Final = 5
 
 
 class EffectHandler(Protocol):
@@ -226,7 +227,7 @@ class Leadership:
     uncounted_ms: Callable[[int], int] = lambda _now_ms: 0
     began: Callable[[], None] = lambda: None
     count_waiting: Callable[[], int] = lambda: 0
-    refused_requests: RefusedRequests = field(default_factory=RefusedRequests)
+    refused_requests: RefusedRequests = field(init=False)
     _log: ReplicatedLog | None = None
     _handler: EffectHandler | None = None
     _elected_ms: int = 0
@@ -238,6 +239,7 @@ class Leadership:
     _batcher: ProposalBatcher[tuple[ActiveLeader, Propose]] = field(init=False)
 
     def __post_init__(self) -> None:
+        self.refused_requests = RefusedRequests(self.registry_log.clock.read)
         self._batcher = ProposalBatcher(self._propose)
 
     def begin(self, replicated_log: ReplicatedLog, handler: EffectHandler) -> None:
@@ -336,9 +338,7 @@ class Leadership:
         def now_ms() -> int:
             at_ms = monotonic_ms()
             state.uncounted_ms = self.uncounted_ms(at_ms) - uncounted_before_ms
-            state.calendar_offset_ms = wall_ms() - at_ms
-            if abs(state.calendar_offset_ms - state.wall_offset_ms) > CLOCK_CHANGE_MAX_MS:
-                asyncio.get_running_loop().call_soon(self._on_clock_step, state)
+            self._follow_wall_clock(state, at_ms)
             return at_ms
 
         runner: CoreRunner[ev.LeaderEvent, LeaderEffect] = CoreRunner(
@@ -445,12 +445,22 @@ class Leadership:
             self._stop_leading()
             self._begin_epoch_if_leading("the leader resumed job placement")
 
+    def _follow_wall_clock(self, state: LeaderState, now_ms: int) -> None:
+        step_ms = wall_ms() - state.wall_ms(now_ms)
+        # Another thread may have run between the readings of the two clocks.
+        if abs(step_ms) <= CLOCK_JITTER_MS or monotonic_ms() - now_ms > 1:
+            return
+        state.wall_offset_ms += step_ms
+        if abs(step_ms) >= CLOCK_CHECK_MS:
+            log.warning("clock_stepped", by_s=round(step_ms / 1000))
+        skew_ms = state.wall_offset_ms - state.clock_offset_ms
+        if not state.registry.has_rules_of_1_2 and abs(skew_ms) > CLOCK_CHANGE_MAX_MS:
+            asyncio.get_running_loop().call_soon(self._on_clock_step, state)
+
     def _on_clock_step(self, state: LeaderState) -> None:
-        """Begin a new epoch after a wall clock step, so time never jumps within an epoch."""
+        """Begin a new epoch, because earlier rules measure deadlines with the wall clock."""
         if self.leader is None or self.leader.state is not state:
             return
-        changed_ms = state.calendar_offset_ms - state.wall_offset_ms
-        log.warning("clock_stepped", by_s=round(changed_ms / 1000))
         self._stop_leading()
         self._begin_epoch_if_leading("the clock of the leader was stepped")
 

@@ -128,7 +128,7 @@ class RegistryLog:
         if isinstance(entry.command, JobCommand):
             self.jobs_changed()
         if isinstance(entry.command, RecordInternalError):
-            self.request_failed(entry.command, entry.at_ms)
+            self.request_failed(entry.command, self.state.clock_ms)
         if is_new_epoch:
             self.epoch_begun()
 

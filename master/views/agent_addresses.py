@@ -26,12 +26,12 @@ class AgentAddresses:
         if agent.copy is not None:
             self._copied.append((agent, agent.copy))
 
-    def list_copies(self, wall_ms: int) -> list[CopiedAgent]:
+    def list_copies(self, clock_ms: int) -> list[CopiedAgent]:
         """Return the recently refused copies that have not joined under another id since."""
         copies: list[CopiedAgent] = []
         for agent, copy in self._copied:
             has_joined = self._connected.get(copy.address, agent) is not agent
-            if not has_joined and wall_ms - copy.seen_at_ms < COPY_SHOWN_MS:
+            if not has_joined and clock_ms - copy.seen_at_ms < COPY_SHOWN_MS:
                 copies.append(CopiedAgent(agent.agent_id, agent.info.http_address, copy.address))
         return copies[:COPIES_MAX]
 

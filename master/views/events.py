@@ -182,7 +182,9 @@ def _backoff_events(at: _At, registry: RegistryState, agent_id: AgentId) -> list
     if machine is None:
         return []
     pool = registry.pools[machine.pool]
-    if pool.failed_at_ms != at[1] or not pool.error.startswith(f"{agent_id}:"):
+    if registry.clock.to_wall(pool.failed_at_ms) != at[1] or not pool.error.startswith(
+        f"{agent_id}:"
+    ):
         return []
     state = "paused" if pool.is_paused else "backing off"
     return [LogEvent(*at, Subject.POOL, pool.info.name, state, pool.error[:DETAIL_MAX])]

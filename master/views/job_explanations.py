@@ -260,7 +260,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         waits_for=tuple(pending_dependencies(jobs, job) or pending_inputs(jobs, job)),
         reserved=reserved_agents,
         expected_start=_describe_start(state, reservation),
-        next_try_ms=wake_at_ms,
+        next_try_ms=None if wake_at_ms is None else state.to_wall(wake_at_ms),
         update_waits=job.info.name in state.jobs.rollouts.without_room,
         unreachable=state.registry.number_unreachable(job.info.name),
         replaced_at_ms=_replaced_at_ms(state, job),
@@ -296,7 +296,7 @@ def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[Agent
     if job.unstarted or job.info.policy.is_gang or not until_ms:
         return frozenset(), 0
     avoided = frozenset(waiting[0].avoid).intersection(*(instance.avoid for instance in waiting))
-    return avoided, until_ms
+    return avoided, state.to_wall(until_ms)
 
 
 def _is_braked(state: LeaderState, job: JobRecord) -> bool:

@@ -30,7 +30,7 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
     """Summarize the unfinished jobs.
 
     Args:
-        now_ms: The wall clock time.
+        now_ms: The cluster time.
     """
     jobs = registry.jobs
     states: Counter[JobState] = Counter()
@@ -51,7 +51,7 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
         if job.schedule is not None:
             continue
         states[jobs.state_of(job)] += 1
-        waited_ms = max(0, now_ms - job.submitted_at_ms)
+        waited_ms = max(0, now_ms - job.submitted_clock_ms)
         could_start = not (job.next or job.held or job.info.policy.after)
         if could_start and (longest is None or waited_ms > longest.waited_ms):
             longest = WaitingJob(name, waited_ms)
@@ -103,7 +103,7 @@ def find_failure(registry: RegistryState, job: JobRecord, now_ms: int | None) ->
     """Return how a service or a cron job fails, or None if it does not.
 
     Args:
-        now_ms: The wall clock time. An instance leaves a crash loop when it has run for
+        now_ms: The cluster time. An instance leaves a crash loop when it has run for
             `HEALTHY_MS`. With None, it leaves the crash loop whenever it runs.
     """
     if job.cancelled or job.held:
@@ -133,7 +133,7 @@ def _is_stable(
     task = registry.tasks.get(TaskKey(JOBS, task_id_of(job.info.name, number, instance.attempt)))
     if task is None or not instance.is_running:
         return False
-    return now_ms is None or now_ms - task.launched_at_ms >= HEALTHY_MS
+    return now_ms is None or now_ms - task.launched_clock_ms >= HEALTHY_MS
 
 
 def _find_failed_runs(

@@ -254,7 +254,8 @@ def report_job(
     if agents is not None:
         was_starved = yield from _find_starvation(agents, job, records.agents)
     groups = failures.groups(registry, job)
-    ages = [max(0, now_ms - started_at_ms(task)) for task in running]
+    clock_ms = now_ms - registry.clock.skew_ms
+    ages = [max(0, clock_ms - started_at_ms(task) + task.launch_skew_ms) for task in running]
     yield
     if job.info.policy.is_service:
         grid_letters = letters[: job.info.count]
@@ -271,6 +272,7 @@ def report_job(
             waiting=letters.count("w"),
             calls=calls,
             now_ms=now_ms,
+            clock_ms=clock_ms,
         ),
         sizing=_describe_sizing(job, totals, groups, was_starved=was_starved),
         grid=_build_grid(grid_letters),
@@ -338,7 +340,9 @@ def _describe_timing(
     waiting: int,
     calls: CallCounts | None,
     now_ms: int,
+    clock_ms: int,
 ) -> Timing:
+    end_clock_ms = job.ended_clock_ms if job.ended_at_ms else clock_ms
     end_ms = job.ended_at_ms or now_ms
     first_ms = min(totals.first_start_ms, end_ms - max(ages_ms, default=0))
     rate = _find_rate(totals)
@@ -357,7 +361,7 @@ def _describe_timing(
         left_ms = None
     return Timing(
         queued_ms=max(0, round(first_ms) - job.submitted_at_ms),
-        elapsed_ms=max(0, end_ms - job.submitted_at_ms),
+        elapsed_ms=max(0, end_clock_ms - job.submitted_clock_ms),
         per_second=rate and float(f"{rate * 1000:.3g}"),
         left_ms=None if left_ms is None else round(left_ms),
     )

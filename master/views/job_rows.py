@@ -380,7 +380,7 @@ def job_details(
     Args:
         only: The number of a single instance to show.
         addresses: The addresses of all serving instances, which are too slow to compute here.
-        now_ms: The wall clock time.
+        now_ms: The cluster time.
     """
     registry = state.registry
     failures = job.failures

@@ -102,7 +102,10 @@ def _machine_row(machine: PoolMachine, state: LeaderState | None) -> MachineRow:
     detail = machine.reason
     if state is not None and (jobs := find_kept_results(state, machine)):
         detail = f"kept for the only copy of results of {list_jobs(jobs)}"
-    return MachineRow(machine.id, machine.stage, machine.changed_at_ms, detail)
+    since_ms = machine.changed_at_ms
+    if state is not None:
+        since_ms = state.to_wall(since_ms)
+    return MachineRow(machine.id, machine.stage, since_ms, detail)
 
 
 def find_kept_results(state: LeaderState, machine: PoolMachine) -> list[str]:
@@ -133,12 +136,12 @@ def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
     if registry.restore.is_held:
         yield "pools request no machines during the hold after a restore; see: trimast hold"
         return
-    wall_ms = state.wall_ms(memory.now_ms)
+    clock_ms = state.clock_ms(memory.now_ms)
     since_ms = memory.demand.since_ms.get(job.name)
     found = map(registry.pool_machines.get, memory.demand.awaited.get(job.name, ()))
     awaited = [machine for machine in found if machine is not None and machine.stage.is_pending]
     if awaited:
-        ago_s = max(0, wall_ms - min(machine.requested_at_ms for machine in awaited)) // 1000
+        ago_s = max(0, clock_ms - min(machine.requested_at_ms for machine in awaited)) // 1000
         names = ", ".join(sorted({machine.pool for machine in awaited}))
         machines = pluralize(len(awaited), "machine")
         yield f"waiting for {machines}, requested {ago_s} s ago from pool {names}"
@@ -150,9 +153,10 @@ def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
     for pool, _ in find_pools(state, job):
         name = pool.info.name
         delay_ms = pool.info.delay_ms
-        if wall_ms < pool.retry_at_ms:
+        if clock_ms < pool.retry_at_ms:
             verb = "is paused" if pool.is_paused else "backs off"
-            yield f"pool {name} {verb} until {format_clock(pool.retry_at_ms)}: {pool.error}"
+            until = format_clock(state.to_wall(pool.retry_at_ms))
+            yield f"pool {name} {verb} until {until}: {pool.error}"
         elif sizes[name] >= pool.info.max:
             yield f"pool {name} has its maximum of {pluralize(pool.info.max, 'machine')}"
         elif not awaited and (since_ms is None or memory.now_ms - since_ms <= delay_ms):

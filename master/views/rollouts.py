@@ -32,7 +32,7 @@ class Rollout:
 
 
 def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Rollout:
-    """Return the rollout of a service at a wall clock time."""
+    """Return the rollout of a service at a cluster time."""
     update = job.is_updating, job.newest_version, job.update_error
     if reason := _find_failure(registry, job):
         return Rollout("failed", reason, *update)
@@ -56,7 +56,7 @@ def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Ro
 def _running_since_ms(task: TaskRecord) -> int:
     # Pulling an image may take longer than `min_healthy_time`, and proves nothing. Under the rules
     # of release 1.0, only the launch is recorded.
-    return task.running_since_ms or task.launched_at_ms
+    return task.running_since_ms or task.launched_clock_ms
 
 
 def _find_failure(registry: RegistryState, job: JobRecord) -> str:

@@ -59,7 +59,7 @@ def usage_rows(
                 add(use, seconds)
         yield None
     for task in running:
-        ran_ms = now_ms - max(since_ms, task.launched_at_ms)
+        ran_ms = now_ms - max(since_ms, registry.clock.to_wall(task.launched_clock_ms))
         held = task.info.resources.amounts if task.holds_resources else NOTHING
         add(registry.usage_key_of(task), held, max(0, ran_ms) / 1000)
         yield None

@@ -258,7 +258,7 @@ class IdentityRecord(Value):
     Attributes:
         keys: The SHA-256 of each public key. A user may have several machines.
         addresses: For a master, "raft/grpc/http", each as host:port.
-        enrolled_at_ms: Wall-clock time, for display only.
+        enrolled_at_ms: The time of the enrollment. Nothing depends on it.
         trusted: The traits that an agent may claim. None until it registers, unless its token or an
             operator has set them. Partial traits have no hostname.
     """
@@ -278,7 +278,7 @@ class TokenRecord(Value):
         digest: The SHA-256 of the secret. The registry never stores the secret itself.
         name: The user or the machine of a pool that the token is for; "" for other machines.
         uses: The number of remaining uses.
-        ends_at_ms: The expiry time, by the leader's wall clock.
+        ends_at_ms: The expiry time, on the cluster clock.
         trusted: The traits that its agents may claim; None to trust their first registration.
         is_same_person: The token is for the previous holder of a revoked user name.
         author: Who has created the token, as in the audit log. It is "" for the tokens of pools, of

@@ -11,6 +11,7 @@ class Access(TypedDict):
     authorities: list[str]
     has_retired_authority: bool
     accounts: NotRequired[dict[str, str]]
+    now_ms: NotRequired[int]
 
 # trimast.master.api.discovery_routes.Address
 class Address(TypedDict):

@@ -67,7 +67,6 @@ from trimast.model.jobs.spec import JobSpec
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.refusal import Refused
 from trimast.net.large_input import read_input
-from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Slice, rest, run_in_slices
 
 log = structlog.get_logger()
@@ -276,14 +275,16 @@ class JobRoutes:
         """
         if brief:
             job = find_job(call, name)
-            return redact_details(job, brief_details(call.leader.state, job, wall_ms()))
+            return redact_details(
+                job, brief_details(call.leader.state, job, call.leader.clock_ms())
+            )
         name = find_job(call, name).info.name
         addresses = await read_addresses(call.registry, name)
         job = find_job(call, name)
         number: int | None = None
         if instance is not None:
             number = parse_number(job, str(instance))
-        shown = job_details(call.leader.state, job, number, addresses, wall_ms())
+        shown = job_details(call.leader.state, job, number, addresses, call.leader.clock_ms())
         return redact_details(job, shown)
 
     @route("GET", "/v1/jobs/{name}/attempts", Verb.VIEW)

@@ -19,7 +19,7 @@ from trimast.net import responses
 STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
-    "Access": {"accounts"},
+    "Access": {"accounts", "now_ms"},
     "AgentCount": {"agent_name"},
     "AgentRow": {"key", "name", "no_limits_reason", "stall", "usage"},
     "AgentSummary": {"copies", "foreign", "successors", "without_limits"},

@@ -83,7 +83,7 @@ def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
     if since_ms is None:
         return None
     unreachable_at_ms = state.agents.lost_at_ms.get(agent_id, since_ms)
-    offset_ms = state.wall_offset_ms + state.uncounted_ms
+    offset_ms = state.clock_offset_ms + state.uncounted_ms
     is_confirmed = agent_id in state.agents.confirmed_lost
     return Absence(since_ms + offset_ms, unreachable_at_ms + offset_ms, is_confirmed)
 
@@ -91,7 +91,7 @@ def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
 def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
     if stored is None or current is None:
         return stored is current
-    # Listening time drifts against the wall clock, and that alone is not worth a write.
+    # Listening time drifts against the cluster clock, and that alone is not worth a write.
     is_same_absence = abs(stored.since_ms - current.since_ms) <= RECORD_AFTER_MS
     return is_same_absence and stored.is_confirmed == current.is_confirmed
 
@@ -116,10 +116,10 @@ def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> Non
     for agent_id, agent in records.items():
         if agent.absence is None:
             continue
-        # The upper bounds matter if the clock of the former leader was ahead.
-        stored_since_ms = agent.absence.since_ms - state.wall_offset_ms
+        # The upper bounds matter if a leader before release 1.2 had a clock that was ahead.
+        stored_since_ms = agent.absence.since_ms - state.clock_offset_ms
         lost.since_ms[agent_id] = min(stored_since_ms, now_ms + RESTART_GRACE_MS)
-        stored_due_ms = agent.absence.unreachable_at_ms - state.wall_offset_ms
+        stored_due_ms = agent.absence.unreachable_at_ms - state.clock_offset_ms
         agents.lost_at_ms[agent_id] = min(max(stored_due_ms, agents.grace_until_ms), lost_at_ms)
         if agent.absence.is_confirmed:
             agents.confirmed_lost.add(agent_id)

@@ -196,6 +196,6 @@ def _refuse_copy(
     record = state.registry.agents.get(agent_id)
     if record is None or not state.registry.has_rules_of_1_1:
         return effects
-    if record.copy is None or state.wall_ms(now_ms) - record.copy.seen_at_ms >= COPY_RECORDED_MS:
+    if record.copy is None or state.clock_ms(now_ms) - record.copy.seen_at_ms >= COPY_RECORDED_MS:
         effects.append(propose(state, RecordAgentCopy(agent_id, address), now_ms))
     return effects

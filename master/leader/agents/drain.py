@@ -109,7 +109,7 @@ def drain_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEffect]:
     assert agent.drain is not None
     deadline_ms = agent.drain.deadline_ms
-    is_overdue = deadline_ms is not None and state.wall_ms(now_ms) >= deadline_ms
+    is_overdue = deadline_ms is not None and state.clock_ms(now_ms) >= deadline_ms
     moving: dict[JobName, list[int]] = {}
     effects: list[LeaderEffect] = []
     overdue: list[InstanceId] = []

@@ -142,7 +142,7 @@ def _fail(state: LeaderState, write: ManifestWrite, now_ms: int) -> None:
     )
     write.due_ms = now_ms + delay_ms
     write.failures += 1
-    is_old = state.wall_ms(now_ms) >= write.manifest.job.at_ms + ABANDON_AFTER_MS
+    is_old = state.clock_ms(now_ms) >= write.manifest.clock_ms + ABANDON_AFTER_MS
     if write.failures >= FAILURES_MIN and (is_old or _is_overflowing(state, write)):
         _finish(state, write, now_ms)
 
@@ -193,9 +193,9 @@ def is_needed_for_manifest(state: LeaderState, agent_id: AgentId, now_ms: int) -
     """Return whether a pool must keep a machine, which may be the last with access to a store."""
     if not _select_writers(state, [agent_id]):
         return False
-    since_ms = state.wall_ms(now_ms) - MACHINE_KEPT_MS
+    since_ms = state.clock_ms(now_ms) - MACHINE_KEPT_MS
     newest = islice(reversed(state.registry.jobs.manifests.pending.values()), _BACKLOG_MIN)
-    recent = [manifest for manifest in newest if manifest.job.at_ms > since_ms]
+    recent = [manifest for manifest in newest if manifest.clock_ms > since_ms]
     if len(recent) == _BACKLOG_MIN:
         return True  # Searching a backlog for each machine would take too long.
     return any(agent_id in manifest.attempts.agents for manifest in recent)

@@ -81,7 +81,7 @@ def move_if_better(state: PlanContext, job: JobInfo, reservation: Reservation) -
     # Long tasks may have started on the best agents during the search.
     found = yield from find_first_slots(state, job, count_by_agent(found), agents.total())
     if reservations.holds(job.name, agents) and _is_better(state, job, reservation, found, present):
-        reservations.move(job.name, count_by_agent(found), state.wall_ms(reservations.now_ms))
+        reservations.move(job.name, count_by_agent(found), state.clock_ms(reservations.now_ms))
         yield from update_starts(state, job, reservation)
 
 
@@ -149,7 +149,7 @@ def _is_better(
         return True
     # Every guess may be wrong. So each stay must outlast all earlier ones together, and eventually
     # one is long enough for the tasks to finish.
-    stayed_ms = state.wall_ms(now_ms) - max(reservation.held_since_ms.values())
+    stayed_ms = state.clock_ms(now_ms) - max(reservation.held_since_ms.values())
     if 2 * stayed_ms < now_ms - reservation.made_ms:
         return False
     likely_wait_ms = _combine(job, [slot.likely_ms for slot in found]) - now_ms

@@ -8,6 +8,7 @@ from trimast.master.leader.jobs.stops import stop_if_cancelled
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.clock import WallMs
 from trimast.master.registry.jobs.cron import RunCronJob, is_past
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.records import JobRecord
@@ -22,7 +23,8 @@ CHECKED_EVERY_MS: Final = 60_000
 
 
 def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    calendar_ms = now_ms + state.calendar_offset_ms
+    calendar_ms = state.wall_ms(now_ms)
+    state.jobs.cron.follow_clock(state.wall_offset_ms)
     due = state.jobs.cron.find_due(now_ms)
     state.reschedule(PeriodicTask.RUN_CRON_JOBS, now_ms, is_more=len(due) > CHECKED_MAX)
     effects: list[LeaderEffect] = []
@@ -53,7 +55,7 @@ def on_cron_run_decided(state: LeaderState, command: RunCronJob, now_ms: int) ->
     return []
 
 
-def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | None]:
+def _check(job: JobRecord, calendar_ms: WallMs) -> tuple[RunCronJob | None, int | None]:
     """Return the run that is due now, if any, and the time of the next one."""
     cron = job.info.policy.cron
     schedule = job.schedule

@@ -14,6 +14,7 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.health import count_stoppable
 from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.ready_agents import update_agent_index
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.model.ids import AgentId
@@ -48,16 +49,16 @@ def progress_deadline_ms(job: JobRecord) -> int | None:
 
 
 def fails_at_ms(job: JobRecord) -> int | None:
-    """Return the wall clock time at which a rollout fails without further progress, or None."""
+    """Return the cluster time at which a rollout fails without further progress, or None."""
     deadline_ms = progress_deadline_ms(job)
     if job.progress is None or deadline_ms is None or job.is_rollout_paused:
         return None
     return job.progress.at_ms + deadline_ms
 
 
-def is_overdue(job: JobRecord, wall_ms: int) -> bool:
+def is_overdue(job: JobRecord, clock_ms: ClusterMs) -> bool:
     due_ms = fails_at_ms(job)
-    return due_ms is not None and wall_ms >= due_ms
+    return due_ms is not None and clock_ms >= due_ms
 
 
 def describe_stall(cluster: Cluster, job: JobRecord, awaited: Sequence[int]) -> str:

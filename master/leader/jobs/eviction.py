@@ -15,6 +15,7 @@ from typing import Final
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.cron import is_pruned
 from trimast.master.registry.jobs.eviction import EvictJobs
 from trimast.master.registry.jobs.needs import is_needed
@@ -39,7 +40,7 @@ def evict_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Continue the current round for a bounded time."""
     memory = state.retention
     if memory.eviction_steps is None:
-        memory.eviction_steps = _plan_round(state.registry, state.wall_ms(now_ms))
+        memory.eviction_steps = _plan_round(state.registry, state.clock_ms(now_ms))
     for steps, command in enumerate(memory.eviction_steps):
         if command is None and steps < STEPS_MAX:
             continue
@@ -61,7 +62,7 @@ def schedule_eviction(state: LeaderState, now_ms: int) -> None:
     state.schedule_by(PeriodicTask.EVICT_JOBS, now_ms + pause_ms, now_ms)
 
 
-def _plan_round(registry: RegistryState, at_ms: int) -> Iterator[EvictJobs | None]:
+def _plan_round(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs | None]:
     if not registry.has_rules_of_1_1:
         return
     if len(registry.jobs.finished) > FINISHED_JOBS_MAX:
@@ -69,16 +70,16 @@ def _plan_round(registry: RegistryState, at_ms: int) -> Iterator[EvictJobs | Non
     yield from _trim_past(registry, at_ms)
 
 
-def _trim_list(registry: RegistryState, at_ms: int) -> Iterator[EvictJobs | None]:
+def _trim_list(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs | None]:
     finished = list(map(registry.jobs.records.__getitem__, registry.jobs.finished))
     _, unneeded = yield from _partition(finished, lambda job: is_needed(registry, job, at_ms))
-    unneeded.sort(key=attrgetter("ended_at_ms"))
+    unneeded.sort(key=attrgetter("ended_clock_ms"))
     pruned, others = yield from _partition(unneeded, lambda job: is_pruned(registry.jobs, job))
     surplus, _ = yield from _split_surplus(pruned + others, FINISHED_JOBS_MAX)
     yield from _batch(surplus, from_past=False)
 
 
-def _trim_past(registry: RegistryState, at_ms: int) -> Iterator[EvictJobs | None]:
+def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs | None]:
     attempts = registry.jobs.attempts
     past = list(registry.jobs.past.values())
     _, unneeded = yield from _partition(past, lambda job: is_needed(registry, job, at_ms))
@@ -95,10 +96,9 @@ def _trim_past(registry: RegistryState, at_ms: int) -> Iterator[EvictJobs | None
     yield from _batch(expired + displaced + oversized, from_past=True)
 
 
-def _has_only_copy(registry: RegistryState, job: JobRecord, at_ms: int) -> bool:
+def _has_only_copy(registry: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
     """Return whether an agent may still have results of this job that are in no store."""
-    assert job.ended_at_ms is not None
-    if job.is_run or job.info.policy.is_service or at_ms >= job.ended_at_ms + UNSTORED_MS:
+    if job.is_run or job.info.policy.is_service or at_ms >= job.ended_clock_ms + UNSTORED_MS:
         return False
     agents = registry.jobs.attempts.unstored.get(job.info.name, ())
     return not registry.agents.keys().isdisjoint(agents)

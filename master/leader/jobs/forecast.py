@@ -183,17 +183,17 @@ class AgentForecast:
             return self._guess(task)
         last = self._find_last_prefetched(task)
         if last.state in {TaskState.STAGING, TaskState.STARTING}:
-            due_ms = self._from_wall(last.launched_at_ms) + START_MS
+            due_ms = self._to_monotonic(last.launched_clock_ms) + START_MS
             rest_ms = run_ms + allowed_stop_ms(job)
         elif self._may_have_started_too_late(last, job):
-            due_ms = self._from_wall(last.launched_at_ms) + START_MS + run_ms
+            due_ms = self._to_monotonic(last.launched_clock_ms) + START_MS + run_ms
             rest_ms = allowed_stop_ms(job)
         elif job.run.store:
-            due_ms = self._from_wall(last.running_since_ms or last.launched_at_ms) + run_ms
+            due_ms = self._to_monotonic(last.running_since_ms or last.launched_clock_ms) + run_ms
             rest_ms = allowed_stop_ms(job)
         else:
             # Its agent stops it, so it is not overdue during the grace period.
-            due_ms = self._from_wall(last.running_since_ms or last.launched_at_ms) + run_ms
+            due_ms = self._to_monotonic(last.running_since_ms or last.launched_clock_ms) + run_ms
             due_ms += allowed_stop_ms(job)
             rest_ms = 0
         late_ms = self._now_ms + NOTICE_MS - due_ms
@@ -215,7 +215,7 @@ class AgentForecast:
 
     def _guess(self, task: TaskRecord) -> _End:
         """Guess at an end. The limit of a framework's task is up to its executor."""
-        launched_ms = self._from_wall(task.launched_at_ms)
+        launched_ms = self._to_monotonic(task.launched_clock_ms)
         limit_ms = task.info.max_completion_ms
         if limit_ms is not None and launched_ms + limit_ms > self._now_ms:
             return _End(launched_ms + limit_ms)
@@ -236,7 +236,7 @@ class AgentForecast:
         if reservation.yields_to(job) or self._state.registry.restore.protects(task):
             return False
         held_since_ms = reservation.held_since_ms.get(self.agent_id, NEVER_MS)
-        return task.launched_at_ms > held_since_ms and reservation.may_lend_to(job)
+        return task.launched_clock_ms > held_since_ms and reservation.may_lend_to(job)
 
     def _may_have_started_too_late(self, task: TaskRecord, job: JobInfo) -> bool:
         """Return whether a task that an earlier leader has backfilled was slow to start.
@@ -246,11 +246,11 @@ class AgentForecast:
         """
         if self._reservation is None or not self._is_backfilled(task, job):
             return False
-        is_inherited = self._from_wall(task.launched_at_ms) < self._reservation.made_ms
-        return is_inherited and task.running_since_ms > task.launched_at_ms + START_MS
+        is_inherited = self._to_monotonic(task.launched_clock_ms) < self._reservation.made_ms
+        return is_inherited and task.running_since_ms > task.launched_clock_ms + START_MS
 
-    def _from_wall(self, wall_ms: int) -> int:
-        return self._now_ms + wall_ms - self._state.wall_ms(self._now_ms)
+    def _to_monotonic(self, clock_ms: int) -> int:
+        return self._now_ms + clock_ms - self._state.clock_ms(self._now_ms)
 
 
 def _by(end_ms: int) -> _End:

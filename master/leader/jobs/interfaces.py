@@ -8,7 +8,7 @@ that file. `JobScheduler` satisfies the interfaces to the memory, and documents 
 from typing import Protocol
 
 from trimast.master.leader.allocator.allocator import Allocator
-from trimast.master.leader.interfaces import AgentResources, Timers, WallClock
+from trimast.master.leader.interfaces import AgentResources, Clocks, Timers
 from trimast.master.leader.jobs.memory.agent_index import AgentIndex
 from trimast.master.leader.jobs.memory.failing_agents import FailingAgents
 from trimast.master.leader.jobs.memory.proposals import PendingStarts
@@ -19,6 +19,7 @@ from trimast.master.leader.jobs.memory.rounds import Rounds
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
 from trimast.master.leader.jobs.memory.warm_agents import WarmAgents
 from trimast.master.leader.settings import LeaderSettings
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.ids import JobName
 
@@ -55,14 +56,14 @@ class PlanMemory(ClusterMemory, Protocol):
     waiting: WaitingJobs
     rollouts: Rollouts
 
-    def startable(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]: ...
+    def startable(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]: ...
 
-    def next_numbers(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]: ...
+    def next_numbers(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]: ...
 
     def is_down_in_update(self, name: JobName) -> bool: ...
 
 
-class PlanContext(Cluster, WallClock, Protocol):
+class PlanContext(Cluster, Clocks, Protocol):
     """The cluster and the work that waits for it. It cannot set a timer or call `update_jobs`."""
 
     settings: LeaderSettings

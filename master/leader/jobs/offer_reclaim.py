@@ -75,7 +75,7 @@ def _choose_offers(
 ) -> tuple[list[Offer], int]:
     """Return the offers to rescind for a job, and how many instances it should then start."""
     info = job.info
-    wanted = len(state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms)))
+    wanted = len(state.jobs.startable(job, STARTED_MAX, state.clock_ms(now_ms)))
     if not wanted:
         return [], 0
     agent_ids = [offer.agent_id for offer in offers]

@@ -83,7 +83,7 @@ def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
         lowest[job.info.policy.role] = min(
             job.info.policy.priority, lowest.get(job.info.policy.role, job.info.policy.priority)
         )
-    since_ms = state.wall_ms(now_ms) - OWED_AFTER_MS
+    since_ms = state.clock_ms(now_ms) - OWED_AFTER_MS
     for role in scheduler.queue.roles:
         is_short = order.is_below_guarantee(role)
         # This bounds the work. A job further back cannot preempt until it has moved up.
@@ -102,7 +102,7 @@ def _preempt_for(
     """Reserve room for a job, and return the stops that free it."""
     info = job.info
     scheduler = state.jobs
-    wall_ms = state.wall_ms(now_ms)
+    clock_ms = state.clock_ms(now_ms)
     current = scheduler.reservations.by_job.get(info.name)
     if (
         current is not None
@@ -110,13 +110,13 @@ def _preempt_for(
         and not current.awaits_slot
     ):
         return []  # Instances were stopped for the job already. It must use that room first.
-    waiting = len(scheduler.startable(job, PREEMPTED_FOR_MAX, wall_ms))
+    waiting = len(scheduler.startable(job, PREEMPTED_FOR_MAX, clock_ms))
     state.update_shares()
     order = state.allocator.order
     owed = order.times_owed(info.policy.role, info.run.template.resources, waiting)
     # Otherwise several jobs of the role would each preempt for the same unmet guarantee.
     owed -= _number_promised(order, scheduler.reservations, info, waiting)
-    has_waited = wall_ms - scheduler.waiting.since_ms[info.name] >= PREEMPT_AFTER_MS
+    has_waited = clock_ms - scheduler.waiting.since_ms[info.name] >= PREEMPT_AFTER_MS
     # Until the longer delay has passed, only the guarantee justifies a victim.
     wanted = waiting if has_waited else owed
     least = waiting if info.policy.is_gang else 1

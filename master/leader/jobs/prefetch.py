@@ -100,10 +100,10 @@ def revoke_overdue_prefetches(state: LeaderState, now_ms: int) -> list[LeaderEff
     """Revoke instances that are stuck behind a slow one, so that they can start elsewhere."""
     state.reschedule(PeriodicTask.REVOKE_PREFETCHES, now_ms, is_more=False)
     registry = state.registry
-    since_ms = state.wall_ms(now_ms) - WAIT_MAX_MS
+    since_ms = state.clock_ms(now_ms) - WAIT_MAX_MS
     prefetched = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
     return revoke_prefetched(
-        state.agents, takewhile(lambda task: task.launched_at_ms <= since_ms, prefetched)
+        state.agents, takewhile(lambda task: task.launched_clock_ms <= since_ms, prefetched)
     )
 
 
@@ -126,7 +126,7 @@ def _plan_prefetch(
     left = job.unstarted + jobs.number_idle(name)
     length = pace.prefetch_depth(jobs.number_running(name), left)
     missing = _missing(state, job, running, length, now_ms)
-    numbers = state.jobs.next_numbers(job, sum(missing.values()), state.wall_ms(now_ms))
+    numbers = state.jobs.next_numbers(job, sum(missing.values()), state.clock_ms(now_ms))
     queues: dict[TaskId, list[int]] = {}
     # Deal the instances out in turn, so that the queues stay even if there are too few.
     while numbers:

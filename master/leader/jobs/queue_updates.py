@@ -92,7 +92,7 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
         is_wanted = _is_schedulable(state, job, now_ms)
         if is_wanted:
             scheduler.queue.add(job.info, job.owner, job.index, running)
-            scheduler.waiting.begin_wait(name, state.wall_ms(now_ms))
+            scheduler.waiting.begin_wait(name, state.clock_ms(now_ms))
     if not is_wanted:
         scheduler.queue.remove(name)
         scheduler.waiting.end_wait(name)
@@ -118,13 +118,13 @@ def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
         return False
     versions = split_by_version(jobs, job)
     due = [
-        version for version in versions if scheduler.startable(version, 1, state.wall_ms(now_ms))
+        version for version in versions if scheduler.startable(version, 1, state.clock_ms(now_ms))
     ]
     if len(due) < len(versions):
         scheduler.wake_for_retry(job)
     elif any(version.info.run.claims for version in due):
         # The due instances may wait for their data, while a later one has room on its own agent.
-        scheduler.wake_for_retry(job, from_ms=state.wall_ms(now_ms) + 1)
+        scheduler.wake_for_retry(job, from_ms=state.clock_ms(now_ms) + 1)
     else:
         scheduler.waiting.retry_at_ms.pop(name, None)
     if not due:
@@ -141,7 +141,7 @@ def first_in_line(state: PlanContext, job: JobRecord, now_ms: int) -> JobRecord:
     """Return a queued job at the version that has the first claim on room."""
     versions = split_by_version(state.registry.jobs, job)
     for version in versions[:-1]:
-        is_due = bool(state.jobs.startable(version, 1, state.wall_ms(now_ms)))
+        is_due = bool(state.jobs.startable(version, 1, state.clock_ms(now_ms)))
         if is_due and find_lasting_obstacle(Snapshot(state, version.info)) is None:
             return version
     return versions[-1]
@@ -290,7 +290,7 @@ def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Wake the jobs that wait for time to pass: for a retry, or for an agent that they avoid."""
     state.reschedule(PeriodicTask.RETRY_INSTANCES, now_ms, is_more=False)
     scheduler = state.jobs
-    due = scheduler.waiting.take_due(state.wall_ms(now_ms), REQUEUED_MAX)
+    due = scheduler.waiting.take_due(state.clock_ms(now_ms), REQUEUED_MAX)
     update_jobs(state, due[:REQUEUED_MAX], now_ms)
     requeue_soon(state, state.jobs.backlog, due[REQUEUED_MAX:], now_ms)
     # Losing an agent or a framework changes quotas without freeing anything.

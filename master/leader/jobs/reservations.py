@@ -153,7 +153,7 @@ def _reserve_for_starving(state: QueueContext, services: _GetServices) -> Steps[
     # If agents can be taken, the oldest job has the first claim. Otherwise the pass continues,
     # so that it reaches younger jobs that need only a quota, or that outrank the holder.
     has_holder = any(reservation.agents for reservation in existing.values())
-    cutoff_ms = state.wall_ms(reservations.now_ms) - RESERVE_AFTER_MS
+    cutoff_ms = state.clock_ms(reservations.now_ms) - RESERVE_AFTER_MS
     attempts = 0
     for name in waiting.take_starving(cutoff_ms, EXAMINED_MAX, from_start=not has_holder):
         job = state.registry.jobs.records.get(name)
@@ -280,7 +280,7 @@ def _find_idle_claims(state: PlanContext, now_ms: int) -> list[JobName]:
     if state.settings.preempt:
         # Preemption may stop services too, but only for a job that is still queued.
         patience_ms += preemption.PREEMPT_AFTER_MS
-    cutoff_ms = state.wall_ms(now_ms) - patience_ms
+    cutoff_ms = state.clock_ms(now_ms) - patience_ms
     queue = state.jobs.queue
     first_jobs = [next(queue.of(role)) for role in queue.roles if order.is_below_guarantee(role)]
     return [name for name in first_jobs if state.jobs.waiting.since_ms[name] <= cutoff_ms]
@@ -301,7 +301,7 @@ def _reserve(
     since_ms = waiting.since_ms[info.name]
     current = reservations.by_job.get(info.name)
     limit = _fair_count(state.allocator.order, info, state.jobs.number_running(info.name))
-    wanted = len(state.jobs.startable(job, limit, state.wall_ms(reservations.now_ms)))
+    wanted = len(state.jobs.startable(job, limit, state.clock_ms(reservations.now_ms)))
     allowed = _count_allowed_later(state, info, wanted, services)
     slots: list[Slot] = []
     if allowed:
@@ -312,7 +312,7 @@ def _reserve(
     now_ms = reservations.now_ms
     if not slots or (info.policy.is_gang and len(slots) < wanted):
         # As the oldest job, it would otherwise use up an attempt in every pass.
-        waiting.restart_wait(info.name, state.wall_ms(now_ms))
+        waiting.restart_wait(info.name, state.clock_ms(now_ms))
         return
     for rival in rivals:
         if rival in reservations.with_purpose(Purpose.STARVATION):
@@ -321,7 +321,7 @@ def _reserve(
     reservation.instances = len(slots)
     reservations.put(info.name, reservation)
     if not is_quota_only:
-        reservations.move(info.name, count_by_agent(slots), state.wall_ms(now_ms))
+        reservations.move(info.name, count_by_agent(slots), state.clock_ms(now_ms))
     update_jobs(state, (info.name,), now_ms)
     if reservation.agents:
         yield from update_starts(state, info, reservation)

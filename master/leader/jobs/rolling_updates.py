@@ -116,7 +116,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
         return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
     # After a failover or a partition, agents may report that their instances have become healthy.
     is_settling = state.listening_ms(now_ms) < state.agents.grace_until_ms
-    is_late = not is_settling and is_overdue(job, state.wall_ms(now_ms))
+    is_late = not is_settling and is_overdue(job, state.clock_ms(now_ms))
     return _next_step(state, rollouts, job, now_ms, is_late=is_late)
 
 

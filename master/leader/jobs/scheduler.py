@@ -23,6 +23,7 @@ from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
 from trimast.master.leader.jobs.memory.warm_agents import WarmAgents
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import Instance, JobRecord
@@ -132,7 +133,7 @@ class JobScheduler:
         self.scaling.pop(name, None)
         self.cron.forget(name)
 
-    def startable(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]:
+    def startable(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]:
         """Return the numbers of up to `limit` instances that can start now, retries first.
 
         For a gang, return all instances or none. Only instances that start `job.version` count; see
@@ -141,13 +142,13 @@ class JobScheduler:
         if job.held or job.cancelled or job.ended_at_ms is not None:
             return []
         if job.info.policy.is_gang:
-            return self._startable_gang(job, wall_ms)
+            return self._startable_gang(job, clock_ms)
         if awaits_digest(job):
             limit = min(limit, 1 - self.number_running(job.info.name))
         limit = min(limit, job.info.policy.max_parallel - self.number_running(job.info.name))
-        return self.next_numbers(job, limit, wall_ms)
+        return self.next_numbers(job, limit, clock_ms)
 
-    def next_numbers(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]:
+    def next_numbers(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]:
         """Return the numbers of the next instances to run, ignoring `max_parallel`."""
         if limit <= 0:
             return []
@@ -159,7 +160,7 @@ class JobScheduler:
             for number in waiting
             if number not in starting
             and number < job.info.count
-            and not _is_backing_off(self.jobs.instances[name][number], wall_ms)
+            and not _is_backing_off(self.jobs.instances[name][number], clock_ms)
             and self._has_version(job, number)
         )
         found = list(islice(due, limit))
@@ -174,14 +175,14 @@ class JobScheduler:
             return True
         return next_version(self.jobs, job.info.name, number) == job.version
 
-    def _startable_gang(self, job: JobRecord, wall_ms: int) -> list[int]:
+    def _startable_gang(self, job: JobRecord, clock_ms: ClusterMs) -> list[int]:
         name = job.info.name
         waiting = self.jobs.waiting.get(name, {})
         if name in self.starts.numbers or self.jobs.number_running(name):
             return []
         if not self._has_version(job, 0):
             return []
-        if any(_is_backing_off(self.jobs.instances[name][number], wall_ms) for number in waiting):
+        if any(_is_backing_off(self.jobs.instances[name][number], clock_ms) for number in waiting):
             return []
         return [*waiting, *job.never_tried]
 
@@ -200,7 +201,7 @@ class JobScheduler:
             self.reservations.consume(name, counts)
 
     def wake_for_retry(self, job: JobRecord, from_ms: int = 0) -> None:
-        """Note when a job has its next retry, at the wall-clock time `from_ms` or later."""
+        """Note when a job has its next retry, at the cluster time `from_ms` or later."""
         name = job.info.name
         waiting = islice(self.jobs.waiting.get(name, ()), WAITING_CHECKED)
         retries_ms = (self.jobs.instances[name][number].not_before_ms for number in waiting)
@@ -213,9 +214,9 @@ class JobScheduler:
             self.waiting.retry_at_ms[name] = min(due)
 
 
-def _is_backing_off(instance: Instance, wall_ms: int) -> bool:
+def _is_backing_off(instance: Instance, clock_ms: ClusterMs) -> bool:
     """Return whether the instance's retry delay has not elapsed.
 
-    No delay exceeds `LONGEST_DELAY_MS`; a later time comes from a leader whose clock was ahead.
+    No delay exceeds `LONGEST_DELAY_MS`; a later time comes from a wrong clock before 1.2.
     """
-    return wall_ms < instance.not_before_ms <= wall_ms + LONGEST_DELAY_MS
+    return clock_ms < instance.not_before_ms <= clock_ms + LONGEST_DELAY_MS

@@ -156,7 +156,7 @@ def try_to_start(
 ) -> StartInstances | Obstacle:
     """Place up to `limit` instances, or a whole gang, and promise them their resources."""
     info = job.info
-    numbers = state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms))
+    numbers = state.jobs.startable(job, STARTED_MAX, state.clock_ms(now_ms))
     if not numbers:
         return Obstacle.MAX_PARALLEL
     wanted = len(numbers) if info.policy.is_gang else min(limit, len(numbers))
@@ -181,12 +181,12 @@ def try_to_start(
         placed = _place_gang(snapshot, numbers, state.jobs.ports)
     elif info.run.claims:
         # Instances that wait for their data must not hold up the others.
-        numbers = state.jobs.next_numbers(job, PINNED_MAX, state.wall_ms(now_ms))
+        numbers = state.jobs.next_numbers(job, PINNED_MAX, state.clock_ms(now_ms))
         placed = place_with_volumes(snapshot, numbers, allowed, state.jobs.ports)
     else:
         if len(numbers) < STARTED_MAX and info.name in state.registry.jobs.waiting:
             # A retry that waits for another agent must not take the slot of a new instance.
-            numbers = state.jobs.next_numbers(job, STARTED_MAX, state.wall_ms(now_ms))
+            numbers = state.jobs.next_numbers(job, STARTED_MAX, state.clock_ms(now_ms))
         placed = _place(state, snapshot, numbers, allowed, now_ms)
     if not placed:
         return Obstacle.BUSY
@@ -226,7 +226,7 @@ def _place(
         elif instance is None or not instance.avoid:
             new.append(number)
         elif limit > 0:
-            may_return = state.wall_ms(now_ms) >= avoids_until_ms(state, job, instance)
+            may_return = state.clock_ms(now_ms) >= avoids_until_ms(state, job, instance)
             agent_id = placer.place_again(instance.avoid, may_return=may_return)
             if agent_id is None:
                 state.jobs.waiting.back_off(job.name)
@@ -246,7 +246,7 @@ def _place(
 
 
 def avoids_until_ms(cluster: Cluster, job: JobInfo, instance: Instance) -> int:
-    """Return the wall-clock time from which an instance may run on an agent that it avoids."""
+    """Return the cluster time from which an instance may run on an agent that it avoids."""
     has_others = any(agent_id not in instance.avoid for agent_id in eligible_agents(cluster, job))
     # Waiting is pointless without another agent, and would cost a service its availability.
     if not instance.avoid or not has_others or job.policy.is_service:

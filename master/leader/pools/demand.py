@@ -137,11 +137,11 @@ def _place_version(
     if not (pools := find_pools(state, record.info)):
         return
     job = record.info
-    wall_ms = state.wall_ms(now_ms)
+    clock_ms = state.clock_ms(now_ms)
     if is_update:
         waiting = 1
     else:
-        waiting = len(state.jobs.startable(record, INSTANCES_MAX, wall_ms))
+        waiting = len(state.jobs.startable(record, INSTANCES_MAX, clock_ms))
         if waiting and awaits_digest(record):  # The others follow as soon as the first one runs.
             waiting = min(max(waiting, record.unstarted), INSTANCES_MAX)
     if not waiting:
@@ -192,7 +192,7 @@ def _place_version(
     new: list[tuple[str, Room]] = []
     for pool, per_machine in pools:
         info = pool.info
-        if now_ms - since_ms < info.delay_ms or wall_ms < pool.retry_at_ms:
+        if now_ms - since_ms < info.delay_ms or clock_ms < pool.retry_at_ms:
             continue
         for _ in range(min(trial.spare[info.name], math.ceil(left / per_machine))):
             room = _imagine(state, _NEW, info.name, info.shape_of(_NEW))

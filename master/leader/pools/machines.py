@@ -105,18 +105,19 @@ def _is_settling(state: LeaderState, now_ms: int) -> bool:
 def _request(state: LeaderState, pool: PoolRecord, spare: int, now_ms: int) -> list[LeaderEffect]:
     memory = state.pools
     name = pool.info.name
-    wall_ms = state.wall_ms(now_ms)
+    clock_ms = state.clock_ms(now_ms)
     needed = memory.demand.new[name]
     if state.agents.awaited and _is_settling(state, now_ms):
         needed = 0  # The agents that have yet to reconnect may have enough room.
     count = min(max(needed, pool.info.min - memory.serving[name]), spare, REQUESTED_MAX)
-    if count <= 0 or wall_ms < pool.retry_at_ms:
+    if count <= 0 or clock_ms < pool.retry_at_ms:
         return []
+    wall_s = state.wall_ms(now_ms) // 1000
     machines = []
     for _ in range(count):
         memory.requested += 1
         # The time tells apart the machines of clusters that share a provider.
-        machine_id = AgentId(f"{name}-{wall_ms // 1000:x}-{state.epoch}-{memory.requested}")
+        machine_id = AgentId(f"{name}-{wall_s:x}-{state.epoch}-{memory.requested}")
         secret = _derive_secret(state, machine_id)
         machines.append((machine_id, secret and hashlib.sha256(secret).digest()))
     reason = "below the minimum"
@@ -161,7 +162,7 @@ def _examine(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[Leade
     if machine_id in memory.hooks.get(machine.pool, ()):
         return []
     pool = state.registry.pools[machine.pool]
-    age_ms = state.wall_ms(now_ms) - machine.changed_at_ms
+    age_ms = state.clock_ms(now_ms) - machine.changed_at_ms
     match machine.stage:
         case Stage.REQUESTED if machine.requested_at_ms < pool.failed_at_ms:
             return _move(state, machine, Stage.RELEASING, "the pool is backing off", now_ms)
@@ -214,7 +215,7 @@ def _examine_agent(
             return []  # Its disk may be intact, and only a user gives data up.
         jobs = _find_results(state, machine.id, now_ms)
         # It may only be partitioned, so it gets as much time to return as it had to arrive.
-        is_overdue = state.wall_ms(now_ms) - agent.changed_at_ms >= info.boot_timeout_ms
+        is_overdue = state.clock_ms(now_ms) - agent.changed_clock_ms >= info.boot_timeout_ms
         is_awaited = not is_overdue or _is_settling(state, now_ms)
         if is_awaited and (jobs or is_in_use(state.registry, machine.id)):
             return []
@@ -304,7 +305,7 @@ def _keeps_results(state: LeaderState, machine: PoolMachine, now_ms: int) -> boo
         return True
     names = reversed(_find_results(state, machine.id, now_ms))
     return any(
-        keeps_machine(state.registry, job, machine, state.wall_ms(now_ms))
+        keeps_machine(state.registry, job, machine, state.clock_ms(now_ms))
         for name in names
         if (job := state.registry.jobs.find(JobName(name))) is not None
     )

@@ -83,7 +83,7 @@ class RunCronJob(JobCommand):
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
             run = run.starting_at(state.restore.first_attempt)
             run = with_open_pin(state, run)
-            state.jobs.put(replace(run, is_run=True), commit.at_ms)
+            state.jobs.put(replace(run, is_run=True, submit_skew_ms=commit.skew_ms), commit.at_ms)
             runs.append(name)
         runs_kept = _prune_runs(state, runs)
         schedule = replace(schedule, last_due_ms=self.due_ms, runs=runs_kept)
@@ -137,7 +137,7 @@ def _prune_runs(state: RegistryState, runs: list[JobName]) -> tuple[JobName, ...
     kept: list[JobName] = []
     for name in runs:
         if surplus > 0 and name in jobs.finished:
-            if not is_needed(state, jobs.records[name], state.at_ms):
+            if not is_needed(state, jobs.records[name], state.clock_ms):
                 jobs.forget(name)
             surplus -= 1
         else:

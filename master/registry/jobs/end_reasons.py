@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame, EndReason
 from trimast.master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome
 from trimast.master.registry.jobs.records import StopReason
@@ -46,12 +47,14 @@ def describe_attempt(
     at_ms: int,
     *,
     has_rules_of_1_1: bool,
+    clock_ms: ClusterMs | None = None,
 ) -> Attempt:
     """Return the record of an attempt.
 
     Args:
         stopping: Why the masters were stopping it. The agent does not know who ordered a kill.
         at_ms: The time of the commit. It bounds the end time, which is by the agent's clock.
+        clock_ms: The same time on the cluster clock, or None before the rules of release 1.2.
     """
     summary = update.summary or _NOTHING_MEASURED
     is_success = outcome is AttemptOutcome.SUCCEEDED
@@ -70,6 +73,9 @@ def describe_attempt(
     run_ms = summary.run_ms
     if update.summary is None and reason is not EndReason.NEVER_STARTED:
         run_ms = max(0, ended_at_ms - task.launched_at_ms)
+        if clock_ms is not None:
+            ended_at_ms = at_ms
+            run_ms = clock_ms - task.launched_clock_ms
     return Attempt(
         number=task.instance_id.number,
         attempt=task.instance_id.attempt,

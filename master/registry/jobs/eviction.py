@@ -29,7 +29,7 @@ class EvictJobs(Command):
             job = records.get(name)
             if job is None or job.index != index or job.ended_at_ms is None:
                 continue
-            if is_needed(state, job, commit.at_ms):
+            if is_needed(state, job, commit.clock_ms):
                 continue
             if self.from_past:
                 state.jobs.forget_past(name)

@@ -59,7 +59,7 @@ class FinishedAttempt(Value):
     """A finished attempt.
 
     Attributes:
-        at_ms: The time at which its termination was committed, by the leader's wall clock.
+        at_ms: The time at which its termination was committed, on the cluster clock.
         reason: Why it has ended, or None under the rules of release 1.0.
     """
 

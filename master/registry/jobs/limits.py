@@ -120,7 +120,9 @@ def make_room(
 
 
 def _select_evictable(state: RegistryState, names: Iterable[JobName]) -> Iterable[JobName]:
-    return (name for name in names if not is_needed(state, state.jobs.records[name], state.at_ms))
+    return (
+        name for name in names if not is_needed(state, state.jobs.records[name], state.clock_ms)
+    )
 
 
 def _retire(

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import add
 from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.records import JobRecord, JobState
@@ -24,6 +25,7 @@ class PendingManifest(Value):
     Attributes:
         revision: The log index of that moment. It also increases across a restore.
         failed, cancelled: Little-endian bit sets of instances.
+        skew_ms: The skew of the wall time in `job`; see `registry/clock.py`.
     """
 
     job: JobSummary
@@ -33,6 +35,12 @@ class PendingManifest(Value):
     failed: bytes
     cancelled: bytes
     attempts: JobAttempts
+    skew_ms: int = 0
+
+    @property
+    def clock_ms(self) -> ClusterMs:
+        """The time of that moment on the cluster clock."""
+        return ClusterMs(self.job.at_ms - self.skew_ms)
 
     @property
     def weight(self) -> int:

@@ -1,19 +1,22 @@
 """Decides whether the results of a job are still needed, so that it must not be evicted."""
 
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.pool_records import PoolMachine
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 
 
-def keeps_machine(state: RegistryState, job: JobRecord, machine: PoolMachine, at_ms: int) -> bool:
+def keeps_machine(
+    state: RegistryState, job: JobRecord, machine: PoolMachine, at_ms: ClusterMs
+) -> bool:
     """Return whether a pool must keep a machine that has the only copy of results of this job."""
     if job.ended_at_ms is None or job.info.name in state.jobs.readers:
         return True
-    return at_ms < job.ended_at_ms + state.pools[machine.pool].info.keep_results_ms
+    return at_ms < job.ended_clock_ms + state.pools[machine.pool].info.keep_results_ms
 
 
-def is_needed(state: RegistryState, job: JobRecord, at_ms: int) -> bool:
+def is_needed(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
     """Return whether an unfinished job reads this one, or a pool keeps a machine for it."""
     name = job.info.name
     if not state.has_rules_of_1_1 or job.info.policy.is_service:

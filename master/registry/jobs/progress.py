@@ -43,7 +43,7 @@ class RecordProgress(JobCommand):
                 proven = replace(instance, proven_index=commit.index)
                 state.jobs.set_instance(self.job, number, proven)
         began_empty = job.progress is not None and job.progress.began_empty
-        progress = RolloutProgress(commit.at_ms, began_empty)
+        progress = RolloutProgress(commit.clock_ms, began_empty)
         state.jobs.put(replace(job, progress=progress), commit.at_ms)
         return APPLIED
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import astuple, replace
 
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.attempts import BYTES_PER_INSTANCE, Attempt
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import AgentId, JobName
@@ -67,7 +68,7 @@ class ReservedRoom(Value):
     """Room for instances of a job on one agent.
 
     Attributes:
-        held_since_ms: Since when a starving job has held the agent, by the leader's wall clock, or
+        held_since_ms: Since when a starving job has held the agent, on the cluster clock, or
             None if the job has preempted others.
     """
 
@@ -82,7 +83,7 @@ class Instance(Value):
     Attributes:
         attempt: The attempt number of the newest task. The next task gets a higher one.
         is_running: Whether the newest task has not terminated yet.
-        not_before_ms: The earliest time of the next start, by the leader's wall clock.
+        not_before_ms: The earliest time of the next start, on the cluster clock.
         failures: The number of failures, all of which count against the job's retries.
         forgiven: The failures before a long-running attempt, which do not add to the backoff.
         losses: How many times in a row its agent was lost.
@@ -162,7 +163,7 @@ class RolloutProgress(Value):
     """The stored part of a rolling update or restart.
 
     Attributes:
-        at_ms: The wall clock time at which it began, resumed, or last proved an instance.
+        at_ms: The cluster time at which it began, resumed, or last proved an instance.
         began_empty: Whether the service had no instance then, so that all start the new version.
     """
 
@@ -286,6 +287,7 @@ class JobRecord(Value):
         slurm_ids: The numbers for its instances, in their order; see `slurm_ids.py`.
         updated_index: See `modify_index`. It is 0 until `info` changes under the rules of 1.2.
         input_changes: The changes of its inputs that may lie between its instances.
+        submit_skew_ms, end_skew_ms: The skews of its two wall times; see `registry/clock.py`.
     """
 
     info: JobInfo
@@ -325,6 +327,19 @@ class JobRecord(Value):
     slurm_ids: tuple[IdBlock, ...] = ()
     updated_index: int = 0
     input_changes: tuple[InputChange, ...] = ()
+    submit_skew_ms: int = 0
+    end_skew_ms: int = 0
+
+    @property
+    def submitted_clock_ms(self) -> ClusterMs:
+        """The time of the submission on the cluster clock."""
+        return ClusterMs(self.submitted_at_ms - self.submit_skew_ms)
+
+    @property
+    def ended_clock_ms(self) -> ClusterMs:
+        """The end of a finished job on the cluster clock."""
+        assert self.ended_at_ms is not None
+        return ClusterMs(self.ended_at_ms - self.end_skew_ms)
 
     @property
     def modify_index(self) -> int:

@@ -87,7 +87,7 @@ class UpdateInstanceStatuses(JobCommand):
                 may_lack_reports=False,
             )
             if _starts_clock(state, task, update) and state.has_rules_of_1_1:
-                running = replace(running, running_since_ms=commit.at_ms)
+                running = replace(running, running_since_ms=commit.clock_ms)
             state.replace_task(running)
             if not has_right_image:
                 stopped += _restart(state, running, commit)
@@ -162,7 +162,10 @@ def _finish_attempt(
     instance = state.jobs.instance(name, number)
     if job is None or task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
-    describe = partial(describe_attempt, task, update, has_rules_of_1_1=state.has_rules_of_1_1)
+    clock_ms = state.clock_ms if state.has_rules_of_1_2 else None
+    describe = partial(
+        describe_attempt, task, update, has_rules_of_1_1=state.has_rules_of_1_1, clock_ms=clock_ms
+    )
     if instance is None:  # Another attempt has produced the result.
         latest = state.jobs.attempts.latest(name, number)
         if latest is not None and latest.attempt < attempt:
@@ -172,7 +175,9 @@ def _finish_attempt(
     outcome = outcome_of(
         update, is_killed_by_user=task.kill is not None and instance.stopping is None
     )
-    finished = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    finished = FinishedAttempt(
+        outcome, task.agent_id, state.clock_ms - task.launched_clock_ms, state.clock_ms
+    )
     if instance.outgoing is not None and instance.outgoing.attempt == attempt:
         reason = None if task.kill is None else instance.outgoing.reason
         record = describe(outcome, reason, at_ms)
@@ -393,7 +398,9 @@ def _replace_lost(
     else:
         outcome = AttemptOutcome.KILLED
         message = "it was killed, and its agent was lost"
-    lost = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    lost = FinishedAttempt(
+        outcome, task.agent_id, state.clock_ms - task.launched_clock_ms, state.clock_ms
+    )
     if state.has_rules_of_1_1 and outcome is AttemptOutcome.LOST:
         lost = replace(lost, reason=EndReason.LOST)
     step = next_step(job.info, number, instance, lost)

@@ -194,6 +194,7 @@ def start_attempt(
         task_of(job.info, number, attempt, agent_id, ports),
         fence=commit.index,
         launched_at_ms=commit.at_ms,
+        launch_skew_ms=commit.skew_ms,
         role=role,
         behind=behind,
         job_instance=InstanceId(job.info.name, number, attempt),

@@ -55,6 +55,7 @@ class JobsState:
         survivors_on, survivors_of: The survivors of a restore, by agent and by instance.
         commit_index, has_rules_of_1_1, has_rules_of_1_2: The log index and the rules of the current
             command.
+        skew_ms: The skew of the current command; see `registry/clock.py`.
     """
 
     records: dict[JobName, JobRecord] = field(default_factory=dict)
@@ -80,6 +81,7 @@ class JobsState:
     survivors_of: dict[JobName, dict[int, dict[Survivor, None]]] = field(default_factory=dict)
     unused_attempts: dict[JobName, int] = field(default_factory=dict)
     manifests: ManifestQueue = field(default_factory=ManifestQueue)
+    skew_ms: int = field(default=0, repr=False, compare=False)
     commit_index: int = field(default=0, repr=False, compare=False)
     has_rules_of_1_1: bool = field(default=False, repr=False, compare=False)
     has_rules_of_1_2: bool = field(default=False, repr=False, compare=False)
@@ -164,7 +166,7 @@ class JobsState:
         has_no_work_left = not (record.unstarted or record.schedule) and record.info.count > 0
         has_finished = not open_instances and (bool(record.cancelled) or has_no_work_left)
         if has_finished and record.ended_at_ms is None:
-            record = replace(record, ended_at_ms=at_ms)
+            record = replace(record, ended_at_ms=at_ms, end_skew_ms=self.skew_ms)
         elif not has_finished and record.ended_at_ms is not None:
             record = replace(record, ended_at_ms=None)  # For example, the job was retried.
         if name not in self.records:
@@ -172,7 +174,8 @@ class JobsState:
             self.forget_past(name)
         elif record.progress is not None and self.records[name].is_rollout_paused:
             # The time of a pause does not count toward the deadline.
-            record = replace(record, progress=replace(record.progress, at_ms=at_ms))
+            progress = replace(record.progress, at_ms=at_ms - self.skew_ms)
+            record = replace(record, progress=progress)
         record = self._with_modify_index(record)
         self._account(name, record)
         self.records[name] = record
@@ -203,7 +206,9 @@ class JobsState:
         attempts = self.attempts.of(info.name)
         if attempts.has_stored:
             state = self.state_of(record)
-            self.manifests.put(describe_job(record, state, attempts, self.commit_index, at_ms))
+            manifest = describe_job(record, state, attempts, self.commit_index, at_ms)
+            skew_ms = record.end_skew_ms if record.ended_at_ms else self.skew_ms
+            self.manifests.put(replace(manifest, skew_ms=skew_ms))
 
     def restore(self, record: JobRecord) -> None:
         """Add a job from a snapshot. Its open instances follow with `set_instance`."""
@@ -328,8 +333,7 @@ class JobsState:
     def _age(self, name: JobName) -> tuple[int, int]:
         """Return a sort key by finish time. A snapshot does not keep the order of `finished`."""
         record = self.records[name]
-        assert record.ended_at_ms is not None
-        return record.ended_at_ms, record.index
+        return record.ended_clock_ms, record.index
 
     def set_instance(self, job: JobName, number: int, instance: Instance | None) -> None:
         """Store an instance, or close it if `instance` is None."""

@@ -125,7 +125,7 @@ class SubmitJob(JobCommand):
         """Add a job whose name is free, unless its inputs or dependencies are invalid."""
         name = self.info.name
         evicted = state.jobs.past.get(name)
-        if evicted is not None and is_needed(state, evicted, commit.at_ms):
+        if evicted is not None and is_needed(state, evicted, commit.clock_ms):
             detail = f"the results of an earlier job {name} are still needed; choose another name"
             return refused(RefusalReason.JOB_EXISTS, detail)
         if missing := find_missing_dependency(state.jobs, self.info):
@@ -151,6 +151,7 @@ class SubmitJob(JobCommand):
             self.info,
             commit.index,
             commit.at_ms,
+            submit_skew_ms=commit.skew_ms,
             owner=commit.by,
             schedule=schedule,
             met=tuple(met),
@@ -290,7 +291,7 @@ class ControlJob(JobCommand):
             return refused(RefusalReason.NOTHING_TO_DO, f"nothing to {self.action}")
         is_rollout = self.action is JobAction.RESTART and uses_rolling_restart(job)
         if is_rollout and state.has_rules_of_1_1 and not job.is_updating:
-            changed = replace(changed, progress=RolloutProgress(commit.at_ms))
+            changed = replace(changed, progress=RolloutProgress(commit.clock_ms))
         state.jobs.put(changed, commit.at_ms)
         if self.action is JobAction.RETRY:
             note_if_reopened(state, job, commit.at_ms)
@@ -460,7 +461,7 @@ def change_job(
         job = note_submission(state, job, info)
         version = job.newest_version + 1
         if state.has_rules_of_1_1:
-            job = keep_versions_in_use(state.jobs, job, at_ms)
+            job = keep_versions_in_use(state.jobs, job, state.clock_ms)
         else:
             _reset_backoff(state.jobs, job)
             if not job.is_updating:
@@ -631,7 +632,7 @@ class FinishUpdate(JobCommand):
                 job = replace(job, restart_before=0)  # A restart ends with the update.
             job = replace(job, progress=None, superseded=())
         elif job.progress is not None:
-            job = replace(job, progress=RolloutProgress(commit.at_ms))
+            job = replace(job, progress=RolloutProgress(commit.clock_ms))
         state.jobs.put(job, commit.at_ms)
         return Applied(tasks=tuple(stopped))
 

@@ -68,7 +68,7 @@ class SurgeInstances(JobCommand):
                         waiting = Instance(
                             instance.attempt,
                             is_running=False,
-                            not_before_ms=commit.at_ms,
+                            not_before_ms=commit.clock_ms,
                             version=instance.version,
                             outgoing=outgoing,
                             target=instance.target,
@@ -143,7 +143,7 @@ def revert_surge(
     if instance.is_running:
         newer = stop_task(state, task_id_of(name, number, instance.attempt))
         stopped.append(newer)
-        run_ms = max(0, at_ms - newer.launched_at_ms)
+        run_ms = max(0, state.clock_ms - newer.launched_clock_ms)
         record = Attempt(
             number=number,
             attempt=instance.attempt,

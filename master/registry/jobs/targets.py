@@ -9,6 +9,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import Instance, JobRecord, RolloutProgress, StableVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.state import RegistryState
@@ -116,7 +117,7 @@ def move_to_version(
     return tuple(moved)
 
 
-def keep_versions_in_use(jobs: JobsState, job: JobRecord, at_ms: int) -> JobRecord:
+def keep_versions_in_use(jobs: JobsState, job: JobRecord, at_ms: ClusterMs) -> JobRecord:
     """Return a service that is about to get a new version, with all that its instances need."""
     name = job.info.name
     instances = jobs.instances.get(name, {})

@@ -80,8 +80,8 @@ class AdoptVolumes(Command):
             return refused(RefusalReason.AGENT_GONE, f"{self.agent_id} is being removed")
         known = {record.volume for record in state.volumes.get(self.agent_id, ())}
         # Later, a compromised agent must not attract instances with the names of their volumes.
-        resumed_ms = state.restore.first_attempt * ATTEMPT_MS
-        is_late = not state.restore.is_held and commit.at_ms - resumed_ms > ADOPTION_MS
+        resumed_ms = state.restore.first_attempt * ATTEMPT_MS - state.restore.skew_ms
+        is_late = not state.restore.is_held and commit.clock_ms - resumed_ms > ADOPTION_MS
         for original, held in filter(None, map(parse_volume_id, self.volume_ids)):
             key = original
             if is_late or key in state.job_volumes:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from trimast.master.leader.jobs import starts as scheduling
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
@@ -227,7 +228,7 @@ def check_strategy(
                 require(not better, "strategy", detail)
 
 
-def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) -> None:
+def check_availability(state: LeaderState, stop: StopInstances, clock_ms: ClusterMs) -> None:
     """Check a stop that the leader proposes."""
     registry = state.registry
     job = registry.jobs.records[stop.job]
@@ -242,7 +243,7 @@ def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) ->
         registry.tasks[key] for each in ids if (key := TaskKey(JOBS, each)) in registry.tasks
     ]
     drains = [registry.agents[task.agent_id].drain for task in stopped]
-    if any(d and d.deadline_ms is not None and d.deadline_ms <= wall_ms for d in drains):
+    if any(d and d.deadline_ms is not None and d.deadline_ms <= clock_ms for d in drains):
         return
     _check_minimum(registry, job.info, stop)
     job = job.at_version(stop.version or next_version(registry.jobs, stop.job, stop.numbers[0]))
@@ -515,13 +516,13 @@ def _is_withheld(state: LeaderState, job: JobInfo, possible: list[JobRecord]) ->
     )
 
 
-def find_unfinished(state: LeaderState, wall_ms: int) -> list[JobName]:
+def find_unfinished(state: LeaderState, clock_ms: ClusterMs) -> list[JobName]:
     """Return the jobs that could run on the idle cluster, and still have something to start."""
     registry = state.registry
     return [
         name
         for name, job in registry.jobs.records.items()
-        if is_due(registry, job, wall_ms) or (name in registry.jobs.waiting and not job.cancelled)
+        if is_due(registry, job, clock_ms) or (name in registry.jobs.waiting and not job.cancelled)
         if _fits_beside_its_data(state, job)
         if not _is_withheld(state, job.info, []) or _fits_beside_guarantees(state, job.info)
     ]
@@ -549,9 +550,9 @@ def _fits_beside_guarantees(state: LeaderState, job: JobInfo) -> bool:
     return needed <= total - reserved
 
 
-def check_completion(state: LeaderState, wall_ms: int) -> None:
+def check_completion(state: LeaderState, clock_ms: ClusterMs) -> None:
     """Check a repaired cluster without services, in which all tasks have had time to succeed."""
-    unfinished = find_unfinished(state, wall_ms)
+    unfinished = find_unfinished(state, clock_ms)
     require(not unfinished, "progress", f"{unfinished} never start")
     tasks = [key.task_id for key in state.registry.tasks if key.framework_id == JOBS]
     require(not tasks, "progress", f"{tasks} never end")

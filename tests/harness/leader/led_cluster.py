@@ -13,6 +13,7 @@ from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.takeover import take_over
 from trimast.master.registry.apply import apply
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.outcome import Outcome
@@ -94,6 +95,7 @@ class LedCluster:
     now_ms: int = 1_000
     index: int = 0
     elected_ms: int = 0
+    clock_error_ms: int = field(default=0, kw_only=True)
     holds_log: bool = False
     holds_reading: bool = False
     answers_pings: bool = True
@@ -111,10 +113,19 @@ class LedCluster:
             self.registry,
             self.settings,
             id_prefix="c",
-            wall_offset_ms=WALL_OFFSET_MS,
+            wall_offset_ms=WALL_OFFSET_MS + self.clock_error_ms,
+            clock_ms=self._continue_clock(),
             now_ms=self.now_ms,
         )
         self.leader, self.elected_ms = Leader(state), self.now_ms
+
+    def set_clock(self, error_ms: int) -> None:
+        """Put the wall clock of this leader and of its successors ahead of the true time."""
+        self.clock_error_ms = error_ms
+        self.leader.state.wall_offset_ms = WALL_OFFSET_MS + error_ms
+
+    def _continue_clock(self) -> ClusterMs:
+        return ClusterMs(self.now_ms + WALL_OFFSET_MS)
 
     def feed(self, event: ev.LeaderEvent) -> list[fx.LeaderEffect]:
         """Handle an event, and return all visible effects, including those of its proposals."""

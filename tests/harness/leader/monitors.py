@@ -109,7 +109,7 @@ class MonitoredLeader(Leader):
 
     def _check_proposal(self, command: Command, now_ms: int) -> None:
         if isinstance(command, StopInstances):
-            invariants.check_availability(self.state, command, self.state.wall_ms(now_ms))
+            invariants.check_availability(self.state, command, self.state.clock_ms(now_ms))
         elif isinstance(command, StartInstances):
             earlier = [each for each in self._in_flight if isinstance(each, StartInstances)]
             invariants.check_strategy(self.state, command, earlier, self._reserved)
@@ -123,8 +123,8 @@ class MonitoredLeader(Leader):
         before_ms = self._last_ms - self.state.settings.tick_ms
         if before_ms < self._first_ms:
             return  # A new leader queues the jobs within its first tick.
-        wall_ms = self.state.wall_ms(before_ms)
-        stalls = invariants.find_stalls(self.state, wall_ms, offers=self._offers)
+        clock_ms = self.state.clock_ms(before_ms)
+        stalls = invariants.find_stalls(self.state, clock_ms, offers=self._offers)
         self._stalled_since = {e: self._stalled_since.get(e, self._last_ms) for e in stalls}
         for stall, since_ms in self._stalled_since.items():
             is_recent = now_ms - since_ms < self._patience_ms

@@ -68,5 +68,5 @@ class PoolCluster(JobCluster):
 
     def back_off(self, ms: int) -> None:
         """Let the backoff of the pool `cpu` end after this time."""
-        retry_at_ms = self.leader.state.wall_ms(self.now_ms) + ms
+        retry_at_ms = self.leader.state.clock_ms(self.now_ms) + ms
         self.registry.pools["cpu"] = replace(self.registry.pools["cpu"], retry_at_ms=retry_at_ms)

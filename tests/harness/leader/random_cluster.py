@@ -160,7 +160,7 @@ class RandomRun:
             idle_ms = 0 if cluster.all_running else idle_ms + 2_000
             cluster.end(*cluster.all_running, wait_ms=100 if cluster.all_running else 2_000)
         state = cluster.leader.state
-        invariants.check_completion(state, state.wall_ms(cluster.now_ms))
+        invariants.check_completion(state, state.clock_ms(cluster.now_ms))
 
     def _settle(self, wait_ms: int) -> None:
         self._obey()

@@ -40,7 +40,7 @@ class SteppedCluster(Service):
 
     def skip_wait(self, name: JobName, waited_ms: int) -> None:
         """Set the clock so that a queued job has waited for exactly this time."""
-        since_ms = self.scheduler.waiting.since_ms[name] - self.leader.state.wall_offset_ms
+        since_ms = self.scheduler.waiting.since_ms[name] - self.leader.state.clock_offset_ms
         self.now_ms = since_ms + waited_ms
 
     def change_job(self, name: JobName, **changes: Any) -> None:

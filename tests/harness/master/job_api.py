@@ -30,7 +30,9 @@ class JobEdge:
         if cluster is None:
             self.cluster.connect("a1")
         self.leader: Any = SimpleNamespace(
-            state=self.cluster.leader.state, submit=self.cluster.feed
+            state=self.cluster.leader.state,
+            submit=self.cluster.feed,
+            clock_ms=lambda: self.cluster.leader.state.clock_ms(self.cluster.now_ms),
         )
         self.audited: list[str] = []
         self.has_quorum = True

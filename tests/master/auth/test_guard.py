@@ -25,6 +25,7 @@ from trimast.master.auth import certificates
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
 from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.clock import ClusterMs
 from trimast.model.access import AuthorityRecord, IdentityRecord
 from trimast.model.identity import IdentityKind
 
@@ -43,7 +44,7 @@ def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None
     known.authorities = ()
     known.has_authority = True
     config = MasterConfig(id="m1", cluster="blue", data_dir=tmp_path, identity=identity)
-    access = MasterAccess(config, lambda: known, CollectorRegistry())
+    access = MasterAccess(config, lambda: known, CollectorRegistry(), lambda: ClusterMs(0))
     access.is_voter = lambda: True
 
     async def wait_for_invitation(name: str) -> None:
@@ -79,7 +80,7 @@ def joined_master(directory: Path, state: AccessState) -> MasterAccess:
     write_private(directory / AUTHORITY_FILE, stored)
     write_private(directory / SEAL_FILE, SEAL.key)
     config = MasterConfig(id="m1", cluster="blue", data_dir=directory, identity=directory)
-    return MasterAccess(config, lambda: state, CollectorRegistry())
+    return MasterAccess(config, lambda: state, CollectorRegistry(), lambda: ClusterMs(0))
 
 
 def test_a_master_takes_authorities_from_its_log_only_after_it_has_caught_up(

@@ -18,6 +18,7 @@ from trimast.master.mesos.metrics import Samples, mesos_metrics, named_metrics
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.metrics.frameworks import FrameworkCounts
 from trimast.master.metrics.gauges import StateCollector
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.model.ids import TaskKey
@@ -29,6 +30,7 @@ STATUS = LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1)
 
 def shown(cluster: LedCluster, registry: CollectorRegistry) -> dict[str, float]:
     collector = StateCollector(
+        clock_ms=lambda: ClusterMs(0),
         log_status=lambda: STATUS,
         peers=list,
         registry=cluster.registry,

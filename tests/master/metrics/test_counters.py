@@ -21,6 +21,7 @@ from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.metrics.gauges import StateCollector
 from trimast.master.registry.apply import apply
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.records import size_of_info
 from trimast.master.registry.jobs.submission import SubmitJob
@@ -73,6 +74,7 @@ def test_counting_tasks_does_not_loop_over_them() -> None:
     registry = CollectorRegistry()
     registry.register(
         StateCollector(
+            clock_ms=lambda: ClusterMs(0),
             log_status=lambda: status,
             peers=list,
             registry=state,
@@ -92,6 +94,7 @@ def test_a_drained_agent_that_was_stopped_is_not_missed() -> None:
     registry = CollectorRegistry()
     registry.register(
         StateCollector(
+            clock_ms=lambda: ClusterMs(0),
             log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
             peers=list,
             registry=state,
@@ -111,6 +114,7 @@ def test_the_largest_share_of_a_client_in_the_jobs_is_shown() -> None:
     registry = CollectorRegistry()
     registry.register(
         StateCollector(
+            clock_ms=lambda: ClusterMs(0),
             log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
             peers=list,
             registry=state,
@@ -151,6 +155,7 @@ def shown(cluster: LedCluster) -> CollectorRegistry:
     registry = CollectorRegistry()
     registry.register(
         StateCollector(
+            clock_ms=lambda: ClusterMs(0),
             log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
             peers=list,
             registry=cluster.registry,
@@ -192,6 +197,7 @@ def test_a_follower_shows_how_much_it_lacks_and_whom_it_reaches(lag: int, export
     registry = CollectorRegistry()
     registry.register(
         StateCollector(
+            clock_ms=lambda: ClusterMs(0),
             log_status=lambda: LogStatus(
                 "m1", "m2", False, 3, 40, 30, 50, 0, 0, leader_commit_index=30 + lag
             ),

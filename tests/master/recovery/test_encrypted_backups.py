@@ -28,6 +28,7 @@ from trimast.master.config import MasterConfig
 from trimast.master.recovery.archive import ArchiveWriter
 from trimast.master.recovery.data_directories import inspect_directory, registry_after
 from trimast.master.recovery.encryption import decrypt_parts, encrypt_parts, read_keys
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.records import BackupRecord, SecretKey, SecretRecord
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
@@ -136,7 +137,10 @@ def test_a_master_that_joined_after_the_backup_cannot_pass_for_its_successor(sit
         Identity("prod", IdentityKind.MASTER, name), now=now, days=1
     )
     access = MasterAccess(
-        MasterConfig(data_dir=site.root), lambda: state.access, CollectorRegistry()
+        MasterConfig(data_dir=site.root),
+        lambda: state.access,
+        CollectorRegistry(),
+        lambda: ClusterMs(0),
     )
     certificates = (lost.certificate_pem, (site.root / "new/identity/cert.pem").read_bytes())
     encoded = (

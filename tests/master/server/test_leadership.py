@@ -1,6 +1,7 @@
 """Leadership starts with a committed epoch, and ends when its outcome is in doubt."""
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import Callable
 
@@ -337,7 +338,7 @@ def test_a_request_that_has_failed_is_refused_by_all_masters(
         fail_once(monkeypatch, CommandRequested)
         master.ask(1)
         master.run_pending()
-        other = RefusedRequests()
+        other = RefusedRequests(wall_ms)
         for record, at_ms in master.recorded:
             other.add(record, at_ms)
         for refused_requests in (master.leadership.refused_requests, other):
@@ -404,17 +405,18 @@ def test_a_leader_that_fails_again_without_a_request_does_without_jobs(
     story(tell)
 
 
-def test_a_leader_whose_clock_was_set_begins_a_new_epoch(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its times never jump within an epoch, and so would stay wrong."""
+@pytest.mark.parametrize(("rules_version", "epochs"), [(2, (1, 2, 3)), (3, (1, 1, 1))])
+def test_only_earlier_rules_need_a_new_epoch_when_the_clock_is_set(
+    monkeypatch: pytest.MonkeyPatch, rules_version: int, epochs: tuple[int, ...]
+) -> None:
+    true_ns = time.time_ns
 
     async def story() -> None:
         master = OneMaster()
+        master.registry_log.state.rules_version = rules_version
         master.lead()
-        for ahead_ms, epoch in ((30_000, 1), (86_400_000, 2), (0, 3)):
-            now_ms = wall_ms() + ahead_ms
-            monkeypatch.setattr(
-                "trimast.master.server.leadership.wall_ms", lambda at_ms=now_ms: at_ms
-            )
+        for ahead_s, epoch in zip((30, 86_400, 0), epochs, strict=True):
+            monkeypatch.setattr(time, "time_ns", lambda by_s=ahead_s: true_ns() + by_s * 10**9)
             master.ask(1)
             await asyncio.sleep(0)
             master.run_pending()

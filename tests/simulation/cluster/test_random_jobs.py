@@ -75,10 +75,10 @@ class RandomJobs(Story):
         end_ms = world.now_ms + FINISH_MS
         while world.now_ms < end_ms and (
             any(key.framework_id == JOBS for key in state.registry.tasks)
-            or invariants.find_unfinished(state, state.wall_ms(world.now_ms))
+            or invariants.find_unfinished(state, state.clock_ms(world.now_ms))
         ):
             world.run_until(world.now_ms + 1_000)
-        invariants.check_completion(state, state.wall_ms(world.now_ms))
+        invariants.check_completion(state, state.clock_ms(world.now_ms))
 
     def _some_agents(self) -> list[AgentActor]:
         random, agents = self.world.random, []

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from trimast.master.leader.jobs.time_limits import longest_stay_ms
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import drop_key
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.ids import AgentId, JobName
@@ -36,7 +37,7 @@ class Reservation:
         version: The version of the instances, for `JobRecord.at_version`.
         awaits_slot: Whether a surge waits for whichever of the agents has room first.
         has_volumes: Whether the job has named volumes.
-        held_since_ms: The wall-clock time since which a starving job has held each agent.
+        held_since_ms: The cluster time since which a starving job has held each agent.
         starts_ms: When that job starts on each agent at the latest, where time limits show it.
         searched_ms: The time of the last search for a better place.
     """
@@ -148,13 +149,13 @@ class Reservations:
         """Return whether a job's reservation is unchanged since `agents` was read from it."""
         return name in self.by_job and self.by_job[name].agents is agents
 
-    def move(self, name: JobName, agents: Counter[AgentId], wall_ms: int) -> None:
+    def move(self, name: JobName, agents: Counter[AgentId], clock_ms: ClusterMs) -> None:
         """Give a reservation other agents. It keeps its rank in the quota."""
         reservation = self.by_job[name]
         self._set_agents(name, agents)
         for agent_id in agents:
             self.by_agent.setdefault(agent_id, {})[name] = None
-            reservation.held_since_ms.setdefault(agent_id, wall_ms)
+            reservation.held_since_ms.setdefault(agent_id, clock_ms)
 
     def set_starts(self, name: JobName, starts_ms: dict[AgentId, int]) -> None:
         """Record the expected starts of a job. A later start leaves room for more backfill."""

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.master.registry.clock import ClusterMs
 from trimast.model.ids import AgentId, JobName
 
 
@@ -17,11 +18,11 @@ class WaitingJobs:
         - No job is both queued and `unschedulable`.
 
     Attributes:
-        since_ms: The wall-clock time at which each queued job was enqueued, last started an
+        since_ms: The cluster time at which each queued job was enqueued, last started an
             instance, or last failed to get a reservation.
         unschedulable: The jobs that must wait until agents, quotas or they themselves change.
         blocked_by_services: The jobs that are unschedulable until an instance of a service exits.
-        retry_at_ms: The wall-clock time of each job's next retry.
+        retry_at_ms: The cluster time of each job's next retry.
         backing_off: The jobs to requeue at the next tick, because time alone may help them.
     """
 
@@ -33,24 +34,24 @@ class WaitingJobs:
     _starving: dict[JobName, None] = field(default_factory=dict)
     """The jobs that the current pass of `take_starving` has yet to return."""
 
-    def begin_wait(self, name: JobName, wall_ms: int) -> None:
+    def begin_wait(self, name: JobName, clock_ms: ClusterMs) -> None:
         """Record that a job is queued. A wait that has begun already continues."""
-        self.since_ms.setdefault(name, wall_ms)
+        self.since_ms.setdefault(name, clock_ms)
 
     def end_wait(self, name: JobName) -> None:
         self.since_ms.pop(name, None)
 
-    def restart_wait(self, name: JobName, wall_ms: int) -> None:
+    def restart_wait(self, name: JobName, clock_ms: ClusterMs) -> None:
         del self.since_ms[name]  # An assignment alone would keep the job's position.
-        self.since_ms[name] = wall_ms
+        self.since_ms[name] = clock_ms
 
     def back_off(self, name: JobName) -> None:
         """Examine a job again at the next tick, even if no event wakes it."""
         self.backing_off[name] = None
 
-    def take_due(self, wall_ms: int, backing_off_max: int) -> list[JobName]:
+    def take_due(self, clock_ms: ClusterMs, backing_off_max: int) -> list[JobName]:
         """Return the jobs whose retry is due, followed by a batch of those that back off."""
-        due = [name for name, retry_ms in self.retry_at_ms.items() if retry_ms <= wall_ms]
+        due = [name for name, retry_ms in self.retry_at_ms.items() if retry_ms <= clock_ms]
         return due + take_batch(self.backing_off, backing_off_max)
 
     def take_starving(self, cutoff_ms: int, limit: int, *, from_start: bool) -> list[JobName]:

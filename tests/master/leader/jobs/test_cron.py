@@ -115,10 +115,10 @@ def test_18_two_leaders_start_a_run_once() -> None:
 @pytest.mark.usefixtures("rare_ticks")
 def test_18_a_leader_whose_clock_is_an_hour_off_repeats_nothing() -> None:
     cluster = scheduled("0 * * * *")
-    cluster.leader.state.calendar_offset_ms += HOUR_MS
+    cluster.leader.state.wall_offset_ms += HOUR_MS
     pass_time(cluster, 5)
     assert runs(cluster) == ["02:00Z"], "too early, but the run exists"
-    cluster.leader.state.calendar_offset_ms = WALL_OFFSET_MS
+    cluster.leader.state.wall_offset_ms = WALL_OFFSET_MS
     pass_time(cluster, 100)
     assert runs(cluster) == ["02:00Z"]
     pass_time(cluster, 20)
@@ -129,9 +129,9 @@ def test_18_a_leader_whose_clock_is_an_hour_off_repeats_nothing() -> None:
 @pytest.mark.usefixtures("rare_ticks")
 def test_18_a_clock_that_was_years_off_does_not_stop_a_cron_job() -> None:
     cluster = scheduled("0 * * * *")
-    cluster.leader.state.calendar_offset_ms += 20 * 365 * 24 * HOUR_MS
+    cluster.leader.state.wall_offset_ms += 20 * 365 * 24 * HOUR_MS
     pass_time(cluster, 2)
-    cluster.leader.state.calendar_offset_ms = WALL_OFFSET_MS
+    cluster.leader.state.wall_offset_ms = WALL_OFFSET_MS
     pass_time(cluster, 61)
     assert "02:00Z" in runs(cluster)
 
@@ -142,10 +142,10 @@ def test_18_a_clock_that_was_years_off_does_not_stop_a_cron_job() -> None:
 def test_18_a_clock_that_was_hours_ahead_does_not_stop_a_schedule() -> None:
     cluster = scheduled()
     pass_time(cluster, 175)
-    cluster.leader.state.calendar_offset_ms += 12 * HOUR_MS
+    cluster.leader.state.wall_offset_ms += 12 * HOUR_MS
     pass_time(cluster, 2)
     assert runs(cluster)[-1] == "15:50Z"
-    cluster.leader.state.calendar_offset_ms = WALL_OFFSET_MS
+    cluster.leader.state.wall_offset_ms = WALL_OFFSET_MS
     pass_time(cluster, 25)
     assert [run for run in runs(cluster) if "04:00Z" <= run < "05:00Z"] == [
         "04:00Z",

@@ -17,6 +17,7 @@ from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
 from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
 from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.starts import PrefetchInstances, PrefetchQueue
 from trimast.model.ids import AgentId, JobName, TaskId
@@ -169,7 +170,7 @@ def test_an_inactive_job_neither_starts_nor_waits_for_a_retry(changes: dict[str,
     due_ms = cluster.scheduler.waiting.retry_at_ms[JOB]
     cluster.change_job(JOB, **changes)
     update_jobs(cluster.leader.state, [JOB], cluster.now_ms)
-    assert cluster.scheduler.startable(cluster.job(), 1, due_ms) == []
+    assert cluster.scheduler.startable(cluster.job(), 1, ClusterMs(due_ms)) == []
     assert not cluster.scheduler.waiting.retry_at_ms
 
 
@@ -181,7 +182,7 @@ def test_a_retry_waits_unless_its_time_is_from_a_wrong_clock(
 ) -> None:
     cluster = with_a_retry()
     due_ms = cluster.scheduler.waiting.retry_at_ms[JOB]
-    assert cluster.scheduler.startable(cluster.job(), 1, due_ms - ahead_ms) == numbers
+    assert cluster.scheduler.startable(cluster.job(), 1, ClusterMs(due_ms - ahead_ms)) == numbers
 
 
 def test_too_many_retries_hold_back_new_instances(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -195,4 +196,4 @@ def test_a_surplus_instance_is_not_retried() -> None:
     cluster = with_a_retry()
     due_ms = cluster.scheduler.waiting.retry_at_ms[JOB]
     cluster.change_job(JOB, info=replace(cluster.job().info, count=0))
-    assert cluster.scheduler.startable(cluster.job(), 1, due_ms) == []
+    assert cluster.scheduler.startable(cluster.job(), 1, ClusterMs(due_ms)) == []

@@ -3,6 +3,7 @@
 import pytest
 
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
+from trimast.master.registry.clock import ClusterMs
 from trimast.model.ids import JobName
 
 FIRST = JobName("first")
@@ -14,7 +15,7 @@ THIRD = JobName("third")
 def waiting() -> WaitingJobs:
     waiting = WaitingJobs()
     for name in (FIRST, SECOND, THIRD):
-        waiting.begin_wait(name, 10)
+        waiting.begin_wait(name, ClusterMs(10))
     return waiting
 
 
@@ -30,7 +31,7 @@ def test_a_pass_over_the_starving_jobs_continues_unless_it_is_restarted(
 def test_a_pass_leaves_out_jobs_that_no_longer_starve(waiting: WaitingJobs) -> None:
     waiting.take_starving(10, 1, from_start=True)
     waiting.end_wait(SECOND)
-    waiting.restart_wait(THIRD, 11)
+    waiting.restart_wait(THIRD, ClusterMs(11))
     assert waiting.take_starving(10, 2, from_start=False) == []
 
 
@@ -44,7 +45,7 @@ def test_a_reassessment_covers_the_queued_jobs_and_unblocks_others(waiting: Wait
 
 def test_a_retry_is_due_at_its_time() -> None:
     waiting = WaitingJobs(retry_at_ms={FIRST: 10, SECOND: 11})
-    assert waiting.take_due(10, 0) == [FIRST]
+    assert waiting.take_due(ClusterMs(10), 0) == [FIRST]
 
 
 def test_a_forgotten_job_waits_for_nothing() -> None:
