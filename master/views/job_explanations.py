@@ -90,6 +90,12 @@ def explanation(
     if job.schedule is not None:
         next_run_ms = state.jobs.cron.next_run_ms.get(name, 0)
         lines = list(explain_cron_job(job, job.schedule, next_run_ms))
+        span = job.schedule.find_handled(state.registry.at_ms + _MINUTE_MS)
+        if span is not None:
+            lines.append(
+                f"  the runs up to {format_utc_time(span.last_ms)} are not repeated; a master's"
+                " clock is or was wrong: trimast status"
+            )
     else:
         lines = list(_explain_versions(state, job, surveys))
         lines[1:1] = [f"  {line}" for line in explain_volumes(state, job)]

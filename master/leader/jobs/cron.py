@@ -63,6 +63,8 @@ def _check(job: JobRecord, calendar_ms: WallMs) -> tuple[RunCronJob | None, int 
         return None, None
     try:
         next_ms = next_due_ms(cron, calendar_ms)
+        while next_ms is not None and (span := schedule.find_handled(next_ms)):
+            next_ms = next_due_ms(cron, span.last_ms)
         # Only the latest missed time counts, so an outage is not followed by a burst of runs.
         due_ms = last_due_ms(cron, calendar_ms, after_ms=calendar_ms - cron.max_delay_ms)
     except ValueError:

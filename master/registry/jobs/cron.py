@@ -1,7 +1,7 @@
 """Cron jobs, which start no instances themselves but submit another job for each run.
 
-The name of a run contains its due time, which the leader chooses, so two leaders cannot start the
-same run twice.
+A cron job remembers the due times that it has handled, so none runs twice. A single high-water mark
+would do that too, but one leader whose clock is years ahead would then stop the job for years.
 """
 
 from datetime import UTC, datetime
@@ -14,13 +14,14 @@ from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.images import with_open_pin
 from trimast.master.registry.jobs.limits import validate_budget, validate_retention
 from trimast.master.registry.jobs.needs import is_needed
-from trimast.master.registry.jobs.records import CronState, JobRecord, size_of_info
+from trimast.master.registry.jobs.records import CronState, DueSpan, JobRecord, size_of_info
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import Overlap
 from trimast.model.refusal import RefusalReason
+from trimast.model.units import DAY_MS
 
 RUNS_MAX: Final = 10
 """How many runs of each cron job are kept, so that a job that runs every minute does not evict
@@ -32,6 +33,9 @@ ACTIVE_MAX: Final = 100
 EARLIER_RUN: Final = "an earlier run had not finished"
 WRONG_CLOCK_MS: Final = 300_000
 """A last run that lies further in the future was started by a leader whose clock was wrong."""
+STEP_MIN_MS: Final = 60_000
+"""A smaller change of the skew cannot jump over a whole minute of the schedule."""
+SPANS_MAX: Final = 32
 
 
 class RunCronJob(JobCommand):
@@ -57,6 +61,9 @@ class RunCronJob(JobCommand):
             if error is not None:
                 state.jobs.put(replace(job, held=error), commit.at_ms)
                 return APPLIED
+        if state.has_rules_of_1_2:
+            latest = DueSpan(self.due_ms, self.due_ms, commit.skew_ms)
+            schedule = replace(schedule, handled=_add_span(schedule.handled, latest))
         runs = [name for name in schedule.runs if name in state.jobs.records]
         active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
         name = run_name(self.job, self.due_ms)
@@ -96,11 +103,44 @@ class RunCronJob(JobCommand):
 
 def is_past(schedule: CronState, due_ms: int, now_ms: int) -> bool:
     """Return whether the run that is due at `due_ms` has already been handled."""
+    if schedule.find_handled(due_ms) is not None:
+        return True
     if due_ms > schedule.last_due_ms:
         return False
     # After a clock error it is unknown which runs were missed, so none is started late.
     was_clock_wrong = schedule.last_due_ms > now_ms + WRONG_CLOCK_MS
     return not was_clock_wrong or due_ms < now_ms - WRONG_CLOCK_MS
+
+
+def _add_span(handled: tuple[DueSpan, ...], latest: DueSpan) -> tuple[DueSpan, ...]:
+    """Extend the last span, unless the clock has jumped over times that are yet to come."""
+    if not handled:
+        return (latest,)
+    previous = handled[-1]
+    is_same_clock = abs(latest.skew_ms - previous.skew_ms) < STEP_MIN_MS
+    if is_same_clock and previous.last_ms < latest.last_ms:
+        return (*handled[:-1], replace(latest, first_ms=previous.first_ms))
+    spans = sorted(handled)
+    if len(spans) >= SPANS_MAX:
+        # Closing the smallest gap may skip a few runs, whereas dropping a span could repeat some.
+        index = min(range(1, len(spans)), key=lambda i: spans[i].first_ms - spans[i - 1].last_ms)
+        upper = spans.pop(index)
+        lower = spans[index - 1]
+        spans[index - 1] = replace(lower, last_ms=max(lower.last_ms, upper.last_ms))
+    return (*spans, latest)
+
+
+def record_earlier_runs(jobs: JobsState, at_ms: int) -> None:
+    """Remember the due times that were handled before the rules of release 1.2."""
+    for job in list(jobs.records.values()):
+        schedule = job.schedule
+        if schedule is None or not schedule.runs:
+            continue
+        last_ms = schedule.last_due_ms
+        handled = [DueSpan(min(job.submitted_at_ms, last_ms), last_ms)]
+        if last_ms > at_ms + DAY_MS:  # A wrong clock has jumped there.
+            handled = [DueSpan(last_ms, last_ms), DueSpan(min(job.submitted_at_ms, at_ms), at_ms)]
+        _put(jobs, job, replace(schedule, handled=tuple(handled)), at_ms)
 
 
 def is_pruned(jobs: JobsState, job: JobRecord) -> bool:

@@ -136,6 +136,18 @@ class Survivor(Value, order=True):
     ports: tuple[int, ...]
 
 
+class DueSpan(Value, order=True):
+    """Due times through which a wall clock has passed, and which therefore never run again.
+
+    Attributes:
+        skew_ms: The skew of that clock; see `registry/clock.py`.
+    """
+
+    first_ms: int
+    last_ms: int
+    skew_ms: int = 0
+
+
 class CronState(Value):
     """The runs of a cron job.
 
@@ -144,12 +156,18 @@ class CronState(Value):
         runs: The jobs that were started, oldest first.
         skipped_ms: When the last skipped run was due, or 0 if none was skipped.
         skip_reason: Why that run was skipped.
+        handled: The due times that have run or were skipped. The span of the latest is last.
     """
 
     last_due_ms: int
     runs: tuple[JobName, ...] = ()
     skipped_ms: int = 0
     skip_reason: str = ""
+    handled: tuple[DueSpan, ...] = ()
+
+    def find_handled(self, due_ms: int) -> DueSpan | None:
+        spans = (span for span in self.handled if span.first_ms <= due_ms <= span.last_ms)
+        return next(spans, None)
 
 
 class StableVersion(Value):

@@ -147,6 +147,9 @@ class SubmitJob(JobCommand):
                 detail = f"after: {dependency.job} is a cron job, which never finishes"
                 return refused(RefusalReason.INVALID, detail)
         schedule = None if self.info.policy.cron is None else CronState(commit.at_ms)
+        if schedule is not None and evicted is not None and evicted.schedule is not None:
+            # Its runs have the same names as those of the earlier job.
+            schedule = replace(schedule, handled=evicted.schedule.handled)
         job = JobRecord(
             self.info,
             commit.index,

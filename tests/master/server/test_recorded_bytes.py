@@ -30,7 +30,7 @@ from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
-from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.cron import RunCronJob, record_earlier_runs
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.manifests import describe_job
 from trimast.master.registry.jobs.records import (
@@ -348,6 +348,7 @@ def a_full_registry() -> RegistryState:
     state.roles["eng"] = RoleRecord("eng", 2_000, cpus, cpus, "ann")
     machine_id = MachineId("host", "10.0.0.1")
     state.machines[machine_id] = MachineRecord(machine_id, 1, 5, 6, is_down=True)
+    record_earlier_runs(state.jobs, 60_000)
     state.rules_version = COMMAND_VERSION
     request = ClientRequest("ada", b"key", b"content", 7)
     state.requests.add(RequestRecord(request, RequestOutcome(), 9, ClusterMs(5)))

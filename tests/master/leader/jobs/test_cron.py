@@ -2,6 +2,8 @@
 says.
 """
 
+from collections import Counter
+from random import Random
 from typing import Any
 
 import pytest
@@ -22,17 +24,21 @@ from trimast.master.leader.jobs.cron import (
 from trimast.master.leader.jobs.memory.cron import CronTimes
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
-from trimast.master.registry.jobs.cron import RUNS_MAX, RunCronJob
+from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.registry.jobs.cron import RUNS_MAX, SPANS_MAX, RunCronJob, run_name
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.records import CronState, JobState
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
+from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.master.views.job_explanations import explanation
 from trimast.master.views.job_rows import job_row
 from trimast.model.access import FULL_ACCESS, Grant, Level
 from trimast.model.ids import JobName
+from trimast.model.jobs.cron import next_due_ms
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import DAY_MS
 
 
 @pytest.fixture
@@ -285,3 +291,81 @@ def test_a_forgotten_cron_job_has_no_timers() -> None:
     times = CronTimes({NIGHTLY: 1}, {NIGHTLY: 2})
     times.forget(NIGHTLY)
     assert times == CronTimes()
+
+
+def skip_time(cluster: JobCluster, step_ms: int, steps: int) -> None:
+    """Let runs start and finish, without the idle ticks between them."""
+    for _ in range(steps):
+        cluster.now_ms += step_ms - 100
+        cluster.wait(70)
+        cluster.end(*cluster.all_running)
+
+
+def fail_over(cluster: JobCluster) -> None:
+    cluster.elect("m2")
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+
+
+def count_starts(cluster: JobCluster) -> Counter[str]:
+    return Counter(run.task.task_id.partition(".")[0] for run in cluster.started)
+
+
+@pytest.mark.parametrize("rules_version", [2, COMMAND_VERSION])
+def test_a_leader_whose_clock_is_behind_repeats_no_run_that_has_left_the_list(
+    rules_version: int,
+) -> None:
+    cluster = scheduled("*/5 * * * *")
+    cluster.registry.rules_version = rules_version
+    cluster.leader.state.due_ms.pop(PeriodicTask.ADOPT_RULES, None)
+    cluster.wait(1_000)
+    skip_time(cluster, 5 * MINUTE_MS, 14)
+    cluster.decide(AdoptRules(COMMAND_VERSION))
+    cluster.set_clock(-HOUR_MS)
+    fail_over(cluster)
+    skip_time(cluster, 5 * MINUTE_MS, 6)
+    assert list(count_starts(cluster).values()) == [1] * 14
+    cluster.decide(ConfirmQuorum())  # A leader publishes a changed clock within a second.
+    lines = "".join(explanation(cluster.leader.state, cluster.job("nightly")))
+    assert "next run: 1970-01-01T02:15Z" in lines
+    assert "up to 1970-01-01T02:10Z are not repeated" in lines
+    skip_time(cluster, 5 * MINUTE_MS, 8)
+    assert list(count_starts(cluster).values()) == [1] * 16
+
+
+def generate_cron(random: Random) -> dict[str, str]:
+    minute = random.choice(["*", f"*/{random.randint(2, 30)}", str(random.randrange(60))])
+    hour = random.choice(["*", "*", f"*/{random.randint(2, 4)}", "1-3"])
+    zone = random.choice(["UTC", "Europe/Berlin", "Asia/Kathmandu", "Australia/Lord_Howe"])
+    overlap = random.choice(["skip", "allow", "replace"])
+    return {"schedule": f"{minute} {hour} * * *", "time_zone": zone, "overlap": overlap}
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_no_clock_error_repeats_a_run_or_stops_a_cron_job(seed: int) -> None:
+    random = Random(seed)
+    cluster = scheduled(generate_cron(random))
+    cluster.now_ms += 1_792_872_000_000  # Daylight saving time ends in Berlin in four hours.
+    for _ in range(2 * SPANS_MAX):
+        limit_ms = random.choice([0, 10 * MINUTE_MS, HOUR_MS, 5 * HOUR_MS, 9_000 * DAY_MS])
+        cluster.set_clock(random.randint(-limit_ms, limit_ms))
+        match random.randrange(6):
+            case 0:
+                cluster.submit(name=NIGHTLY, cron=generate_cron(random))
+            case 1:
+                cluster.order(NIGHTLY, JobAction.HOLD)
+                cluster.order(NIGHTLY, JobAction.RELEASE)
+            case 2 | 3:
+                fail_over(cluster)
+            case _:
+                pass
+        skip_time(cluster, random.randint(1, 5) * MINUTE_MS, random.randint(1, 6))
+    cluster.set_clock(0)
+    skip_time(cluster, 3 * HOUR_MS, 2)
+    cron = cluster.job("nightly").info.policy.cron
+    assert cron is not None
+    wall_ms = cluster.leader.state.wall_ms(cluster.now_ms)
+    due_ms = next_due_ms(cron, wall_ms + MINUTE_MS)
+    assert due_ms is not None
+    skip_time(cluster, due_ms - wall_ms + 1_000, 1)
+    assert run_name(NIGHTLY, due_ms) in count_starts(cluster)
+    assert set(count_starts(cluster).values()) == {1}
