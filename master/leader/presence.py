@@ -183,6 +183,8 @@ class AgentPresence:
         past_brake, confirmed_lost, next_give_up_ms: The state of `brake.py`.
         braking_since_ms: The listening time at which the brake engaged, or None.
         is_brake_reported: Whether operators are told that the brake is engaged.
+        is_held: Whether the brake protects agents for longer than a moment, or stalled ones.
+        recovered_by_ms: The listening time until which they may return after that, or None.
         to_exclude: Lost agents whose tasks must stop counting in the fair shares.
         marking: Agents with a pending `MarkAgentUnreachable` proposal.
         stalled: The connected agents that cannot start tasks, each with the reason.
@@ -216,6 +218,8 @@ class AgentPresence:
     next_give_up_ms: int = -(1 << 62)
     braking_since_ms: int | None = None
     is_brake_reported: bool = False
+    is_held: bool = False
+    recovered_by_ms: int | None = None
     skipped: int = 0
     stalled: dict[AgentId, str] = field(default_factory=dict)
     registering: set[AgentId] = field(default_factory=set)

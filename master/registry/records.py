@@ -84,11 +84,14 @@ class Absence(Value):
         since_ms: The time from which `lost_after` counts.
         unreachable_at_ms: When the agent is marked unreachable.
         is_confirmed: An operator has confirmed its loss by releasing the brake.
+        held_until_ms: The end of the time to return that follows the brake, or 0 without one.
+            It is None while the brake holds.
     """
 
     since_ms: int
     unreachable_at_ms: int
     is_confirmed: bool = False
+    held_until_ms: int | None = 0
 
 
 class AgentCopy(Value):

@@ -7,6 +7,7 @@ reconnects, as all do after a failover, causes no write.
 from itertools import islice
 from typing import Final
 
+from trimast.master.leader.agents.brake import RECOVERY_MS
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.settings import MS_PER_AGENT
@@ -51,6 +52,13 @@ def note_absence_changed(state: LeaderState, agent_id: AgentId, now_ms: int) -> 
     state.schedule_by(PeriodicTask.RECORD_ABSENCES, due_ms + state.uncounted_ms, now_ms)
 
 
+def note_all_absences_changed(state: LeaderState, now_ms: int) -> None:
+    """Have the registry learn that the brake has begun or ceased to hold the absent agents."""
+    absent = dict.fromkeys(state.jobs.lost.since_ms, state.listening_ms(now_ms))
+    state.agents.unrecorded.update(absent)
+    state.schedule_by(PeriodicTask.RECORD_ABSENCES, now_ms, now_ms)
+
+
 def record_absences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Propose a batch of the absences that differ from those in the registry."""
     unrecorded = state.agents.unrecorded
@@ -85,7 +93,13 @@ def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
     unreachable_at_ms = state.agents.lost_at_ms.get(agent_id, since_ms)
     offset_ms = state.clock_offset_ms + state.uncounted_ms
     is_confirmed = agent_id in state.agents.confirmed_lost
-    return Absence(since_ms + offset_ms, unreachable_at_ms + offset_ms, is_confirmed)
+    held_until_ms: int | None = 0
+    if state.registry.has_rules_of_1_2 and not is_confirmed:
+        if state.agents.is_held:
+            held_until_ms = None
+        elif state.agents.recovered_by_ms is not None:
+            held_until_ms = state.agents.recovered_by_ms + offset_ms
+    return Absence(since_ms + offset_ms, unreachable_at_ms + offset_ms, is_confirmed, held_until_ms)
 
 
 def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
@@ -93,7 +107,8 @@ def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
         return stored is current
     # Listening time drifts against the cluster clock, and that alone is not worth a write.
     is_same_absence = abs(stored.since_ms - current.since_ms) <= RECORD_AFTER_MS
-    return is_same_absence and stored.is_confirmed == current.is_confirmed
+    is_same_hold = (stored.held_until_ms is None) == (current.held_until_ms is None)
+    return is_same_absence and is_same_hold and stored.is_confirmed == current.is_confirmed
 
 
 def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> None:
@@ -116,6 +131,7 @@ def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> Non
     for agent_id, agent in records.items():
         if agent.absence is None:
             continue
+        _resume_hold(state, agent.absence, connected_ms)
         # The upper bounds matter if a leader before release 1.2 had a clock that was ahead.
         stored_since_ms = agent.absence.since_ms - state.clock_offset_ms
         lost.since_ms[agent_id] = min(stored_since_ms, now_ms + RESTART_GRACE_MS)
@@ -123,3 +139,14 @@ def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> Non
         agents.lost_at_ms[agent_id] = min(max(stored_due_ms, agents.grace_until_ms), lost_at_ms)
         if agent.absence.is_confirmed:
             agents.confirmed_lost.add(agent_id)
+
+
+def _resume_hold(state: LeaderState, absence: Absence, connected_ms: int) -> None:
+    """Give the agents that the brake has held the rest of their time to return."""
+    agents = state.agents
+    if absence.held_until_ms is None:
+        agents.is_held = True
+        agents.grace_until_ms = connected_ms + RECOVERY_MS
+    elif absence.held_until_ms:
+        held_until_ms = absence.held_until_ms - state.clock_offset_ms
+        agents.grace_until_ms = max(agents.grace_until_ms, held_until_ms)

@@ -116,8 +116,26 @@ def holds_stalled(state: BrakeContext, agent_id: AgentId, now_ms: int) -> bool:
 
 def extend_stall_hold(state: BrakeContext, now_ms: int) -> None:
     """Keep `holds_stalled` true while most agents do not work. Call this on every tick."""
-    if state.agents.stalled and (_are_most_unresponsive(state) or not state.agents.working_count):
+    if _is_stall_common(state):
         state.agents.stalls_held_until_ms = state.listening_ms(now_ms) + RECOVERY_MS
+
+
+def _is_stall_common(state: BrakeContext) -> bool:
+    if not state.agents.stalled:
+        return False
+    return _are_most_unresponsive(state) or not state.agents.working_count
+
+
+def update_hold(state: BrakeContext, now_ms: int) -> bool:
+    """Note that a hold has begun or ended, and return whether it has. Call this on every tick."""
+    agents = state.agents
+    is_continued = agents.is_held and agents.braking_since_ms is not None
+    is_held = agents.is_brake_reported or is_continued or _is_stall_common(state)
+    if is_held == agents.is_held:
+        return False
+    agents.is_held = is_held
+    agents.recovered_by_ms = state.listening_ms(now_ms) + RECOVERY_MS
+    return True
 
 
 def report_change(state: BrakeContext, now_ms: int) -> list[LeaderEffect]:
@@ -130,7 +148,8 @@ def report_change(state: BrakeContext, now_ms: int) -> list[LeaderEffect]:
         agents.braking_since_ms = listening_ms
     since_ms = agents.braking_since_ms
     is_reported = since_ms is not None and listening_ms - since_ms >= REPORTED_AFTER_MS
-    if is_reported:
+    # A hold that a former leader has begun continues before this leader reports it.
+    if is_reported or (agents.is_held and since_ms is not None):
         agents.grace_until_ms = max(agents.grace_until_ms, listening_ms + RECOVERY_MS)
     if is_reported == agents.is_brake_reported:
         return []
@@ -160,6 +179,8 @@ def release(state: BrakeContext, now_ms: int) -> list[LeaderEffect]:
     agents = state.agents
     agents.confirmed_lost |= agents.lost_at_ms.keys() | state.jobs.lost.since_ms.keys()
     agents.awaited.clear()
+    agents.is_held = False
+    agents.recovered_by_ms = None
     agents.grace_until_ms = state.listening_ms(now_ms)
     agents.unrecorded = dict.fromkeys([*agents.unrecorded, *sorted(agents.confirmed_lost)], 0)
     return report_change(state, now_ms)

@@ -8,7 +8,11 @@ from itertools import islice
 from typing import Final
 
 from trimast.master.leader.agents import brake
-from trimast.master.leader.agents.absences import RESTART_GRACE_MS, note_absence_changed
+from trimast.master.leader.agents.absences import (
+    RESTART_GRACE_MS,
+    note_absence_changed,
+    note_all_absences_changed,
+)
 from trimast.master.leader.agents.capacity import record_broken_gpus, record_link
 from trimast.master.leader.agents.missing_tasks import report_task_removed
 from trimast.master.leader.effects import (
@@ -140,7 +144,10 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         else:
             state.agents.skipped = 0  # The pass is complete.
     state.schedule_by(PeriodicTask.MARK_LOST_AGENTS, due_ms, now_ms)
-    return [*brake.report_change(state, now_ms), *effects]
+    reports = brake.report_change(state, now_ms)
+    if brake.update_hold(state, now_ms):
+        note_all_absences_changed(state, now_ms)
+    return reports + effects
 
 
 def dismiss_agent(

@@ -153,3 +153,38 @@ def test_restarts_of_a_stalled_agent_postpone_no_deadline() -> None:
         cluster.hello(stall="it hangs")
         cluster.wait(30_000)
         assert is_replaced(cluster) is (elapsed_s > 60)
+
+
+@pytest.mark.parametrize("error_ms", [3_600_000, -3_600_000])
+def test_the_clock_of_a_new_leader_moves_no_deadline(error_ms: int) -> None:
+    cluster = with_job(lost_after="30m")
+    cluster.now_ms += 3_600_000  # No clock shows a time before 1970.
+    cluster.feed(Goodbye(cluster.current_link))
+    cluster.wait(RECORDED_MS)
+    cluster.now_ms += 1_800_000
+    cluster.set_clock(error_ms)
+    fail_over(cluster)
+    cluster.wait(RESTART_GRACE_MS - 5_000)
+    assert not is_replaced(cluster)
+    cluster.wait(5_000)
+    assert is_replaced(cluster)
+
+
+@pytest.mark.parametrize("failover_s", [-3, 0, 1, 3])
+@pytest.mark.parametrize("returns", [True, False])
+def test_the_time_to_return_after_the_brake_survives_a_failover(
+    failover_s: int, returns: bool
+) -> None:
+    cluster = with_job(service=True)
+    cluster.disconnect(cluster.connect("spare"))
+    cluster.disconnect(AGENT)
+    cluster.wait(60_000)
+    for second in range(-3, 13):
+        if second == failover_s:
+            cluster.elect()
+        if second in (0, max(0, failover_s)):
+            cluster.connect("spare")
+        if second == 6 and returns:
+            cluster.hello()
+        cluster.wait(1_000)
+    assert is_replaced(cluster) is not returns
