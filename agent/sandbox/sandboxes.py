@@ -13,10 +13,11 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from trimast.agent.sandbox.contents import Note, Size
+from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.ids import JOBS, AgentId, FrameworkId, LaunchId, TaskId, TaskKey
-from trimast.process.clock import wall_ms
+from trimast.process.clock import monotonic_ms
 
 START_DELAY_S: Final = 0.05
 """The longest wait for the garbage collector, for each sandbox that is created."""
@@ -26,6 +27,7 @@ PASSABLE: Final = 0o711
 """The mode of all parent directories: users can pass through them, but cannot list them."""
 OPEN: Final = 0o755
 """The mode of a directory that several users share."""
+_CLOCK_FILE: Final = ".clock.json"
 _LATEST: Final = "latest"
 
 
@@ -34,7 +36,7 @@ class SandboxRecord:
     """What the garbage collector needs to know about a sandbox.
 
     Attributes:
-        since_ms: When it was released, or 0 before that.
+        since_ms: The monotonic time of its release, or 0 before that.
         has_input: Whether it has copies of input; see `record_input`.
         is_stored: Whether its results are in a result store.
         is_recovered: Whether it was released before the agent started.
@@ -85,6 +87,7 @@ class Sandboxes:
         self._owner_of = owner_of
         self._host_of = host_of
         self._on_found = on_found
+        self._clock = FileClock()
         self._launches: dict[TaskKey, dict[int, Path]] = {}
         self._lock = threading.Lock()
         self._creating: list[LaunchId] = []
@@ -236,7 +239,7 @@ class Sandboxes:
             return
         self._newly_released.append(path)
         record = self._records[path]
-        record.since_ms = wall_ms()
+        record.since_ms = monotonic_ms()
         record.is_stored = is_stored
         self._released.append(record)
         if record.has_input:
@@ -263,7 +266,7 @@ class Sandboxes:
                 continue  # It was created meanwhile.
             self._register(record)
             if record.path in self._released_early:
-                record.since_ms = wall_ms()
+                record.since_ms = monotonic_ms()
                 record.is_stored = self._released_early[record.path]
                 self._released.append(record)
             elif (record.key, record.fence) in held:
@@ -274,6 +277,10 @@ class Sandboxes:
         self._released[:0] = found
         self._released_early.clear()
         self.is_complete.set()
+
+    def save_clock(self) -> None:
+        """Store what the next process needs to tell the age of sandboxes. This blocks."""
+        self._clock.save(self.root / _CLOCK_FILE)
 
     def forget(self, record: SandboxRecord) -> None:
         """Stop serving a sandbox, before it is deleted."""
@@ -298,13 +305,14 @@ class Sandboxes:
 
     def _scan(self) -> list[SandboxRecord]:
         """Return the sandboxes on disk, oldest first."""
+        self._clock.load(self.root / _CLOCK_FILE)
         found: list[SandboxRecord] = []
         for runs in self.root.glob("*/frameworks/*/executors/*/runs"):
             executor = runs.parent
             key = TaskKey(FrameworkId(executor.parent.parent.name), TaskId(executor.name))
             with suppress(FileNotFoundError):  # An operator is deleting it.
                 names = set(os.listdir(runs))
-                found += (_read_record(key, run, names) for run in _runs_in(runs))
+                found += (_read_record(key, run, names, self._clock) for run in _runs_in(runs))
         jobs = (record for record in found if record.key.framework_id == JOBS)
         old = (
             record
@@ -315,7 +323,9 @@ class Sandboxes:
         return sorted(found, key=lambda record: (record.since_ms, record.fence))
 
 
-def _read_record(key: TaskKey, run: "os.DirEntry[str]", names: Collection[str]) -> SandboxRecord:
+def _read_record(
+    key: TaskKey, run: "os.DirEntry[str]", names: Collection[str], clock: FileClock
+) -> SandboxRecord:
     path = Path(run.path)
     has_owner = run.name + Note.USER in names or run.name + Note.OWNER in names
     return SandboxRecord(
@@ -323,7 +333,7 @@ def _read_record(key: TaskKey, run: "os.DirEntry[str]", names: Collection[str]) 
         fence=int(run.name),
         path=path,
         owner=owner_of(path) if has_owner else "",
-        since_ms=round(run.stat(follow_symlinks=False).st_mtime * 1000),
+        since_ms=clock.to_monotonic(run.stat(follow_symlinks=False).st_mtime),
         has_input=run.name + Note.INPUT in names,
         is_stored=run.name + Note.STORED in names,
     )

@@ -6,7 +6,6 @@ modification time is its last use. An image without a file, or with another name
 
 import asyncio
 import os
-import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
@@ -16,7 +15,9 @@ from typing import Final
 import structlog
 
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed, StoredImage
+from trimast.agent.sandbox.file_clock import FileClock
 from trimast.model.jobs.image_reference import parse_image_reference
+from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()
 
@@ -31,6 +32,7 @@ class ImageCollector:
     def __init__(self, podman: Podman, directory: Path) -> None:
         self._podman = podman
         self._directory = directory
+        self._clock = FileClock()
         self._removing = asyncio.Lock()
         self._pauses: Counter[str] = Counter()
 
@@ -71,13 +73,16 @@ class ImageCollector:
 
     async def collect(self, unused_s: float) -> None:
         """Remove the images that have been unused for this long. Raises PodmanFailed, OSError."""
+        self._clock.observe()
         paths = await asyncio.to_thread(lambda: list(self._directory.glob("*")))
         if not paths:
             return
         images = await self._podman.list_images()
         for path in paths:
             async with self._removing:
-                is_due = await asyncio.to_thread(_review, path, images.get(path.name), unused_s)
+                is_due = await asyncio.to_thread(
+                    _review, path, images.get(path.name), unused_s, self._clock
+                )
                 if is_due and not await self._is_paused(path):
                     await self._remove(path)
                     # A removal is slow, and the operator may have tagged or run an image meanwhile.
@@ -97,7 +102,7 @@ class ImageCollector:
         log.info("image_removed", image=path.name)
 
 
-def _review(path: Path, image: StoredImage | None, unused_s: float) -> bool:
+def _review(path: Path, image: StoredImage | None, unused_s: float, clock: FileClock) -> bool:
     """Bring the file of an image up to date, and return whether the image is to be removed."""
     if image is None:
         path.unlink()
@@ -106,4 +111,5 @@ def _review(path: Path, image: StoredImage | None, unused_s: float) -> bool:
         path.touch()
         return False
     is_ours = set(image.names) <= set(path.read_text().split())
-    return is_ours and time.time() - path.stat().st_mtime >= unused_s
+    unused_ms = max(0, monotonic_ms() - clock.to_monotonic(path.stat().st_mtime))
+    return is_ours and unused_ms >= unused_s * 1000

@@ -31,10 +31,11 @@ from trimast.agent.sandbox.contents import Note, Size
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS
-from trimast.process.clock import wall_ms
+from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()
 
+CLOCK_SAVED_S: Final = 60
 INTERVAL_S: Final = 1.0
 ASK_AGAIN_MS: Final = 2_000
 """How long the leader's statement about a job is used."""
@@ -88,7 +89,7 @@ class Collector:
         shrink_cache: Callable[[int], bool] = lambda _bytes: False,
         reclaim_user_caches: Reclaim | None = None,
         disk: Callable[[Path], tuple[Size, Size]] = read_disk,
-        now_ms: Callable[[], int] = wall_ms,
+        now_ms: Callable[[], int] = monotonic_ms,
     ) -> None:
         self._sandboxes = sandboxes
         self._find_running = find_running
@@ -134,7 +135,11 @@ class Collector:
         await self._sandboxes.recover(held)
         await self._backlog.run({"": partial(empty_trash, self._sandboxes.root)})
         loop = asyncio.get_running_loop()
+        save_at_s = loop.time()
         while True:
+            if loop.time() >= save_at_s:
+                save_at_s = loop.time() + CLOCK_SAVED_S
+                await self._run(self._sandboxes.save_clock)
             if loop.time() < self._due_s:
                 with suppress(TimeoutError):
                     async with asyncio.timeout_at(self._due_s):
@@ -332,7 +337,7 @@ class Collector:
         """
         now_ms = self._now_ms()
         has_changed = False
-        stale = [g for g in groups if g.key.job and abs(now_ms - g.asked_ms) >= ASK_AGAIN_MS]
+        stale = [g for g in groups if g.key.job and now_ms - g.asked_ms >= ASK_AGAIN_MS]
         for begin in range(0, len(stale), BATCH_MAX):
             batch = stale[begin : begin + BATCH_MAX]
             states = await self._find_running([(group.key.job, group.fence) for group in batch])

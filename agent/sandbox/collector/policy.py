@@ -18,6 +18,7 @@ READ_GRACE_MS: Final = 20_000
 """How long the results of a job that has just finished are exempt from `kept_max`."""
 SPARED_SHARE: Final = 16
 """A full disk costs a user nothing who holds less than the reserve divided by this."""
+_NEVER_MS: Final = -(1 << 62)
 
 
 class Reason(StrEnum):
@@ -71,8 +72,8 @@ class Group:
     size: Size = field(default_factory=Size)
     fence: int = 0
     is_running: bool = False
-    asked_ms: int = 0
-    seen_running_ms: int = 0
+    asked_ms: int = _NEVER_MS
+    seen_running_ms: int = _NEVER_MS
 
 
 Victims = dict[SandboxRecord, Reason]
@@ -98,7 +99,7 @@ class FinishedSandboxes:
         group.fence = max(group.fence, sandbox.fence)
         if is_job and not group.is_running:
             group.is_running = True
-            group.asked_ms = 0
+            group.asked_ms = _NEVER_MS
         self.group_of[sandbox] = group
 
     def resize(self, sandbox: SandboxRecord, size: Size) -> None:

@@ -27,7 +27,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import current_user
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
-from trimast.process.clock import wall_ms
+from trimast.process.clock import monotonic_ms
 
 UNIT = 256 * 1024
 """Sizes are multiples of this, which is much more than the directories of a sandbox take."""
@@ -55,7 +55,7 @@ class Rig:
             is_full=lambda: self._disk(self.root)[0].bytes < 8 * UNIT,
             reclaim_user_caches=self._reclaim,
             disk=self._disk,
-            now_ms=lambda: wall_ms() + self.ahead_ms,
+            now_ms=lambda: monotonic_ms() + self.ahead_ms,
         )
         asyncio.run(self.boxes.recover(()))
 
