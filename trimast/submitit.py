@@ -341,7 +341,8 @@ class TrimastJobEnvironment(job_environment.JobEnvironment):  # type: ignore[mis
         handler = job_environment.SignalHandler(self, paths, call)
         # submitit takes any signal in the last ten minutes for the time limit, even a drain's.
         limit_s = call._timeout_min * 60 or math.inf
-        handler.has_timed_out = lambda: time.time() - psutil.Process().create_time() > limit_s - 2
+        started_s = time.monotonic() - (time.time() - psutil.Process().create_time())
+        handler.has_timed_out = lambda: time.monotonic() - started_s > limit_s - 2
         interruptible = _InterruptibleCall(call.result, handler)
         call.result = interruptible.run
         signal.signal(self._usr_sig(), interruptible.on_signal)

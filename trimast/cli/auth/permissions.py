@@ -13,6 +13,7 @@ from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.api_client import quote_name
 from trimast.net.errors import ClusterError
 from trimast.net.responses import Access, KnownName, KnownToken, Permissions
+from trimast.process.clock import wall_ms
 
 COLUMNS = (
     *("kind", "id", "level", "roles", "users", "priority_max"),
@@ -29,14 +30,15 @@ def access(target: Target, as_json: bool) -> None:
     masters = resolve_masters(target)
     reply = show_access(masters)
     grants = reply["grants"]
-    rows = [_identity_row(identity, grants) for identity in reply["identities"]]
+    now_ms = reply.get("now_ms", wall_ms())
+    rows = [_identity_row(identity, grants, now_ms) for identity in reply["identities"]]
     named = {
         identity["name"]
         for identity in reply["identities"]
         if identity["kind"] == IdentityKind.USER
     }
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
-    rows += [_token_row(token) for token in reply["tokens"] if token["uses"]]
+    rows += [_token_row(token, now_ms) for token in reply["tokens"] if token["uses"]]
     for row in rows:
         if row["kind"] == IdentityKind.USER:
             row["account"] = reply.get("accounts", {}).get(str(row["id"]))
@@ -112,19 +114,21 @@ def account(user: str, login: str, assigned: bool, target: Target) -> None:
     change_access(masters, "PUT", f"/v1/accounts/{quote_name(user)}", {"login": login})
 
 
-def _identity_row(identity: KnownName, grants: dict[str, Permissions]) -> dict[str, object]:
+def _identity_row(
+    identity: KnownName, grants: dict[str, Permissions], now_ms: int
+) -> dict[str, object]:
     row = _row(identity["kind"], identity["name"]) | {"machines": identity["keys"]}
     if identity["kind"] == IdentityKind.USER and identity["name"] in grants:
         row |= _permissions(grants[identity["name"]])
     if expires_at_ms := identity.get("expires_at_ms"):
-        row["valid_for"] = format_time_left(expires_at_ms)
+        row["valid_for"] = format_time_left(expires_at_ms, now_ms)
     return row
 
 
-def _token_row(token: KnownToken) -> dict[str, object]:
+def _token_row(token: KnownToken, now_ms: int) -> dict[str, object]:
     return _row("token", token["name"] or f"for {token['kind']}s") | {
         "uses_left": token["uses"],
-        "valid_for": format_time_left(token["expires_at_ms"]),
+        "valid_for": format_time_left(token["expires_at_ms"], now_ms),
         "token_id": token.get("digest", "")[:TOKEN_ID_CHARS],
         "author": token.get("author"),
     }

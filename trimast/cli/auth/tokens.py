@@ -1,7 +1,6 @@
 """`trimast token`: creates join tokens for machines and users."""
 
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
@@ -232,7 +231,7 @@ def _find_digest(masters: Masters, token_id: str) -> str:
     raise Failed(f"--id: there is no token {token_id!r}; see: trimast access")
 
 
-def format_time_left(ends_at_ms: int) -> str:
+def format_time_left(ends_at_ms: int, now_ms: int) -> str:
     """Format the remaining validity, such as 23h59m."""
-    left_s = max(0, ends_at_ms // 1000 - round(time.time()))
+    left_s = max(0, ends_at_ms - now_ms) // 1000
     return f"{left_s // 3600}h{left_s % 3600 // 60:02}m"
