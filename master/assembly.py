@@ -642,7 +642,9 @@ def _start_background_tasks(
         start_critical_task(leader.deaf_time.run(replica.throttle)),
         start_critical_task(leader.pauses.run()),
         start_critical_task(replica.leadership.publish_clock()),
-        start_critical_task(replica.registry_log.clock.keep_saved(config.data_dir)),
+        start_critical_task(
+            replica.registry_log.clock.keep_saved(config.data_dir, replica.is_following)
+        ),
     ]
     if config.identity is not None:
         epoch_begun = asyncio.Event()

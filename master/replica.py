@@ -42,6 +42,10 @@ class Replica:
     leader_check: LeaderCheck
     warm_up: WarmUp
 
+    def is_following(self) -> bool:
+        """Return whether another master is known to lead."""
+        return self.replicated_log.status().leader_id not in (None, self.own_id)
+
 
 async def start_replica(config: MasterConfig) -> Replica:
     """Restore the registry from the data directory, and start replicating the log."""

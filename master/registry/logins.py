@@ -2,6 +2,8 @@
 
 from typing import ClassVar, Final
 
+from msgspec.structs import replace
+
 from trimast.master.registry.auth import AccessCommand, invalid, nothing
 from trimast.master.registry.auth_state import AccessState, BrowserSession
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
@@ -118,6 +120,28 @@ class ExpireLogins(AccessCommand):
 
     def __str__(self) -> str:
         return "remove expired logins"
+
+
+class AgeCredentials(AccessCommand):
+    """Shortens tokens and sessions by an outage that the cluster clock could not measure.
+
+    Logins need none of this, because their certificates expire.
+    """
+
+    SINCE: ClassVar[int] = 3
+
+    outage_ms: int
+
+    def change(self, access: AccessState, _at_ms: int) -> Outcome:
+        for digest, token in access.tokens.items():
+            access.tokens[digest] = replace(token, ends_at_ms=token.ends_at_ms - self.outage_ms)
+        for digest, session in access.sessions.items():
+            ends_at_ms = session.ends_at_ms - self.outage_ms
+            access.sessions[digest] = replace(session, ends_at_ms=ends_at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"count an outage of {self.outage_ms // 1000} s against tokens and sessions"
 
 
 SESSION_COMMANDS: Final = (CreateLink, OpenSession, ExpireSessions)

@@ -32,6 +32,7 @@ from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
+from trimast.master.registry.logins import AgeCredentials
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.versions import validate_supported
 from trimast.master.server.election_causes import explain_election
@@ -171,7 +172,7 @@ CLOCK_CHECK_MS: Final = 1_000
 CLOCK_PUBLISHED_MS: Final = 30_000
 """The longest time without a log entry. A master that leads right after its reboot loses this."""
 CLOCK_CHANGE_MAX_MS: Final = 60_000
-"""Before the rules of release 1.2, a larger step of the wall clock begins a new epoch."""
+"""A larger step of the wall clock is logged. Before the rules of 1.2, it begins a new epoch."""
 CLOCK_JITTER_MS: Final = 5
 
 
@@ -364,6 +365,11 @@ class Leadership:
             frameworks=len(registry.frameworks),
             tasks=len(registry.tasks),
         )
+        outage_ms = self.registry_log.clock.estimate_outage_ms()
+        if outage_ms and (registry.access.tokens or registry.access.sessions):
+            # A token must not outlast a weekend without power. It is easy to replace.
+            self.submit(ev.CommandRequested(0, AgeCredentials(outage_ms)))
+        self.registry_log.clock.forget_outage()
         self.began()
         while self._to_record:
             self.submit(ev.CommandRequested(0, self._to_record.popleft()))
@@ -451,7 +457,7 @@ class Leadership:
         if abs(step_ms) <= CLOCK_JITTER_MS or monotonic_ms() - now_ms > 1:
             return
         state.wall_offset_ms += step_ms
-        if abs(step_ms) >= CLOCK_CHECK_MS:
+        if abs(step_ms) > CLOCK_CHANGE_MAX_MS:
             log.warning("clock_stepped", by_s=round(step_ms / 1000))
         skew_ms = state.wall_offset_ms - state.clock_offset_ms
         if not state.registry.has_rules_of_1_2 and abs(skew_ms) > CLOCK_CHANGE_MAX_MS:

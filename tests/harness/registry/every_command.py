@@ -75,7 +75,13 @@ from trimast.master.registry.jobs.submission import (
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.jobs.survivors import RecordSurvivors
 from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
-from trimast.master.registry.logins import CreateLink, ExpireLogins, ExpireSessions, OpenSession
+from trimast.master.registry.logins import (
+    AgeCredentials,
+    CreateLink,
+    ExpireLogins,
+    ExpireSessions,
+    OpenSession,
+)
 from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from trimast.master.registry.pool_records import PoolInfo, Stage
 from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
@@ -252,6 +258,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     OpenSession(b"link", b"session"),
     ExpireSessions(),
     ExpireLogins(),
+    AgeCredentials(7_000),
     RecordAgentStall(AGENT, "why"),
     RecordBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
     SetRecoveryKey("age1recipient"),

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -29,8 +30,11 @@ from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import ConfirmQuorum, RecordInternalError
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.versions import COMMAND_VERSION
+from trimast.master.server import cluster_clock
 from trimast.master.server.leadership import Leadership, RefusedRequests, TimedAllocation
 from trimast.master.server.registry_log import RegistryLog
+from trimast.model.access import TokenRecord
+from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, MasterId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.process.clock import wall_ms
@@ -435,3 +439,26 @@ def test_allocations_are_measured_and_other_iterations_are_not() -> None:
     assert deadline_ms is not None
     assert leader.handle(DeadlinePassed(), deadline_ms + 100) != []
     assert [duration_s >= 0 for duration_s in took_s] == [True]
+
+
+def test_a_token_does_not_outlast_a_power_cut_of_all_masters(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    true_ns = time.time_ns
+
+    def tell(master: OneMaster) -> None:
+        registry = master.registry_log.state
+        clock = master.registry_log.clock
+        registry.rules_version = COMMAND_VERSION
+        for hours in (1, 3):
+            token = TokenRecord(b"%d" % hours, IdentityKind.AGENT, "", 1, hours * 3_600_000)
+            registry.access.tokens[token.digest] = token
+        clock.save(tmp_path)
+        monkeypatch.setattr(cluster_clock, "read_boot_id", lambda: "another")
+        monkeypatch.setattr(time, "time_ns", lambda: true_ns() + 7_200 * 10**9)
+        clock.load(tmp_path)
+        master.lead()
+        tokens = registry.access.tokens.values()
+        assert [token.ends_at_ms > clock.read() for token in tokens] == [False, True]
+
+    story(tell)
