@@ -86,6 +86,27 @@ def test_work_goes_on_while_the_leaders_clock_is_wrong_and_after_it(site: Site) 
     assert [row for row in site.rows("tasks") if row in before] == before
 
 
+def test_a_token_keeps_its_lifetime_when_the_masters_restart_with_wrong_clocks(site: Site) -> None:
+    def minutes_left() -> int:
+        rows = site.rows("access")
+        [row] = [row for row in rows if row["kind"] == "token" and "late" in row.values()]
+        hours, _, minutes = str(row["valid_for"]).removesuffix("m").partition("h")
+        return 60 * int(hours) + int(minutes)
+
+    site.cluster.run("token", "user", "late")
+    before = minutes_left()
+    masters = site.cluster.machines[:3]
+    for master in masters:
+        site.clocks.set(master.name, HALF_A_DAY_S)
+        site.cluster.kill(master)
+        site.start(master)
+        assert eventually(site.all_masters_work)
+    assert before - 2 <= minutes_left() <= before
+    for master in masters:
+        site.clocks.set(master.name, 0)
+    assert before - 2 <= minutes_left() <= before
+
+
 def age_s(run: str) -> float:
     due = time.strptime(run.partition("@")[2], "%Y-%m-%dT%H:%MZ")
     return time.time() - time.mktime(due) + time.timezone

@@ -50,7 +50,7 @@ class BackfillMonitor:
                     reservation=reservation,
                     agent_id=agent_id,
                     job=job.name,
-                    launched_at_ms=state.wall_ms(now_ms),
+                    launched_at_ms=state.clock_ms(now_ms),
                     needed_ms=needed_ms,
                 )
                 self._loans.append(loan)

@@ -114,7 +114,7 @@ class LedCluster:
             self.settings,
             id_prefix="c",
             wall_offset_ms=WALL_OFFSET_MS + self.clock_error_ms,
-            clock_ms=self._continue_clock(),
+            clock_ms=ClusterMs(self.now_ms + WALL_OFFSET_MS),
             now_ms=self.now_ms,
         )
         self.leader, self.elected_ms = Leader(state), self.now_ms
@@ -123,9 +123,6 @@ class LedCluster:
         """Put the wall clock of this leader and of its successors ahead of the true time."""
         self.clock_error_ms = error_ms
         self.leader.state.wall_offset_ms = WALL_OFFSET_MS + error_ms
-
-    def _continue_clock(self) -> ClusterMs:
-        return ClusterMs(self.now_ms + WALL_OFFSET_MS)
 
     def feed(self, event: ev.LeaderEvent) -> list[fx.LeaderEffect]:
         """Handle an event, and return all visible effects, including those of its proposals."""
