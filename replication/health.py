@@ -63,6 +63,7 @@ class ElectionCause(StrEnum):
     MEMBERS_CHANGED = "members_changed"
     CONNECTION_CLOSED = "connection_closed"
     HEARTBEAT_TIMEOUT = "heartbeat_timeout"
+    NO_COMMITS = "no_commits"
     QUORUM_LOST = "quorum_lost"
     REQUESTED = "requested"
     SHUTDOWN = "shutdown"

@@ -9,6 +9,7 @@ _EXPLANATIONS: Final = {
     ElectionCause.MEMBERS_CHANGED: "the set of masters changed",
     ElectionCause.CONNECTION_CLOSED: "the connection to {} closed, as after a crash",
     ElectionCause.HEARTBEAT_TIMEOUT: "the heartbeats of {} stopped",
+    ElectionCause.NO_COMMITS: "{} could not commit",
     ElectionCause.QUORUM_LOST: "{} lost contact with the majority",
     ElectionCause.REQUESTED: "{} was asked to transfer its leadership",
     ElectionCause.SHUTDOWN: "{} was shutting down",

@@ -4,7 +4,8 @@ An election has two rounds. In the pre-vote (Ongaro, "Consensus: Bridging Theory
 2014, section 9.6), a follower asks whether it could win, and no term changes. Only with a majority
 of pre-votes does it increment its term and request votes (section 3.4). A replica that has heard
 from a leader within the minimum election timeout refuses both (section 4.2.3). So a partitioned
-replica cannot depose a leader that works for all others (S6).
+replica cannot depose a leader that works for all others (S6). A leader that commits nothing loses
+that protection: see `loyalty.py`.
 
 This module checks whether a candidate's log is up to date (section 3.6.1) for pre-votes, and
 pysyncobj checks it for votes. pysyncobj also counts the votes: see `on_vote` and `core.py`.
@@ -19,6 +20,7 @@ from trimast.replication.health import ElectionCause
 from trimast.replication.membership import is_majority
 from trimast.replication.raft.core import RaftCore
 from trimast.replication.raft.health_monitor import HealthMonitor
+from trimast.replication.raft.loyalty import Loyalty
 from trimast.replication.raft.timeouts import ElectionTimeouts
 from trimast.replication.replicated_log import ElectionTimes
 from trimast.replication.storage.wal import Wal
@@ -81,6 +83,7 @@ class Elections:
         self._outbox = outbox
         self._now_s = now_s
         self._random = random
+        self._loyalty = Loyalty(core=core, wal=wal, health=health, timeouts=timeouts, now_s=now_s)
         # This replica's rank among the followers of each leader. See `_set_staggered_timer`.
         self._rank_below = {peer: self._rank_without(peer) for peer in self._peers}
         self._leader_contact_s = _LONG_AGO_S
@@ -133,9 +136,14 @@ class Elections:
         if term == self._contact_term and gap_s < _OUTAGE_TIMEOUTS * self._timeouts.max_s:
             self._timeouts.record_delay(gap_s - self._heartbeat_interval_s)
         self._contact_term = term
+        self._leader_contact_s = self._now_s()
+        self._loyalty.record_leader_contact(term)
+        if self._loyalty.is_lost:
+            self._next_cause = ElectionCause.NO_COMMITS
+            return
         self._campaign_s = None
         self._next_cause = ElectionCause.HEARTBEAT_TIMEOUT
-        self._leader_contact_s = self._heartbeat_s = self._now_s()
+        self._heartbeat_s = self._leader_contact_s
         self._candidate_s = self._elected_s = None
         self._defers_since_s = None
         self._early_tries = 0
@@ -336,8 +344,8 @@ class Elections:
         self._defers_since_s = None
 
     def _blame_impaired_leader(self) -> None:
-        """Name the impairment of a leader whose heartbeats have stopped, if it has reported one."""
-        if self._next_cause is ElectionCause.HEARTBEAT_TIMEOUT:
+        """Name the impairment of a leader that has stopped working, if it has reported one."""
+        if self._next_cause in (ElectionCause.HEARTBEAT_TIMEOUT, ElectionCause.NO_COMMITS):
             impairment = self._health.impairment_of(self._core.leader_id)
             self._next_cause = ElectionCause.from_impairment(impairment) or self._next_cause
 
@@ -361,6 +369,8 @@ class Elections:
     def _leader_is_alive(self) -> bool:
         if self._core.is_leader:
             return True
+        if self._loyalty.is_lost:
+            return False
         return self._now_s() - self._leader_contact_s < self._timeouts.min_s
 
     def _is_quorum(self, count: int) -> bool:

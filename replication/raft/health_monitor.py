@@ -138,6 +138,11 @@ class HealthMonitor:
         return self._sync_time.value_s
 
     @property
+    def can_write(self) -> bool:
+        impairment = self.report.impairment
+        return impairment is None or not impairment.prevents_writes
+
+    @property
     def is_fast(self) -> bool:
         """Whether none of the last few checks has found a delay worth mentioning."""
         return _is_negligible(
@@ -277,10 +282,28 @@ class HealthMonitor:
         limit_s = max(_STALL_MIN_S, _SLOWER_FACTOR * self._sync_time.value_s)
         return self.sync_age_s >= min(limit_s, _STALL_MAX_S)
 
+    def _find_healthy_reports(self, voters: Collection[str]) -> list[HealthReport]:
+        """Return a report for each peer on which another leader could rely.
+
+        The fault that slows this replica down may also have cut its links. So if a healthy peer
+        reaches a member that this replica does not hear, the peer's report stands for both.
+        """
+        reports = {peer: self.report_of(peer) for peer in voters}
+        healthy = [
+            report
+            for report in reports.values()
+            if report is not None and report.impairment in (None, Impairment.LINK_DOWN)
+        ]
+        substitutes: list[HealthReport] = []
+        for peer in voters:
+            if reports[peer] is None:
+                witnesses = [report for report in healthy if peer not in report.unreachable]
+                substitutes += witnesses[:1]
+        return healthy + substitutes
+
     def _compare_with_peers(self, voters: Collection[str], *, is_leader: bool) -> list[Impairment]:
         """Return the respects in which a healthy majority is far faster than this replica."""
-        reports = [self.report_of(peer) for peer in voters]
-        healthy = [report for report in reports if report and report.impairment is None]
+        healthy = self._find_healthy_reports(voters)
         quorum_size = majority_of(len(voters) + 1)
         if len(healthy) < quorum_size:
             return []

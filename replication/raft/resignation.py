@@ -31,7 +31,12 @@ With equal limits on CPU or I/O, whichever replica leads is slow, and the leader
 
 
 class Resignation:
-    """Decides when the leader gives up its leadership without being asked."""
+    """Decides when the leader gives up its leadership without being asked.
+
+    Args:
+        is_blocking: Returns whether nothing commits because of this leader's disk, while followers
+            that judge only by heartbeats might do better.
+    """
 
     def __init__(
         self,
@@ -40,12 +45,14 @@ class Resignation:
         elections: Elections,
         transfer: LeadershipTransfer,
         health: HealthMonitor,
+        is_blocking: Callable[[], bool],
         now_s: Callable[[], float],
     ) -> None:
         self._core = core
         self._elections = elections
         self._transfer = transfer
         self._health = health
+        self._is_blocking = is_blocking
         self._now_s = now_s
         self._transfers = 0
         self._next_attempt_s = now_s()
@@ -56,6 +63,9 @@ class Resignation:
             self._fast_term = self._core.term
 
     def run(self, *, is_leading: bool) -> None:
+        if self._core.is_leader and self._is_blocking():
+            self._step_down(ElectionCause.DISK_STALLED)
+            return
         cause = self._find_cause() if is_leading else None
         if cause is None:
             self._transfers = 0
@@ -64,8 +74,7 @@ class Resignation:
             return
         # Only an outpaced leader knows that a majority can elect a successor without it.
         if self._transfers >= _TRANSFERS_MAX and self._health.is_outpaced:
-            log.warning("leader_steps_down", cause=cause)
-            self._core.adopt_term(self._core.term + 1)
+            self._step_down(cause)
             return
         successor = self._transfer.find_successor()
         if successor is None:
@@ -74,6 +83,10 @@ class Resignation:
         self._transfers += 1
         self._next_attempt_s = self._now_s() + _RETRY_INTERVAL_S
         self._transfer.begin(successor, lambda _outcome: None, cause=cause, is_leading=True)
+
+    def _step_down(self, cause: ElectionCause) -> None:
+        log.warning("leader_steps_down", cause=cause)
+        self._core.adopt_term(self._core.term + 1)
 
     def _find_cause(self) -> ElectionCause | None:
         """Return why another replica should lead, or None if this one should."""
