@@ -501,8 +501,10 @@ class Engine:
         configuration = member_changer.run(is_leading=self.is_leading)
         if configuration is not None:
             self._instance.core.append(entry.pack_seal(configuration))
-        if member_changer.is_in_progress:
-            self._tick()  # This logs the seal, or the probe before it.
+            self._tick()
+            self._instance.replicator.find_seal()
+        elif member_changer.is_in_progress:
+            self._tick()  # This logs the probe that comes before a seal.
         member_changer.deliver_outcomes()
         self._participation.update_learners()
 

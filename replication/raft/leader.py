@@ -14,10 +14,11 @@ from typing import Final
 
 from trimast.model.units import MIB
 from trimast.replication.config import ReplicationConfig
-from trimast.replication.membership import is_majority, majority_of
+from trimast.replication.membership import Configuration, is_majority, majority_of
 from trimast.replication.raft.core import LogEntry, RaftCore
 from trimast.replication.raft.snapshot_sender import SnapshotSender
 from trimast.replication.raft.timeouts import ElectionTimeouts
+from trimast.replication.storage.entry import unpack_seal
 from trimast.replication.storage.snapshot_store import SnapshotStore
 from trimast.replication.storage.wal import Wal
 from trimast.replication.transport.messages import Append, Heartbeat, SnapshotProgress
@@ -101,6 +102,10 @@ class Replicator:
 
     Args:
         voters: All other members.
+        base_index: The entry after which this configuration has begun.
+
+    Attributes:
+        seal: The next configuration, if this replica has to commit its seal as the leader.
     """
 
     def __init__(
@@ -108,6 +113,7 @@ class Replicator:
         config: ReplicationConfig,
         *,
         voters: Sequence[str],
+        base_index: int,
         core: RaftCore,
         wal: Wal,
         outbox: Outbox,
@@ -116,6 +122,8 @@ class Replicator:
         now_s: Callable[[], float],
     ) -> None:
         self._replica_id = config.replica_id
+        self._base_index = base_index
+        self.seal: Configuration | None = None
         self._core = core
         self._wal = wal
         self._outbox = outbox
@@ -163,6 +171,29 @@ class Replicator:
             self._followers[peer] = Progress(contact_s=now_s)
         self.next_heartbeat_s = now_s + self._heartbeat_s
         self._quorum_delay_s = 0.0
+        self.find_seal()
+
+    def find_seal(self) -> None:
+        """Set `seal` from the uncommitted entries, which an earlier leader may have appended."""
+        self.seal = None
+        first_index = max(self._core.commit_index, self._base_index) + 1
+        for index in range(first_index, self._wal.last_index + 1):
+            found = self._wal.entry_at(index)
+            assert found is not None
+            self.seal = unpack_seal(found[0][1:], index, found[2])
+            if self.seal is not None:
+                return
+
+    def is_seal_replicated(self, configuration: Configuration) -> bool:
+        """Return whether a majority of the configuration's members has its base entry."""
+        index = configuration.base_index
+        have = sum(self._durable_index_of(name) >= index for name in configuration.members)
+        return is_majority(have, len(configuration.members))
+
+    def _durable_index_of(self, name: str) -> int:
+        if name == self._replica_id:
+            return self._wal.durable_index
+        return self.follower(name).matched_index
 
     def session_opened(self, peer: str, *, is_learner: bool) -> None:
         """Start replicating to a peer.
@@ -346,8 +377,7 @@ class Replicator:
         if peer in self._learners:
             # Send what follows, but do not count what the learner has.
             self._core.receive_retry(peer, follower.matched_index + 1)
-        else:
-            self._count_acknowledgements()
+        self._count_acknowledgements()
 
     def on_retry(self, peer: str, echo: int, retry_from: int) -> None:
         follower = self._followers[peer]
@@ -399,6 +429,9 @@ class Replicator:
     def _count_acknowledgements(self) -> None:
         """Let pysyncobj count what the followers have acknowledged, as far as that is safe."""
         countable_index = self._countable_index()
+        if self.seal is not None and not self.is_seal_replicated(self.seal):
+            # Only a member with the seal can lead next, so each of their majorities needs one.
+            countable_index = min(countable_index, self.seal.base_index - 1)
         for peer in self._voters:
             follower = self._followers[peer]
             index = min(follower.matched_index, countable_index)

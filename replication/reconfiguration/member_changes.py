@@ -187,6 +187,8 @@ class MembershipChanger:
             if change.is_handed_over and not change.is_sealed:
                 cause = ChangeRefusalCause.NOT_LEADING
             self._fail(cause, "leadership was lost meanwhile")
+        elif change is None and self.replicator.seal is not None and self.core.is_leader:
+            self._continue_change(self.replicator.seal)
         elif change is None and is_leading:
             self._readmit()
         if change is None or self._change is not change or change.is_sealed or not is_leading:
@@ -270,6 +272,18 @@ class MembershipChanger:
     ) -> None:
         self._change = _Change(targets, added, self.core.term, self.now_s(), on_outcome)
         log.info("membership_change_started", members=sorted(targets), added=sorted(added))
+
+    def _continue_change(self, sealed: Configuration) -> None:
+        """Take over an earlier leader's change, whose seal may still have to reach new members."""
+        current = self.membership.configuration.members
+        added = {
+            name: NewMember(member.address, member.note)
+            for name, member in sealed.members.items()
+            if member != current.get(name)
+        }
+        self._begin(frozenset(sealed.members), added, lambda _outcome: None)
+        assert self._change is not None
+        self._change.is_sealed = True
 
     def _readmit(self) -> None:
         """Seal a configuration with a member's new address or disk, once it has caught up."""

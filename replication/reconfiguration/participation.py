@@ -13,7 +13,12 @@ from trimast.replication.reconfiguration.raft_instance import RaftInstance, Repl
 from trimast.replication.reconfiguration.store import MembershipStore
 from trimast.replication.storage.wal import Wal
 from trimast.replication.transport import wire
-from trimast.replication.transport.messages import Envelope, ReplicaInfo, StaleDisk
+from trimast.replication.transport.messages import (
+    Envelope,
+    NewerConfiguration,
+    ReplicaInfo,
+    StaleDisk,
+)
 
 log = structlog.get_logger(__name__)
 
@@ -156,8 +161,13 @@ class Participation:
 
     def _replicate_seal(self, sealed: Configuration) -> None:
         is_late = self._parts.now_s() >= self._seal_deadline_s
-        if is_late or not self.instance.core.is_leader or self.instance.is_seal_replicated(sealed):
+        is_replicated = self.instance.replicator.is_seal_replicated(sealed)
+        if is_late or is_replicated or not self.instance.core.is_leader:
             self._end(sealed)
+            # The peers must not depend on this replica's disk to learn that the seal is committed.
+            notice = wire.encode_notice(NewerConfiguration(sealed))
+            for peer in self.peer_infos:
+                self._links.send(peer, notice)
 
     def _end(self, configuration: Configuration) -> None:
         led = self._sealed is not None

@@ -12,7 +12,6 @@ from typing import Final, assert_never
 from trimast.model.impairment import Impairment
 from trimast.model.units import MIB
 from trimast.replication.config import ReplicationConfig
-from trimast.replication.membership import Configuration, is_majority
 from trimast.replication.observer import LogObserver
 from trimast.replication.raft.core import RaftCore
 from trimast.replication.raft.digests import Digester
@@ -118,6 +117,7 @@ class RaftInstance:
         self.replicator: Final = Replicator(
             config,
             voters=self.voters,
+            base_index=parts.membership.configuration.base_index,
             core=self.core,
             wal=wal,
             outbox=outbox,
@@ -275,17 +275,6 @@ class RaftInstance:
         timers = self.replicator if self.core.is_leader else self.elections
         others = (self.transfer.deadline_s, self.reads.next_deadline_s())
         return min(timers.deadline_s, *others, self.member_changer.next_step_s)
-
-    def is_seal_replicated(self, configuration: Configuration) -> bool:
-        """Return whether a majority of the configuration's members has its base entry."""
-        index = configuration.base_index
-        have = sum(self._durable_index_of(name) >= index for name in configuration.members)
-        return is_majority(have, len(configuration.members))
-
-    def _durable_index_of(self, name: str) -> int:
-        if name == self._membership.replica_id:
-            return self._wal.durable_index
-        return self.replicator.follower(name).matched_index
 
     def run_timers(self) -> None:
         self.replicator.run_timer()

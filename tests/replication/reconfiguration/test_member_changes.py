@@ -53,6 +53,7 @@ class Leader:
         transfer: Any = SimpleNamespace(is_peer_short_of_space=lambda _peer: False)
         leading: Any = SimpleNamespace(
             follower=lambda peer: Progress(matched_index=self.matched.get(peer, 0)),
+            seal=None,
             is_learner=lambda peer: peer in self.healing,
         )
         config = ReplicationConfig(
