@@ -18,6 +18,7 @@ from trimast.master.server.warm_up import WarmUp
 from trimast.model.ids import MasterId
 from trimast.net.metrics import new_registry
 from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.process.cpu_priority import CpuPriority
 from trimast.process.event_loop import Throttle
 from trimast.process.fatal import abort_process
 from trimast.replication.node.fail_stop import Fatal
@@ -76,6 +77,7 @@ async def start_replica(config: MasterConfig) -> Replica:
         replication_config(config),
         is_cold=warm_up.is_cold,
         validate_seal=lambda sealed, is_final: registry_log.validate_seal(sealed, is_final),
+        on_cpu_wait=CpuPriority().on_cpu_wait,
         is_upgrade_complete=lambda: registry_log.state.has_rules_of_1_2,
     )
     if raft.tls is not None:

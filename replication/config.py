@@ -72,6 +72,9 @@ class ReplicationConfig:
     is_cold: Callable[[], bool] = lambda: False
     """Returns whether the application would be slow to take over, so that others campaign first."""
 
+    on_cpu_wait: Callable[[float], None] = lambda _wait_s: None
+    """Called several times per second with the seconds that the event loop has waited to run."""
+
     is_upgrade_complete: Callable[[], bool] = lambda: True
     """Returns whether no release before 1.2 will read this replica's snapshots anymore."""
 

@@ -313,6 +313,7 @@ class Engine:
         with self._fail_stop:
             self._health.record_sample(sample)
             self._timeouts.record_cpu_wait(sample.wait_s)
+            self._config.on_cpu_wait(sample.wait_s)
             if self._health.is_check_due:
                 self._check_health()
 
