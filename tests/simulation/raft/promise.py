@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from tests.simulation.raft.disk import PowerLoss
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.replica import DISK_SYNC_S
 from tests.simulation.raft.world import World
@@ -21,7 +22,15 @@ def write_to_all_leaders(world: World, duration_s: float) -> list[bytes]:
                 commands.append(b"write-%d-" % len(world.ledger.proposed) + _PADDING)
                 world.propose(replica, commands[-1])
         world.run(_WRITE_INTERVAL_S)
+        _check_only_faults_were_fatal(world)
     return commands
+
+
+def _check_only_faults_were_fatal(world: World) -> None:
+    """A failed assertion stops only its replica, and a restart would hide it."""
+    for name, fatal in world.ledger.fatal:
+        if not isinstance(fatal.error, OSError | PowerLoss):
+            raise Violation(f"{name} has stopped: {fatal.error!r}")
 
 
 def check_commits(world: World, *, within_s: float) -> None:
