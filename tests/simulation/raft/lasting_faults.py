@@ -53,10 +53,16 @@ def exhaust_files(victim: Replica) -> None:
 
 
 def throttle(victim: Replica, *, applies: Callable[[], bool] = lambda: True) -> None:
-    """Let a replica run for 3 ms of every 100 ms, as a cgroup's CPU quota does."""
+    """Let a replica run for 3 ms of every 100 ms, as a cgroup's CPU quota does, until it exits."""
     if applies():
         victim.pause(0.097)
-    victim.world.at(0.1, lambda: throttle(victim, applies=applies))
+    starts = victim.starts
+
+    def begin_period() -> None:
+        if victim.starts == starts:
+            throttle(victim, applies=applies)
+
+    victim.world.at(0.1, begin_period)
 
 
 def isolate(victim: Replica) -> None:
