@@ -3,6 +3,7 @@
 import asyncio
 import json
 import socket
+import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import SimpleNamespace
@@ -24,9 +25,9 @@ from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
 from trimast.model.units import format_duration
-from trimast.net.errors import DO_NOT_FORWARD, CannotListen, NotFound
+from trimast.net.errors import DO_NOT_FORWARD, REQUEST_ID_HEADER, CannotListen, NotFound
 from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import HttpServer, json_error, new_application
+from trimast.net.http_server import HttpServer, is_client_connected, json_error, new_application
 from trimast.net.origin_checks import CrossSiteGuard, HostNames, allow_cross_origin
 from trimast.net.relay import run_until_first_done, whole_chunks
 from trimast.net.responses import Link
@@ -339,6 +340,12 @@ class Forwarder:
         headers = _without(request.headers, _HOP_BY_HOP_HEADERS)
         if not self._is_balanced:
             headers.update(DO_NOT_FORWARD)
+        if request.method not in _SAFE_METHODS:
+            # The masters see only this proxy, so they cannot tell that the client has given up.
+            if not is_client_connected(request):
+                raise ConnectionResetError
+            if REQUEST_ID_HEADER not in request.headers:  # aiohttp may repeat a PUT or a DELETE.
+                headers[REQUEST_ID_HEADER] = uuid.uuid4().hex
         sent: list[str] = []
         try:
             pending = self._session.request(

@@ -10,11 +10,13 @@ import pytest
 from aiohttp import web
 from click.testing import CliRunner
 
+from tests.harness.conditions import WAIT_MAX_S
 from trimast.cli import proxy as subject
 from trimast.cli.connection import Masters
 from trimast.cli.proxy import Forwarder, open_web
 from trimast.local.cluster_file import plan_cluster, save
 from trimast.mesos.proxy import liveness
+from trimast.net.errors import REQUEST_ID_HEADER
 from trimast.net.http_server import HttpServer, new_application
 
 
@@ -50,6 +52,46 @@ def test_a_request_without_a_response_is_repeated_only_if_it_reads(method: str, 
             for master in masters.values():
                 master.close()
         assert len(masters) == left
+
+    asyncio.run(main())
+
+
+def test_a_change_gets_an_id_and_is_dropped_once_its_client_has_gone() -> None:
+    async def main() -> None:
+        client: asyncio.StreamWriter
+        ids: list[str] = []
+        is_handled = asyncio.Event()
+
+        async def redirect_late(request: web.Request) -> web.Response:
+            ids.append(request.headers[REQUEST_ID_HEADER])
+            client.close()
+            await client.wait_closed()
+            return web.Response(status=307, headers={"Location": str(request.url)})
+
+        async def forward(request: web.Request) -> web.StreamResponse:
+            try:
+                return await forwarding.handle(request)
+            finally:
+                is_handled.set()
+
+        back, front = new_application(), new_application()
+        back.router.add_put("/v1/roles/ml", redirect_late)
+        front.router.add_put("/v1/roles/ml", forward)
+        master = HttpServer(back, host="127.0.0.1", port=0)
+        server = HttpServer(front, host="127.0.0.1", port=0)
+        await master.start()
+        await server.start()
+        forwarding = Forwarder(Masters(("127.0.0.1:1",), 1.0), [master.address], {})
+        try:
+            host, port = server.address.split(":")
+            _, client = await asyncio.open_connection(host, port)
+            client.write(b"PUT /v1/roles/ml HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+            await asyncio.wait_for(is_handled.wait(), WAIT_MAX_S)
+        finally:
+            await server.stop()
+            await forwarding.close()
+            await master.stop()
+        assert len(ids) == 1
 
     asyncio.run(main())
 
