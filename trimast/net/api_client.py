@@ -70,12 +70,14 @@ class _Write:
         failed: The masters that have received an attempt, and whose response was lost.
         is_remembered: The masters recognize a repeated attempt, as they do since release 1.2.
         is_withdrawn: The next attempt only asks for the outcome, and rules out a later effect.
+        refusal: The temporary error because of which the request is withdrawn, if any.
     """
 
     def __init__(self) -> None:
         self.failed: list[str] = []
         self.is_remembered = False
         self.is_withdrawn = False
+        self.refusal: ClusterError | None = None
         self._id = os.urandom(12).hex()
         self._since_index = 0
 
@@ -88,6 +90,20 @@ class _Write:
         if self.is_withdrawn:
             headers[REQUEST_WITHDRAW_HEADER] = "true"
         return headers
+
+    def withdraw_after(self, error: ClusterError) -> None:
+        """Prepare to ask for the outcome, or raise the error if it is the outcome.
+
+        A temporary refusal says nothing about a lost attempt, which may even be on its way still.
+        """
+        is_temporary = error.code in (ErrorCode.OVERLOADED, ErrorCode.UNAVAILABLE)
+        if not (is_temporary and self.failed and self.is_remembered):
+            raise error
+        if self.is_withdrawn:
+            problem = f"a response was lost, and its retry was refused ({error})"
+            raise OutcomeUnknown(f"{problem}; {UNKNOWN_EFFECT}") from None
+        self.is_withdrawn = True
+        self.refusal = error
 
 
 def quote_name(name: str) -> str:
@@ -224,6 +240,9 @@ class ApiClient:
                         return json.loads(response.body)
                     except _Lost as lost:
                         write.failed.append(str(lost))
+                    except ClusterError as error:
+                        write.withdraw_after(error)
+                        continue
                     if find_outcome is not None and not write.is_remembered:
                         outcome = find_outcome(self._until(deadline_s))
                     if outcome is not None and outcome is not False:
@@ -238,7 +257,7 @@ class ApiClient:
                 raise _leaders_failed(write.failed, is_known=False) from error
             except ClusterError as error:
                 if error.code is ErrorCode.REQUEST_WITHDRAWN:
-                    raise _leaders_failed(write.failed, is_known=True) from None
+                    raise write.refusal or _leaders_failed(write.failed, is_known=True) from None
                 raise
             raise _leaders_failed(write.failed, is_known=outcome is False)
 
@@ -404,7 +423,8 @@ class ApiClient:
                 self._keep(link)
                 return response
             error = error_from_response(response.status, response.body)
-            if error.code is ErrorCode.OUTCOME_UNKNOWN:
+            is_lost_by_proxy = write is not None and response.status in (502, 504)
+            if error.code is ErrorCode.OUTCOME_UNKNOWN or is_lost_by_proxy:
                 self._avoid(link)
                 raise _Lost(link.health["id"])
             if error.code is ErrorCode.REQUEST_EXPIRED and write is not None and not write.failed:

@@ -81,6 +81,22 @@ def test_a_write_keeps_its_id_and_is_finally_withdrawn(api: ApiClient, leader: F
 
 
 @told
+def test_a_refused_retry_does_not_hide_a_lost_attempt(api: ApiClient, leader: FakeMaster) -> None:
+    def write(outcome: object) -> Any:
+        responses = iter([json_error(504, "timeout"), json_error(429, "busy"), outcome])
+        leader.api.responses["POST /v1/things"] = lambda _request: next(responses)
+        return api.write("POST", "/v1/things")
+
+    leader.api.remembers_requests = True
+    assert write({"version": 1}) == {"version": 1}
+    assert REQUEST_WITHDRAW_HEADER in leader.api.received[-1].headers
+    with pytest.raises(ClusterError, match=r"^busy$"):
+        write(json_error(409, "", ErrorCode.REQUEST_WITHDRAWN))
+    with pytest.raises(OutcomeUnknown):
+        write(json_error(429, "busy"))
+
+
+@told
 def test_a_refused_write_is_not_repeated(api: ApiClient, leader: FakeMaster) -> None:
     for status, kind in ((403, Denied), (500, ClusterError), (503, ClusterError)):
         leader.api.responses["POST /v1/things"] = json_error(status, "no")
