@@ -144,11 +144,15 @@ class VersionRoutes:
         Args:
             name: The name of the service, or `last`.
         """
-        info = _find_service(call, name).info
+        job = _find_service(call, name)
+        info = job.info
         image = image_name_of(info.run.template)
         if not image or "@" in image:
             raise ApiError(409, f"{info.name} follows no tag; submit it with --image NAME:TAG")
         command = SubmitJob(info, f"pull-{body.nonce}", keeps_count=True, pulls=True)
+        # The command repeats the definition, and would undo an update that overtakes it.
+        if call.registry.has_rules_of_1_2:
+            command = replace(command, check_index=job.modify_index)
         return await commit_job(call, command, self._hold_files)
 
 

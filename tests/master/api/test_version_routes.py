@@ -1,5 +1,8 @@
 """Services list their versions, and return to earlier ones."""
 
+from typing import Any
+from unittest.mock import patch
+
 from msgspec.structs import replace
 
 from tests.harness.agent.job_tasks import a_job
@@ -35,6 +38,24 @@ async def test_a_pull_needs_a_tag_and_may_be_repeated(edge: JobEdge, send: Send)
     for _ in range(2):
         await send("POST /v1/jobs/web/pull", {"nonce": 1})
         assert edge.cluster.job("web").version == 3
+
+
+@served
+async def test_a_pull_does_not_undo_an_update_that_overtakes_it(edge: JobEdge, send: Send) -> None:
+    service = {"name": "web", "service": True, "image": "app:latest"}
+    await send("POST /v1/jobs", {**service, "command": "v1"})
+    execute = edge.execute
+    updates = [{**service, "command": "v2"}]
+
+    async def execute_late(*arguments: Any) -> Any:
+        if updates:
+            await send("POST /v1/jobs", updates.pop())
+        return await execute(*arguments)
+
+    with patch.object(edge, "execute", execute_late):
+        assert (await send("POST /v1/jobs/web/pull", {"nonce": 1}))["status"] == 412
+    history = await send("GET /v1/jobs/web/versions")
+    assert history["versions"][0]["fields"]["command"] == "v2"
 
 
 @served
