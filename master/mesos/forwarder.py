@@ -6,7 +6,6 @@ leader fails.
 """
 
 import asyncio
-import select
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
@@ -25,7 +24,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
 from trimast.mesos.facts import STALE_STREAM_ERRORS, STREAM_ID
-from trimast.net.http_server import abort_connection
+from trimast.net.http_server import abort_connection, is_client_connected
 from trimast.net.large_input import read_input
 from trimast.net.relay import whole_chunks
 from trimast.process.event_loop import Throttle, rest
@@ -119,6 +118,8 @@ RETRY_INTERVAL_S: Final = 1.0
 HELD_BYTES_MAX: Final = 128 * 1024
 """The largest subscription that waits for a leader, which bounds the memory of waiting requests."""
 _ROUTINE_CALLS: Final = (Call.ACKNOWLEDGE, Call.DECLINE, Call.REVIVE, Call.MESSAGE, Call.REQUEST)
+_SETTING_CALLS: Final = (Call.SUPPRESS, Call.UPDATE_FRAMEWORK)
+"""The calls that would undo later ones. Others, such as KILL, are better late than lost."""
 _REQUEST_HEADERS: Final = ("Accept", "Authorization", "Content-Type", STREAM_ID)
 _RESPONSE_HEADERS: Final = ("Allow", "Content-Type", "WWW-Authenticate")
 
@@ -243,8 +244,8 @@ class CallForwarder:
         self._in_progress += 1
         try:
             async with asyncio.timeout(TIMEOUT_S), self._slots.hold(current_user()):
-                if STREAM_ID not in request.headers:
-                    refuse_if_gone(request)
+                if not is_client_connected(request) and await _may_undo_later_calls(request, body):
+                    return hang_up(request)
                 response = await self._send(request, body, address)
                 is_stream = STREAM_ID in response.headers
                 text = b""
@@ -313,6 +314,15 @@ class CallForwarder:
         return self._session
 
 
+async def _may_undo_later_calls(request: web.Request, body: bytes) -> bool:
+    """Return whether a call does harm if it is late. Raises `Refusal` if it is invalid."""
+    if STREAM_ID not in request.headers:
+        return True  # See `refuse_if_gone`.
+    content_type = request.headers.get("Content-Type", "")
+    call = await read_input(len(body), parse_call, body, content_type, Call)
+    return call.type in _SETTING_CALLS
+
+
 def hang_up(request: web.Request) -> web.Response:
     """Close the connection without a response, as a leader does that crashes during a call.
 
@@ -325,14 +335,7 @@ def hang_up(request: web.Request) -> web.Response:
 def refuse_if_gone(request: web.Request) -> None:
     """Raise `Refusal` if the client of a SUBSCRIBE has disconnected.
 
-    The client may have subscribed elsewhere since, and would lose that stream. This asks the
-    kernel, because a master that was frozen reads the request before its event loop notices the
-    closed connection.
+    The client may have subscribed elsewhere since, and would lose that stream.
     """
-    transport = request.transport
-    if transport is not None and not transport.is_closing():
-        poll = select.poll()
-        poll.register(transport.get_extra_info("socket"), select.POLLRDHUP)
-        if not poll.poll(0):
-            return
-    raise Refusal(503, "The client has disconnected")
+    if not is_client_connected(request):
+        raise Refusal(503, "The client has disconnected")

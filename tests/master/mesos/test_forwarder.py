@@ -168,6 +168,14 @@ def test_a_client_that_has_gone_is_not_subscribed(monkeypatch: pytest.MonkeyPatc
     assert asked == []
 
 
+def test_an_abandoned_call_undoes_no_later_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subject, "is_client_connected", lambda _request: False)
+    headers = {**STREAM, "Content-Type": "application/json"}
+    with pytest.raises(aiohttp.ServerDisconnectedError):
+        asyncio.run(ask_follower(headers=headers, body='{"type": "SUPPRESS"}'))
+    assert asyncio.run(ask_follower(headers=headers, body='{"type": "TEARDOWN"}'))[0] == 202
+
+
 def test_a_subscription_does_not_wait_forever(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subject, "ELECTION_MAX_S", 0)
     status, text, _ = asyncio.run(ask_follower("127.0.0.1:1", headers={}))
