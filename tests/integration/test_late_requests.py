@@ -9,12 +9,16 @@ from http.client import HTTPConnection
 from socket import SHUT_WR
 from typing import Any
 
+import pytest
+
+from tests.harness.cluster.local_cluster import invoke_on
 from tests.harness.conditions import eventually
+from trimast.jobs import Job, submit
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.processes import send
 from trimast.net.api_client import ApiClient
-from trimast.net.errors import REQUEST_ID_HEADER
+from trimast.net.errors import REQUEST_ID_HEADER, Conflict
 
 
 def release(name: str, number: int) -> dict[str, Any]:
@@ -87,3 +91,21 @@ def test_a_late_attempt_gets_the_first_outcome_from_any_leader(quorum: ClusterFi
         assert repeated["modify_index"] == first["modify_index"]
         assert api.get("/v1/jobs/late")["job"]["version"] == 2
         api.write("POST", "/v1/jobs/late/cancel")
+
+
+def test_clients_can_read_the_index_that_an_update_checks(quorum: ClusterFile) -> None:
+    masters = tuple(quorum.master_addresses)
+
+    def update(command: str, index: int) -> Job:
+        return submit(
+            command, name="checked", masters=masters, service=True, count=0, check_index=index
+        )
+
+    job = update("serve 1", 0)
+    index = job.modify_index
+    shown = json.loads(invoke_on(quorum, "job", "show", "checked", "--json").stdout)
+    assert shown["job"]["modify_index"] == index
+    update("serve 2", index)
+    with pytest.raises(Conflict, match="modify index"):
+        update("serve 3", index)
+    job.cancel()

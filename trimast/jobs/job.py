@@ -28,7 +28,7 @@ from trimast.jobs.report import describe_instances, describe_report
 from trimast.jobs.store_locations import locate_in_store
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
-from trimast.net.errors import ClusterError, NotFound
+from trimast.net.errors import ClusterError, MasterOutdated, NotFound
 from trimast.net.responses import AttemptRow, JobDetails, JobRow
 
 
@@ -160,6 +160,15 @@ class Job:
             unreachable=row["unreachable"],
             cancelled=row["cancelled"],
         )
+
+    @property
+    def modify_index(self) -> int:
+        """A number that rises with each change of the definition, for `submit(check_index=...)`."""
+        [row] = self._client.states([self.name])
+        self.check_row(row)
+        if "modify_index" not in row:
+            raise MasterOutdated("conditional updates need release 1.2 on all masters")
+        return row["modify_index"]
 
     @property
     def calls(self) -> Calls | None:
@@ -461,7 +470,7 @@ def submit(
             an `image` runs its entrypoint.
         name: The job's name; by default, the program's name and a random suffix.
         masters: HTTP addresses; default: those that the command line would use.
-        check_index: Submit only if the job still has this modify index; with 0, only a new job.
+        check_index: Submit only if the job still has this `modify_index`; with 0, only a new job.
         fields: As in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
 
     Raises:
