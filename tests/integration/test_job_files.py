@@ -2,19 +2,21 @@
 
 import asyncio
 import json
+import signal
 from collections.abc import Iterable
 from http import HTTPStatus
 from urllib.request import urlopen
 
 import pytest
 
-from tests.harness.cluster.local_cluster import StartCluster, invoke_on
+from tests.harness.cluster.local_cluster import StartCluster, invoke_on, revived
 from tests.harness.cluster.membership_changes import members_by, only, start, with_more
 from tests.harness.conditions import WAIT_MAX_S, eventually
-from tests.harness.master.content_masters import uris_of
+from trimast.jobs import Job
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member
+from trimast.local.processes import send
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import ClusterError
 
@@ -27,8 +29,12 @@ def upload(cluster: ClusterFile, data: bytes) -> str:
         return str(json.load(response)["sha256"])
 
 
-def submit(api: ApiClient, name: str, *digests: str) -> None:
-    api.write("POST", "/v1/jobs", {"name": name, "command": "true", "uris": uris_of(*digests)})
+def submit(api: ApiClient, name: str, *digests: str, **fields: object) -> None:
+    uris = [
+        {"value": f"trimast:#sha256={digest}", "output_file": f"file{number}"}
+        for number, digest in enumerate(digests)
+    ]
+    api.write("POST", "/v1/jobs", {"name": name, "command": "true", "uris": uris, **fields})
 
 
 def count_copies(cluster: ClusterFile, masters: Iterable[str], digest: str) -> int:
@@ -50,9 +56,8 @@ def test_files_survive_the_replacement_of_all_masters(start_cluster: StartCluste
         submit(api, "waits", *digests[2:])
         submit(api, "retryable", digests[0])
         api.write("POST", "/v1/jobs/retryable/cancel")
-        service = {"name": "web", "service": True, "count": 0, "command": "true"}
-        api.write("POST", "/v1/jobs", service | {"uris": uris_of(digests[1])})
-        api.write("POST", "/v1/jobs", service)
+        submit(api, "web", digests[1], service=True, count=0)
+        submit(api, "web", service=True, count=0)
         api.write("POST", "/v1/masters/changes", {"add": added})
         assert min(count_copies(cluster, OLD + NEW, digest) for digest in digests) >= 4
         api.write("POST", "/v1/masters/changes", {"remove": OLD})
@@ -84,3 +89,65 @@ def test_a_lost_file_is_reported_and_makes_no_master_unready(start_cluster: Star
         if master.id != follower:
             with urlopen(f"http://{master.http}/ready") as response:
                 assert response.status == HTTPStatus.OK
+
+
+@pytest.mark.long
+def test_a_wrong_bit_fails_no_instance_and_is_repaired(start_cluster: StartCluster) -> None:
+    cluster = start_cluster(masters=3, agents=1)
+    digests = [upload(cluster, name.encode()) for name in OLD]
+    with ApiClient(cluster.master_addresses, WAIT_MAX_S) as api:
+        submit(api, "waits", *digests, cpus=999)
+        assert eventually(lambda: all(count_copies(cluster, OLD, each) == 3 for each in digests))
+        # Whichever master the agent prefers, one of its files is damaged.
+        damaged = []
+        for name, digest in zip(OLD, digests, strict=True):
+            [path] = (cluster.directory / name).glob(f"content/{digest}*")
+            path.write_text(name.upper())
+            damaged.append(path)
+        submit(api, "reads", *digests, count=6, command='cat "$MESOS_SANDBOX"/file?')
+    job = Job("reads", tuple(cluster.master_addresses))
+    job.wait(60)
+    assert job.failures == []
+    assert list(job.outputs().values()) == [b"m1m2m3"] * 6
+    assert eventually(
+        lambda: tuple(path.read_text() for path in damaged) == OLD, retry_on=(FileNotFoundError,)
+    )
+
+
+@pytest.mark.long
+def test_a_vanished_master_does_not_delay_each_copy(start_cluster: StartCluster) -> None:
+    cluster = start_cluster(masters=3, agents=0)
+    kill_member(cluster, "m3")
+    with ApiClient(cluster.master_addresses, WAIT_MAX_S) as api:
+        api.write("POST", "/v1/leader/confirm")
+        digests = [upload(cluster, b"%d" % number) for number in range(40)]
+        submit(api, "waits", *digests)
+    vanished = cluster.masters[0].process
+    assert vanished is not None
+    send(vanished, signal.SIGSTOP)  # It neither responds nor refuses a connection.
+    try:
+        start(cluster.directory, "m3")
+        asyncio.run(members_by(cluster, "m3"))
+        assert eventually(lambda: all(count_copies(cluster, ["m3"], each) for each in digests), 30)
+    finally:
+        send(vanished, signal.SIGCONT)
+
+
+@pytest.mark.long
+def test_lost_results_can_be_computed_again_for_a_waiting_job(start_cluster: StartCluster) -> None:
+    """A full store evicts the same files that would expire after an hour."""
+    cluster = start_cluster(masters=1, agents=1, settings="[master]\ncontent_bytes_max = 1048576\n")
+    prep = Job("prep", tuple(cluster.master_addresses))
+    with ApiClient(cluster.master_addresses, WAIT_MAX_S) as api:
+        submit(api, "prep", upload(cluster, b"p" * 100_000))
+        submit(api, "train", input_from=["prep"], cpus=999)
+        prep.wait(60)
+        unused = upload(cluster, b"u" * 100_000)
+        kill_member(cluster, "m1")  # This ends the protection of recent uploads.
+        cluster = revived(cluster)
+        for number in range(4):
+            upload(cluster, bytes([number]) * 220_000)
+        assert count_copies(cluster, ["m1"], unused) == 0
+        assert api.write("POST", "/v1/jobs/prep/retry", {"lost": [[0, 0]]})["is_changed"]
+    prep.wait(60)
+    assert [attempt.attempt for attempt in prep.attempts if attempt.is_deciding] == [1]
