@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from trimast.master.leader.agents import brake
 from trimast.master.leader.jobs.agent_survey import AgentSurvey
-from trimast.master.leader.jobs.deadlines import UNAVAILABLE
+from trimast.master.leader.jobs.deadlines import UNAVAILABLE, fails_at_ms
 from trimast.master.leader.jobs.explanations import (
     Queue,
     explain,
@@ -268,6 +268,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         expected_start=_describe_start(state, reservation),
         next_try_ms=None if wake_at_ms is None else state.to_wall(wake_at_ms),
         update_waits=job.info.name in state.jobs.rollouts.without_room,
+        fails_at_ms=_find_rollout_deadline(state, job),
         unreachable=state.registry.number_unreachable(job.info.name),
         replaced_at_ms=_replaced_at_ms(state, job),
         limits=tuple(_explain_quotas(state, job.info)),
@@ -280,6 +281,13 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         pools=tuple(explain_pools(state, job.info)),
         can_grow=can_pools_run(state, job.info, job.info.min_started),
     )
+
+
+def _find_rollout_deadline(state: LeaderState, job: JobRecord) -> int | None:
+    due_ms = fails_at_ms(job)
+    if due_ms is None:
+        return None
+    return state.to_wall(due_ms)
 
 
 def _describe_start(state: LeaderState, reservation: Reservation | None) -> str:

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from trimast.master.leader.jobs.agent_survey import NAMED_MAX, AgentSurvey
-from trimast.master.leader.jobs.deadlines import fails_at_ms
 from trimast.master.leader.jobs.feasibility import Room, UnschedulableReason
 from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
 from trimast.master.registry.jobs.images import awaits_digest
@@ -35,6 +34,7 @@ class Queue:
         replaced_at_ms: The wall-clock time at which the first of those is replaced, if ever.
         is_braked: Whether the brake holds the replacement of instances on unresponsive agents.
         update_waits: Whether a rolling update is blocked because no new instance fits.
+        fails_at_ms: The wall-clock time at which a rollout fails without progress, if ever.
         limits: Descriptions of the quotas that keep the job from starting.
         to_restart: The number of service instances that still have to be restarted.
         prefetched: The number of instances that are prefetched on agents.
@@ -62,6 +62,7 @@ class Queue:
     is_braked: bool = False
     pools: tuple[str, ...] = ()
     can_grow: bool = False
+    fails_at_ms: int | None = None
 
 
 def explain(
@@ -96,7 +97,7 @@ def explain(
         yield f"  unreachable instances will be replaced after {format_clock(queue.replaced_at_ms)}"
     elif queue.unreachable:
         yield "  unreachable instances are not replaced: see `lost_after`, and trimast agents"
-    yield from _explain_update(job, queue.to_restart)
+    yield from _explain_update(job, queue.to_restart, queue.fails_at_ms)
     if job.ended_at_ms is not None:
         yield (
             f"  it has finished: {pluralize(job.done, 'instance')} done, {job.number_failed} failed"
@@ -194,7 +195,7 @@ def explain_too_few_agents(job: JobInfo, possible: int) -> Iterator[str]:
         )
 
 
-def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
+def _explain_update(job: JobRecord, to_restart: int, due_ms: int | None) -> Iterator[str]:
     if job.update_error:
         yield f"  {job.update_error}"
     if job.is_updating:
@@ -202,7 +203,7 @@ def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
     elif to_restart:
         instances = pluralize(to_restart, "instance")
         yield f"  {instances} left to restart: {_pace_text(job.info.policy.update)}"
-    if (due_ms := fails_at_ms(job)) is not None:
+    if due_ms is not None:
         yield f"  the rollout fails unless another instance is healthy by {format_clock(due_ms)}"
 
 

@@ -29,6 +29,7 @@ from trimast.master.views.job_rows import job_row
 from trimast.master.views.rollouts import describe_rollout
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import format_clock
 
 WEB = JobName("web")
 A1 = AgentId("a1")
@@ -395,3 +396,12 @@ def test_a_stopped_rollback_is_reported_until_the_failed_version_is_replaced() -
     cluster.order(WEB, JobAction.RESTART)
     cluster.settle(20_000)
     assert (rollout_state(cluster), cluster.count("v1")) == ("complete", 4)
+
+
+def test_the_deadline_is_shown_by_the_wall_clock_after_a_step() -> None:
+    cluster = start(2)
+    cluster.deploy("v2", count=2, cpus=20, update=PACE)
+    due_ms = fails_at_ms(cluster.job(WEB))
+    assert due_ms is not None
+    cluster.leader.state.wall_offset_ms += 3_600_000
+    assert f"is healthy by {format_clock(due_ms + 3_600_000)}" in explain(cluster)
