@@ -137,6 +137,9 @@ def _explain_versions(
     )
     if is_blocked and not job.info.policy.is_gang and count_stoppable(state, job.info) <= 0:
         yield f"  {UNAVAILABLE}"
+    rollout = state.jobs.rollouts.by_job.get(name)
+    if rollout is not None and rollout.wait is not None and not job.is_rollout_paused:
+        yield f"  the rollout waits until {rollout.wait.reason}"
     for version in versions:
         if version.version != first.version:
             yield from explain_version(version, _find_survey(state, version, surveys))
@@ -287,7 +290,7 @@ def _find_rollout_deadline(state: LeaderState, job: JobRecord) -> int | None:
     due_ms = fails_at_ms(job)
     if due_ms is None:
         return None
-    return state.to_wall(due_ms)
+    return state.to_wall(due_ms + state.jobs.rollouts.extension_ms(job))
 
 
 def _describe_start(state: LeaderState, reservation: Reservation | None) -> str:

@@ -24,6 +24,7 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.health import count_stoppable, find_indispensable, is_instance_up
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
+from trimast.master.leader.jobs.memory.rollouts import Wait
 from trimast.master.leader.jobs.needed_offers import find_needed_offers
 from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.reservations import find_next_slots
@@ -144,8 +145,7 @@ def _list_options(
     if not policy.update.surges:
         return [*options, stop_first]
     options.append(_Option(healthy, limit, surges=True))
-    if job.info.count == 1 and cluster.agents.awaited:
-        # The room for a surge may be on an agent that has yet to register with this new leader.
+    if _awaits_agents(cluster, job, now_ms):
         stop_first = _Option((), 0)
     if job.progress is None or reason is StopReason.DRAINED:
         return [*options, stop_first]  # Only a rollout has a deadline that ends a wait.
@@ -153,6 +153,39 @@ def _list_options(
     if policy.max_unavailable is None:
         return [*options, wait, stop_first]
     return [*options, stop_first, wait]
+
+
+def _awaits_agents(state: PlanContext, job: JobRecord, now_ms: int) -> bool:
+    """Return whether the room for a surge may be on an agent that a new leader has yet to see."""
+    if job.info.count != 1 or not job.info.policy.update.surges or not state.agents.awaited:
+        return False
+    # The brake can keep agents awaited for ever.
+    return now_ms - state.jobs.rollouts.takeover_ms < state.settings.agent_reregister_timeout_ms
+
+
+def find_wait(
+    state: PlanContext, job: JobRecord, numbers: Sequence[int], limit: int, now_ms: int
+) -> Wait | None:
+    """Return why `replace_instances` has chosen nothing, or None if room or limits are why."""
+    info = job.info
+    if info.policy.is_gang:
+        return None
+    healthy_ms = info.policy.update.healthy_ms
+    healthy = [number for number in numbers if is_instance_up(state.registry, info.name, number)]
+    if any(outgoing_task(state.registry, info.name, number) is not None for number in healthy):
+        return Wait("an earlier surge has finished", healthy_ms)
+    stops = min(limit, count_stoppable(state, info))
+    if _awaits_agents(state, job, now_ms):
+        timeout_ms = state.settings.agent_reregister_timeout_ms
+        wait = Wait("the agents have registered with the new leader", timeout_ms)
+        spared = healthy
+    else:
+        wait = Wait("another instance has been healthy for `min_healthy_time`", healthy_ms)
+        indispensable = find_indispensable(state, info, stops, now_ms)
+        spared = [number for number in healthy if number == indispensable]
+    if _plan_option(state, job, _Option(spared, stops)).numbers:
+        return wait
+    return None
 
 
 def _plan_option(cluster: Cluster, job: JobRecord, option: _Option) -> ReplacementPlan:

@@ -17,6 +17,7 @@ from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetc
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.replacements import (
     ReplacementContext,
+    find_wait,
     keep_room_for_replacements,
     replace_instances,
 )
@@ -116,7 +117,8 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
         return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
     # After a failover or a partition, agents may report that their instances have become healthy.
     is_settling = state.listening_ms(now_ms) < state.agents.grace_until_ms
-    is_late = not is_settling and is_overdue(job, state.clock_ms(now_ms))
+    counted_ms = state.clock_ms(now_ms - rollouts.extension_ms(job))
+    is_late = not is_settling and is_overdue(job, counted_ms)
     return _next_step(state, rollouts, job, now_ms, is_late=is_late)
 
 
@@ -125,6 +127,7 @@ def _next_step(
 ) -> list[LeaderEffect]:
     name = job.info.name
     rollout = rollouts.by_job[name]
+    rollout.wait = None
     instances = state.registry.jobs.instances.get(name, {})
     failed = _find_failed_instance(job, instances)
     if failed is not None:
@@ -158,9 +161,13 @@ def _next_step(
     replaced, stops = replace_instances(
         state, job, candidates, limit=limit, reason=reason, now_ms=now_ms
     )
-    if not replaced:
+    if replaced:
+        return effects + stops
+    if wait := find_wait(state, job, candidates, limit, now_ms):
+        rollout.note_wait(job, wait)
+    else:
         rollouts.without_room.add(name)
-    return effects + stops
+    return effects
 
 
 def _find_failed_instance(job: JobRecord, instances: Mapping[int, Instance]) -> int | None:

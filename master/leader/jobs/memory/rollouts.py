@@ -8,8 +8,15 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.records import JobRecord, RolloutProgress
 from trimast.model.ids import JobName, TaskId
+
+
+class Wait(NamedTuple):
+    """A delay of a replacement for the sake of availability, and how long it should take."""
+
+    reason: str
+    expected_ms: int
 
 
 @dataclass(slots=True)
@@ -21,12 +28,24 @@ class Rollout:
         proven: The numbers and versions of the instances that were healthy for long enough, or
             finished successfully.
         last_error: The message of the latest failure, for the reason of a rollback.
+        wait: What has delayed the latest step, if anything.
+        waits: The waits that have occurred since the progress `waits_since`.
     """
 
     is_restart: bool = False
     healthy_since_ms: dict[TaskId, int] = field(default_factory=dict)
     proven: set[tuple[int, int]] = field(default_factory=set)
     last_error: str = ""
+    wait: Wait | None = None
+    waits: set[Wait] = field(default_factory=set)
+    waits_since: RolloutProgress | None = None
+
+    def note_wait(self, job: JobRecord, wait: Wait) -> None:
+        if self.waits_since != job.progress:
+            self.waits_since = job.progress
+            self.waits = set()
+        self.waits.add(wait)
+        self.wait = wait
 
 
 @dataclass(slots=True)
@@ -56,6 +75,13 @@ class Rollouts:
     def unchanged_since_ms(self, name: JobName, number: int) -> int:
         """Return a time since which the health of a running instance has not changed."""
         return self.reported_ms.get(name, {}).get(number, self.takeover_ms)
+
+    def extension_ms(self, job: JobRecord) -> int:
+        """Return how far waits postpone a deadline. Each counts once, so every rollout ends."""
+        rollout = self.by_job.get(job.info.name)
+        if rollout is None or rollout.waits_since != job.progress:
+            return 0
+        return sum(wait.expected_ms for wait in rollout.waits)
 
     def is_restarting(self, name: JobName) -> bool:
         return name in self.by_job and self.by_job[name].is_restart

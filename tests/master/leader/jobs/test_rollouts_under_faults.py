@@ -405,3 +405,29 @@ def test_the_deadline_is_shown_by_the_wall_clock_after_a_step() -> None:
     assert due_ms is not None
     cluster.leader.state.wall_offset_ms += 3_600_000
     assert f"is healthy by {format_clock(due_ms + 3_600_000)}" in explain(cluster)
+
+
+def test_an_agent_that_died_with_the_leader_does_not_fail_an_update() -> None:
+    pace = {**PACE, "surge": "auto", "progress_deadline": "5s"}
+    cluster = start(1, count=1)
+    cluster.connect("a2", an_agent())
+    cluster.fail_over()
+    cluster.connect(A1, an_agent(cpus=1))
+    cluster.deploy("v2", count=1, update=pace)
+    cluster.settle(2_000)
+    assert "waits until the agents have registered" in explain(cluster)
+    assert "until a new one could start" not in explain(cluster)
+    cluster.settle(cluster.leader.state.settings.agent_reregister_timeout_ms + 5_000)
+    assert (cluster.count("v2"), cluster.job(WEB).update_error) == (1, "")
+
+
+def test_the_wait_for_an_earlier_surge_does_not_fail_an_update() -> None:
+    pace = {"surge": "auto", "min_healthy_time": "10s", "progress_deadline": "5s"}
+    cluster = start(4, count=1)
+    cluster.deploy("v2", count=1, update=pace)
+    cluster.settle(2_000)
+    cluster.deploy("v3", count=1, update=pace)
+    cluster.settle(2_000)
+    assert "waits until an earlier surge has finished" in explain(cluster)
+    cluster.settle(30_000)
+    assert (cluster.count("v3"), cluster.job(WEB).update_error) == (1, "")
