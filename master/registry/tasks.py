@@ -20,7 +20,7 @@ from trimast.model.task import ExecutorKind, TaskInfo
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
 REPORTS_MAX: Final = 100
-"""Limit of unacknowledged reports for each task; the oldest are dropped first."""
+"""Limit of unacknowledged reports for each task; see `_limit_reports`."""
 EARLIER_MAX: Final = 5
 _LIVE_STATES: Final = frozenset({TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING})
 
@@ -183,7 +183,7 @@ def _record_updates(
     newest = updates[-1]
     reports: tuple[StatusUpdate, ...] = ()
     if newest.framework_id in state.frameworks:  # A removed framework receives no updates.
-        reports = (*task.reports, *updates)[-REPORTS_MAX:]
+        reports = _limit_reports(state, [*task.reports, *updates])
     task = replace(
         task,
         state=newest.state,
@@ -194,6 +194,17 @@ def _record_updates(
         earlier=_earlier_updates(task, updates),
     )
     return Applied(task, _store_task(state, task), tuple(updates))
+
+
+def _limit_reports(state: RegistryState, reports: list[StatusUpdate]) -> tuple[StatusUpdate, ...]:
+    """Drop the oldest reports beyond the limit, first those that only repeat a state."""
+    position = 1
+    while state.has_rules_of_1_2 and len(reports) > REPORTS_MAX and position < len(reports) - 1:
+        if reports[position].state is reports[position - 1].state:
+            del reports[position]
+        else:
+            position += 1
+    return tuple(reports[-REPORTS_MAX:])
 
 
 def _earlier_updates(task: TaskRecord, updates: list[StatusUpdate]) -> tuple[StatusUpdate, ...]:
