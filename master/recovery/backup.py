@@ -122,6 +122,8 @@ def _open_stored(stack: ExitStack, url: str, key_file: str, cluster: str | None)
     copy = stack.enter_context(tempfile.TemporaryFile(dir=directory))  # noqa: SIM115
     download = download_backup(url, cluster, copy)
     click.echo(f"downloaded {download.url}", err=True)
+    if download.warning:
+        click.echo(f"warning: {download.warning}", err=True)
     path = Path(f"/proc/self/fd/{copy.fileno()}")
     try:
         backup = _open_file(path, key_file, name=download.url)

@@ -63,10 +63,12 @@ class Download:
     Attributes:
         alternatives: The URL of the newest backup of each other disk with this cluster name, by
             its short id. It is empty if the user has named the backup.
+        warning: Why this may not be the newest backup, or "".
     """
 
     url: str
     alternatives: Mapping[str, str]
+    warning: str
 
     def check_unambiguous(self, header: BackupHeader) -> None:
         """Raise BackupRefused if the store has backups of masters that this one does not know."""
@@ -210,6 +212,7 @@ def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> Download:
     except ValueError as error:
         raise BackupRefused(str(error)) from error
     alternatives: dict[str, str] = {}
+    warning = ""
     try:
         parent, _, key = store_url.rpartition("/")
         is_bucket_name = parent.endswith(":/")
@@ -219,6 +222,8 @@ def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> Download:
             names = _list_backups(store_url, cluster)
             newest = _choose_newest(store_url, names)
             key = newest.key
+            if delay := describe_listing_delay(store_url):
+                warning = f"there may be a newer backup{delay}; to be sure, mount the store anew"
             for name in sorted(names, key=_LOG_ORDER):
                 if name.disk not in {"", newest.disk}:
                     alternatives[name.disk] = f"{store_url}/{name.key}"
@@ -226,7 +231,7 @@ def download_backup(url: str, cluster: str | None, copy: BinaryIO) -> Download:
         copy.flush()
     except (StoreError, OSError) as error:
         raise BackupRefused(f"{url} cannot be read: {error}") from error
-    return Download(f"{store_url}/{key}", alternatives)
+    return Download(f"{store_url}/{key}", alternatives, warning)
 
 
 def _list_backups(url: str, wanted: str | None) -> list[_BackupName]:

@@ -4,9 +4,11 @@ This needs no cluster. It never concludes anything from the attempts that are in
 failed and superseded attempts are there too.
 """
 
+import logging
 import time
 from collections import Counter
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Final
 
 from trimast.jobs.errors import ResultsMissing
@@ -32,6 +34,7 @@ PATIENCE_S: Final = 5.0
 """How long to wait for a manifest, which is written a moment after its job has finished."""
 POLL_INTERVAL_S: Final = 0.25
 CANDIDATES_SHOWN: Final = 10
+_log: Final = logging.getLogger("trimast")
 
 
 def locate_in_store(url: str, name: str, number: int | None = None) -> JobLocations:
@@ -49,6 +52,7 @@ def locate_in_store(url: str, name: str, number: int | None = None) -> JobLocati
     try:
         job_url = _find_job(url.rstrip("/"), name)
         manifest = _await_manifest(job_url)
+        _warn_once_about_cache(job_url)
     except StoreError as error:
         raise ResultsMissing(f"cannot read {name} from {url}: {error}") from None
     found = JobLocations(_describe(job_url, manifest), _group_instances(manifest))
@@ -57,6 +61,12 @@ def locate_in_store(url: str, name: str, number: int | None = None) -> JobLocati
     if number >= manifest.job.count:
         raise NotFound(f"{name} has no instance {number}; its last is {manifest.job.count - 1}")
     return found.only({number})
+
+
+@lru_cache(1_000)
+def _warn_once_about_cache(job_url: str) -> None:
+    if delay := describe_listing_delay(job_url):
+        _log.warning("trimast: reading %s; a retry or a newer job may be hidden%s", job_url, delay)
 
 
 def _find_job(url: str, name: str) -> str:

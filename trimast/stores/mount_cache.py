@@ -127,7 +127,7 @@ def _record_first_miss(_url: str, _subject: str) -> float:
 
 
 def describe_listing_delay(url: str) -> str:
-    """Return a clause for an error about what a listing lacks, or "". Raises InvalidSettings."""
+    """Return a clause for a message about what a listing lacks, or "". Raises InvalidSettings."""
     cache_ms = find_cache_time_ms(url)
     if not cache_ms:
         return ""

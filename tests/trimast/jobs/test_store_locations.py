@@ -127,3 +127,17 @@ def test_a_corrupt_manifest_is_not_replaced_by_an_older_one(
         path.with_name("1000.json.gz").write_bytes(damaged)
         with pytest.raises(ResultsMissing, match="its manifest is corrupt"):
             Job(JOB, results=store).outputs()
+
+
+def test_a_reader_on_a_cached_mount_is_warned_once(
+    cluster: StoreCluster,
+    store: str,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    cluster.submit(results=store)
+    finish(cluster, "job.0.0")
+    monkeypatch.setenv("TRIMAST_STORE_CACHE_TIME", "6m")
+    for _ in range(2):
+        assert Job(JOB, results=store).outputs() == {0: b"job.0.0"}
+    assert caplog.text.count("a retry or a newer job may be hidden") == 1
