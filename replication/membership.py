@@ -42,6 +42,8 @@ class Configuration:
         departed: Members of the previous configuration that were removed and must be notified.
         base_index, base_term: The position of the previous configuration's seal. A replica whose
             log does not reach the seal cannot become leader.
+        origin: The id of the disk that has founded the cluster. It is "" if a release before 1.2
+            took part in that, and after a restore or recovery.
     """
 
     number: int
@@ -49,6 +51,7 @@ class Configuration:
     departed: Mapping[str, Member] = field(default_factory=dict)
     base_index: int = 1
     base_term: int = 0
+    origin: str = field(default="", compare=False)
 
     def is_voter(self, replica_id: str, disk_id: str) -> bool:
         member = self.members.get(replica_id)

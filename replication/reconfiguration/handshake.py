@@ -24,6 +24,14 @@ from trimast.replication.transport.messages import (
 log = structlog.get_logger(__name__)
 
 
+def log_foreign_peer(peer: str) -> None:
+    log.error(
+        "peer_disk_is_of_another_cluster",
+        peer=peer,
+        remedy="stop all masters, and restore or recover the cluster that you want to keep",
+    )
+
+
 class Handshake:
     """Compares a new peer's configuration and disk with the ones known here.
 
@@ -47,11 +55,7 @@ class Handshake:
         configuration = self._membership.configuration
         self._stale_disks.discard(peer)
         if self._is_of_another_cluster(peer, info):
-            log.error(
-                "peer_disk_is_of_another_cluster",
-                peer=peer,
-                remedy="stop all masters, and restore or recover the cluster that you want to keep",
-            )
+            log_foreign_peer(peer)
             return None
         starts = self._membership.newest_start_seen(peer, info)
         if starts is None and self.rollbacks.is_rolled_back(peer, info):
@@ -99,7 +103,20 @@ class Handshake:
         }
         note = self._config.notes.get(own_id, "")
         members[own_id] = Member(self._membership.disk_id, self._own_address(), note)
-        return Configuration(1, dict(sorted(members.items())))
+        # An earlier release would not store the origin, and be locked out after its upgrade.
+        version = self._config.command_version
+        is_mixed = any(self.peer_infos[name].command_version < version for name in peers)
+        origin = "" if is_mixed else self._membership.disk_id
+        return Configuration(1, dict(sorted(members.items())), origin=origin)
+
+    def can_adopt(self, configuration: Configuration) -> bool:
+        """Return whether a peer's configuration may descend from the one known here.
+
+        A replica that followed another cluster would let it overwrite what may be the last copy
+        of the log. A restored cluster has no origin, since it must supersede all others.
+        """
+        known = self._membership.configuration
+        return known.number == 0 or configuration.origin in {"", known.origin}
 
     def contacts(self, learners: dict[str, PeerAddress]) -> dict[str, PeerAddress]:
         """Return the addresses of all replicas to keep a session with."""

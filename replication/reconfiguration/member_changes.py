@@ -412,7 +412,7 @@ class MembershipChanger:
         current = self.membership.configuration
         departed = {n: m for n, m in current.members.items() if n not in change.targets}
         members = {name: self._member(name, change) for name in sorted(change.targets)}
-        return Configuration(current.number + 1, members, departed)
+        return Configuration(current.number + 1, members, departed, origin=current.origin)
 
     def _member(self, name: str, change: _Change) -> Member:
         old = self.membership.configuration.members.get(name)

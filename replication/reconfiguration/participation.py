@@ -8,7 +8,7 @@ import structlog
 
 from trimast.replication.health import ElectionCause
 from trimast.replication.membership import Configuration, MembershipStatus, NewMember
-from trimast.replication.reconfiguration.handshake import Handshake
+from trimast.replication.reconfiguration.handshake import Handshake, log_foreign_peer
 from trimast.replication.reconfiguration.raft_instance import RaftInstance, ReplicaParts
 from trimast.replication.reconfiguration.store import MembershipStore
 from trimast.replication.storage.wal import Wal
@@ -196,7 +196,9 @@ class Participation:
         self.instance.session_closed(peer, by_peer=by_peer)
 
     def on_newer_configuration(self, peer: str, configuration: Configuration) -> None:
-        if configuration.number == self._membership.configuration.number:
+        if not self._handshake.can_adopt(configuration):
+            log_foreign_peer(peer)
+        elif configuration.number == self._membership.configuration.number:
             # The peer responded to the configuration that this replica had when the session opened.
             self._restart_session(peer)
         else:

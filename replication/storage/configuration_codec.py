@@ -29,7 +29,7 @@ class _StoredMember(Struct, frozen=True):
 _Members = Annotated[dict[_ReplicaId, _StoredMember], Meta(max_length=MEMBERS_MAX)]
 
 
-class _StoredConfiguration(Struct, frozen=True):
+class _StoredConfiguration(Struct, frozen=True, omit_defaults=True):
     """A configuration with the limits that are checked when it is read from a disk or a peer."""
 
     number: _Number
@@ -37,6 +37,7 @@ class _StoredConfiguration(Struct, frozen=True):
     departed: _Members
     base_index: _Number
     base_term: _Number
+    origin: _String = ""
 
 
 class ConfigurationUnreadable(Exception):
@@ -78,6 +79,7 @@ def as_fields(configuration: Configuration) -> dict[str, Any]:
         _to_stored(configuration.departed),
         configuration.base_index,
         configuration.base_term,
+        origin=configuration.origin,
     )
     return dict(to_builtins(stored))
 
@@ -90,7 +92,9 @@ def from_fields(fields: object) -> Configuration:
         raise ConfigurationUnreadable(f"not a configuration: {error}") from error
     members = _from_stored(stored.members)
     departed = _from_stored(stored.departed)
-    return Configuration(stored.number, members, departed, stored.base_index, stored.base_term)
+    return Configuration(
+        stored.number, members, departed, stored.base_index, stored.base_term, origin=stored.origin
+    )
 
 
 def _to_stored(members: Mapping[str, Member]) -> dict[str, _StoredMember]:

@@ -13,6 +13,7 @@ from trimast.replication.config import PeerAddress, ReplicationConfig
 from trimast.replication.membership import Configuration, Member
 from trimast.replication.reconfiguration.handshake import Handshake, RollbackDetector
 from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.storage.configuration_codec import decode, encode
 from trimast.replication.storage.identity import IdentityFile
 from trimast.replication.transport import messages as msg
 
@@ -64,6 +65,18 @@ def test_the_voters_of_two_clusters_exchange_no_raft_messages() -> None:
     assert not met.is_raft_peer("b")
     met.opened("b", info("b", 1, disk=3))
     assert met.is_raft_peer("b"), "an emptied disk of this cluster must catch up"
+
+
+@pytest.mark.parametrize("old_origin", ["", "old"])
+def test_a_surviving_disk_does_not_follow_a_cluster_that_was_founded_anew(old_origin: str) -> None:
+    founded = meeting("a", names="a").first_configuration()
+    assert founded is not None
+    changed = decode(encode(replace(founded, number=3)))
+    survivor = meeting("b", replace(configuration(2), origin=old_origin))
+    assert not survivor.can_adopt(changed)
+    assert survivor.can_adopt(configuration(1_000)), "a restored cluster supersedes all others"
+    assert meeting("b", founded).can_adopt(changed)
+    assert meeting("b").can_adopt(changed)
 
 
 def test_a_peer_with_an_older_configuration_gets_the_newer_one() -> None:
