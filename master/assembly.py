@@ -360,7 +360,10 @@ def _build_servers(
     _add_link_services(grpc_server, replica, leader, limits)
 
     health = MasterHealth(
-        replica.leader_check, replica.replicated_log.peers, replicator.validate_complete
+        replica.leader_check,
+        replica.replicated_log.peers,
+        replicator.validate_complete,
+        access.has_rules,
     )
     prometheus.register(QuorumCollector(replica.own_id, health.members, health.availability))
     app = _new_guarded_application(config, replica, health)

@@ -114,7 +114,7 @@ async def mounted() -> set[str]:
         Throttle(),
         CallForwarder(leader_check, nobody, Throttle(), prometheus),
     ).mount(app)
-    add_health_routes(app, MasterHealth(leader_check, list, nobody), nobody)
+    add_health_routes(app, MasterHealth(leader_check, list, nobody, nobody), nobody)
     paths = {resource.canonical for resource in app.router.resources()}
     return {
         path

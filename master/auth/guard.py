@@ -148,7 +148,7 @@ class MasterAccess:
         self.identity = OwnIdentity(directory)
         self._identifier = Identifier(
             self.cluster,
-            _RegistryIdentities(self._access, self._has_rules, self._on_unknown_identity),
+            _RegistryIdentities(self._access, self.has_rules, self._on_unknown_identity),
             now=lambda: datetime.now(UTC),
         )
         if (directory / SEAL_FILE).exists():
@@ -164,7 +164,10 @@ class MasterAccess:
         if kind is IdentityKind.AGENT:
             self.agent_refused(AgentId(name))
 
-    def _has_rules(self) -> bool:
+    def has_rules(self) -> bool:
+        """Return whether this master knows enough of the registry to authenticate clients."""
+        if self.identity is None:
+            return True
         # A new master replays the log, and passes through rules from before each revocation. A
         # voter must respond without a leader too, or nobody could diagnose the loss of a quorum.
         is_informed = self._has_caught_up or self.is_voter()

@@ -30,11 +30,13 @@ class MasterHealth:
         peers: Returns the status of the other masters.
         validate_files: Returns which files of jobs this master lacks, or None. Readiness
             does not depend on it, or one job could take all masters out of a load balancer.
+        has_rules: Returns whether this master can authenticate its clients.
     """
 
     leader_check: LeaderCheck
     peers: Callable[[], Sequence[PeerStatus]]
     validate_files: Callable[[], str | None]
+    has_rules: Callable[[], bool]
 
     def validate_ready(self) -> str | None:
         """Return why this master does not count towards the quorum yet, or None if it does."""
@@ -44,6 +46,11 @@ class MasterHealth:
         voters = membership.configuration.members
         peers = [peer for peer in self.peers() if peer.replica_id in voters]
         error = validate_ready(status, is_voter=membership.is_voter)
+        if error is None and not self.has_rules():
+            return (
+                "this master has no access rules yet; if all masters have lost their data, restore "
+                "a backup: trimast init --restore FILE"
+            )
         return error or validate_links(status.leader_id, peers)
 
     def members(self) -> list[MemberHealth]:

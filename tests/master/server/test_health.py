@@ -1,8 +1,10 @@
 """A master is ready once it counts for the quorum."""
 
+from unittest.mock import Mock
+
 import pytest
 
-from trimast.master.server.health import validate_links, validate_ready
+from trimast.master.server.health import MasterHealth, validate_links, validate_ready
 from trimast.replication.health import HealthReport
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
@@ -38,3 +40,13 @@ def test_a_follower_is_ready_only_with_a_link_to_each_master_that_the_leader_rea
     assert "not connected to m1" in str(validate(is_connected=False, unreachable=()))
     assert validate(is_connected=False, unreachable=("m1",)) is None
     assert validate(is_connected=True, unreachable=()) is None
+
+
+def test_a_master_that_must_refuse_all_clients_is_not_ready() -> None:
+    def validate(*, has_rules: bool) -> str | None:
+        replicated_log = Mock(status=status, membership=lambda: Mock(is_voter=True))
+        leader_check = Mock(replicated_log=replicated_log)
+        return MasterHealth(leader_check, list, lambda: None, lambda: has_rules).validate_ready()
+
+    assert validate(has_rules=True) is None
+    assert "trimast init --restore" in str(validate(has_rules=False))
