@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 
 from trimast.auth.access_log import AccessLog
 from trimast.auth.call_limits import ClientCalls
-from trimast.auth.principal import Principal, Unidentified
+from trimast.auth.principal import Principal, RulesMissing, Unidentified
 from trimast.master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of, end_call
 from trimast.master.server.streams import IdleStreamError, IdleStreams
 from trimast.model.access import Grant, Level
@@ -267,10 +267,19 @@ def test_refusals_are_counted_one_by_one_and_logged_together() -> None:
     asyncio.run(main())
 
 
-def test_refused_users_receive_the_reason_from_every_kind_of_call() -> None:
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [
+        (Unidentified, grpc.StatusCode.PERMISSION_DENIED),
+        (RulesMissing, grpc.StatusCode.UNAVAILABLE),
+    ],
+)
+def test_refused_users_receive_the_reason_from_every_kind_of_call(
+    error: type[Unidentified], code: grpc.StatusCode
+) -> None:
     async def main() -> None:
         def identify(_context: _Context) -> Principal:
-            raise Unidentified("not you")
+            raise error("not you")
 
         async with _limited(CollectorRegistry(), identify=identify) as client:
             with pytest.raises(grpc.aio.AioRpcError) as from_stream:
@@ -280,7 +289,7 @@ def test_refused_users_receive_the_reason_from_every_kind_of_call() -> None:
             with pytest.raises(grpc.aio.AioRpcError) as from_listing:
                 await _first(client.operators.Backup(cluster_pb2.BackupRequest()))
             for refused in (from_stream, from_call, from_listing):
-                assert refused.value.code() is grpc.StatusCode.PERMISSION_DENIED
+                assert refused.value.code() is code
                 assert refused.value.details() == "not you"
 
     asyncio.run(main())

@@ -31,6 +31,7 @@ from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.identity import MASTER_HOST, IdentityKind
+from trimast.net.errors import ErrorCode
 from trimast.net.http_server import HttpServer, new_application
 from trimast.process.background_writer import flush_writers
 
@@ -112,6 +113,19 @@ def test_clients_are_identified_and_their_permissions_checked(tmp_path: Path) ->
         assert (await get("/jobs"))[0] == 401
         assert await get("/jobs", headers={"Authorization": "right"}) == (200, "marathon")
         assert (await get("/jobs", headers={"Authorization": "wrong"}))[0] == 401
+
+    tell(tmp_path, story)
+
+
+def test_a_server_without_rules_sends_clients_to_another_master(tmp_path: Path) -> None:
+    async def story(get: Get, known: Known, _access: HttpAccess) -> None:
+        vera = viewer(tmp_path, known, "vera")
+        known.has_rules = False
+        status, text = await get("/jobs", vera)
+        assert (status, json.loads(text)["code"]) == (503, ErrorCode.NO_LEADER.value)
+        assert await get("/health", vera) == (200, "")
+        known.has_rules = True
+        assert await get("/jobs", vera) == (200, "vera")
 
     tell(tmp_path, story)
 
