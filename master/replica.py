@@ -86,6 +86,8 @@ async def start_replica(config: MasterConfig) -> Replica:
         raft, registry_log, leadership, on_fatal=_abort_on_log_failure, observer=metrics
     )
     access.is_voter = lambda: replicated_log.membership().is_voter
+    recovered_index = replicated_log.status().commit_index
+    access.has_replayed = lambda: replicated_log.status().applied_index >= recovered_index
     access.revoked = replicated_log.close_revoked_sessions
     directory = PeerDirectory(
         own_id,

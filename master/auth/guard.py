@@ -86,6 +86,7 @@ class MasterAccess:
         revoked: Called when an identity or an authority is revoked.
         agent_refused: Called with the id of an agent whose key is unknown.
         is_voter: Returns whether this master votes.
+        has_replayed: Returns whether it has applied the committed entries on its own disk.
         unknown_identities: The latest identities that were refused although the authority has
             signed their certificates, oldest first.
 
@@ -127,6 +128,7 @@ class MasterAccess:
         self.revoked: Callable[[], None] = lambda: None
         self.agent_refused: Callable[[AgentId], None] = lambda _agent_id: None
         self.is_voter: Callable[[], bool] = lambda: False
+        self.has_replayed: Callable[[], bool] = lambda: True
         self.unknown_identities: Final[dict[IdentityKey, None]] = {}
         self._access = access
         self._seal: Seal | None = None
@@ -168,9 +170,9 @@ class MasterAccess:
         """Return whether this master knows enough of the registry to authenticate clients."""
         if self.identity is None:
             return True
-        # A new master replays the log, and passes through rules from before each revocation. A
+        # A master that replays the log passes through rules from before each revocation. A
         # voter must respond without a leader too, or nobody could diagnose the loss of a quorum.
-        is_informed = self._has_caught_up or self.is_voter()
+        is_informed = self._has_caught_up or (self.is_voter() and self.has_replayed())
         return is_informed and self._access().has_authority
 
     @property

@@ -168,3 +168,18 @@ def test_a_voter_whose_cluster_has_lost_its_data_names_the_restore(tmp_path: Pat
     certificate = issued(IdentityKind.USER, "revoked").certificate_pem
     with pytest.raises(RulesMissing, match="trimast init --restore"):
         access.principal_of(Mock(auth_context=lambda: {"x509_pem_cert": [certificate]}))
+
+
+def test_a_restarted_voter_refuses_everybody_until_it_has_replayed_its_log(tmp_path: Path) -> None:
+    certificate = issued(IdentityKind.USER, "caller")
+    state = AccessState()
+    state.authorities = (record_of("blue"),)
+    state.put_identity(IdentityRecord(IdentityKind.USER, "caller", (digest_of(certificate),)))
+    access = joined_master(tmp_path, state)
+    access.is_voter = lambda: True
+    access.has_replayed = lambda: False
+    call = Mock(auth_context=lambda: {"x509_pem_cert": [certificate.certificate_pem]})
+    with pytest.raises(RulesMissing):  # The rest of its log may revoke the caller.
+        access.principal_of(call)
+    access.has_replayed = lambda: True
+    assert access.has_rules()
