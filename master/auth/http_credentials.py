@@ -60,10 +60,11 @@ class HttpCredentials:
         return lambda: principal
 
     def _identify_user(self, name: str) -> Principal:
-        # `grant_of` would allow everything on a master that has not received the registry yet.
+        self._identifier.require_rules()
         return Principal(IdentityKind.USER, name, self._access().grants.get(name))
 
     def _identify_session(self, digest: bytes) -> Principal:
+        self._identifier.require_rules()  # Without them, a valid session would seem to have ended.
         access = self._access()
         session = access.sessions.get(digest)
         if session is None or session.is_link or self._clock_ms() >= session.ends_at_ms:

@@ -81,7 +81,7 @@ class Identifier:
                 f"the certificate of {identity.name} has expired; any trimast command of its owner"
                 " renews it"
             )
-        self._require_rules()
+        self.require_rules()
         authorities_pem = self._known.authorities_pem
         if authorities_pem and not _has_issuer_in(parsed, authorities_pem):
             raise Unidentified(
@@ -107,7 +107,7 @@ class Identifier:
 
     def principal_named(self, kind: IdentityKind, name: str) -> Principal:
         """Return the principal of an identity that the caller has authenticated."""
-        self._require_rules()
+        self.require_rules()
         match kind:
             case IdentityKind.MASTER:
                 return Principal(kind, name, FULL_ACCESS)
@@ -116,7 +116,7 @@ class Identifier:
             case IdentityKind.USER:
                 return Principal(kind, name, self._known.grant_of(name))
 
-    def _require_rules(self) -> None:
+    def require_rules(self) -> None:
         # A signature shows neither the level of a user, nor whether the certificate was revoked.
         if not self._known.has_rules:
             raise RulesMissing(

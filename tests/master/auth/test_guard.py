@@ -9,10 +9,11 @@ from unittest.mock import Mock
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.harness.certificates import Known, authority, digest_of, issued
+from tests.harness.certificates import NOW, Known, authority, digest_of, issued
 from tests.harness.conditions import until
 from tests.harness.master.applied_log import FakeAppliedLog
 from trimast.auth.authority import Seal, authority_to_json, sealed_authority
+from trimast.auth.identification import Identifier
 from trimast.auth.identity_directory import (
     AUTHORITY_FILE,
     SEAL_FILE,
@@ -23,6 +24,7 @@ from trimast.auth.identity_directory import (
 from trimast.auth.principal import RulesMissing
 from trimast.master.auth import certificates
 from trimast.master.auth.guard import MasterAccess
+from trimast.master.auth.http_credentials import HttpCredentials
 from trimast.master.config import MasterConfig
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.clock import ClusterMs
@@ -183,3 +185,14 @@ def test_a_restarted_voter_refuses_everybody_until_it_has_replayed_its_log(tmp_p
         access.principal_of(call)
     access.has_replayed = lambda: True
     assert access.has_rules()
+
+
+def test_a_master_without_rules_does_not_call_a_session_ended() -> None:
+    identifier = Identifier("blue", Known(has_rules=False), lambda: NOW)
+    credentials = HttpCredentials(
+        identifier, AccessState, None, CollectorRegistry(), lambda: ClusterMs(0)
+    )
+    credential = credentials.find(Mock(headers={"Authorization": "Bearer secret"}))
+    assert credential is not None
+    with pytest.raises(RulesMissing):
+        credential()
