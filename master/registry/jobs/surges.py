@@ -119,7 +119,11 @@ def revert_surges(
     name = job.info.name
     stopped: list[TaskRecord] = []
     for number in list(state.jobs.surging.get(name, ())):
-        outgoing = state.jobs.instances[name][number].outgoing
+        instance = state.jobs.instances[name][number]
+        # The surge of a drain may have started a good attempt, whose address clients already use.
+        if state.has_rules_of_1_2 and instance.is_running and instance.version == job.version:
+            continue
+        outgoing = instance.outgoing
         if outgoing is not None and outgoing.version == job.version:
             job, newer = revert_surge(state, job, number, at_ms)
             stopped += newer
