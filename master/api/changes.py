@@ -9,7 +9,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Annotated, Final, TypeVar
 
@@ -109,6 +109,11 @@ class Change:
     leader_check: LeaderCheck
     operator_requests: OperatorRequests
     _is_confirmed: bool = False
+    _has_outcomes: bool = field(init=False)
+
+    def __post_init__(self) -> None:
+        # One attempt follows one set of rules, even if new ones are adopted meanwhile.
+        self._has_outcomes = self.registry.has_rules_of_1_2
 
     @property
     def outcome(self) -> RequestOutcome | None:
@@ -118,7 +123,7 @@ class Change:
 
     @property
     def _is_remembered(self) -> bool:
-        return bool(self.options.request_id) and self.registry.has_rules_of_1_2
+        return bool(self.options.request_id) and self._has_outcomes
 
     async def run(
         self,
@@ -161,7 +166,7 @@ class Change:
 
         def build(number: int) -> LeaderEvent:
             event = build_event(number)
-            if is_last and isinstance(event, CommandRequested) and self.registry.has_rules_of_1_2:
+            if is_last and isinstance(event, CommandRequested) and self._has_outcomes:
                 return replace(event, client_request=self.request)
             return event
 

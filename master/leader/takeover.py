@@ -17,6 +17,7 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
+from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING
@@ -55,6 +56,8 @@ def take_over(
     for periodic_task in PeriodicTask:
         if periodic_task not in ON_DEMAND:
             state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
+    if registry.rules_version < COMMAND_VERSION:  # The first requests to a new cluster need them.
+        state.schedule_by(PeriodicTask.ADOPT_RULES, now_ms, now_ms)
     _resume_shares(state)
     _resume_accounts(state)
     resume_absences(state, waiting_agents, now_ms)

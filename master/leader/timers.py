@@ -45,7 +45,7 @@ from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 
 PROPOSED_AGAIN_MAX: Final = 100
-RULES_AGAIN_MS: Final = 3_000
+RULES_AGAIN_MS: Final = 1_000
 
 
 def on_deadline_passed(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

@@ -3,7 +3,7 @@
 from typing import ClassVar
 
 from trimast.master.registry.command import Command, Commit
-from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, ScaleJob, SubmitJob
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
@@ -71,10 +71,6 @@ def remember_outcome(
     state.requests.add(RequestRecord(request, stored, index, state.clock_ms))
 
 
-def revision_of(job: JobRecord) -> JobRevision:
-    return JobRevision(job.info.name, job.index, job.version, job.modify_index)
-
-
 def _is_move(command: Command) -> bool:
     return isinstance(command, StopInstances) and command.reason is StopReason.MOVED
 
@@ -90,4 +86,4 @@ def _find_revision(state: RegistryState, command: Command) -> JobRevision | None
     job = state.jobs.find(name)
     if job is None:
         return JobRevision(name, index=0, version=0, modify_index=0)
-    return revision_of(job)
+    return JobRevision(name, job.index, job.version, job.modify_index)

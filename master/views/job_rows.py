@@ -72,6 +72,7 @@ class JobRow:
         is_service: Whether the instances are restarted whenever they exit.
         version: Increases with each change to what the instances run.
         modify_index: Increases with each change of the job's definition; see `check_index`.
+            It is 0 until all masters run release 1.2.
         outdated: The number of instances that run another version.
         is_held: Whether the job starts no instances until it is released.
         results: The URL of the job's directory in its result store, or "" if it has none.
@@ -200,7 +201,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         ended_at_ms=job.ended_at_ms,
         is_service=info.policy.is_service,
         version=job.version,
-        modify_index=job.modify_index,
+        modify_index=job.modify_index if registry.has_rules_of_1_2 else 0,
         outdated=_number_outdated(registry, job) if job.is_updating else 0,
         is_held=bool(job.held) and not job.cancelled,
         results=f"{info.run.store}/{job.store_prefix}" if info.run.store else "",

@@ -166,7 +166,7 @@ class Job:
         """A number that rises with each change of the definition, for `submit(check_index=...)`."""
         [row] = self._client.states([self.name])
         self.check_row(row)
-        if "modify_index" not in row:
+        if not row.get("modify_index"):
             raise MasterOutdated("conditional updates need release 1.2 on all masters")
         return row["modify_index"]
 

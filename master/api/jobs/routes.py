@@ -33,7 +33,6 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.ownership import bind_stored_files
 from trimast.master.registry.request_outcomes import JobRevision
-from trimast.master.registry.requests import revision_of
 from trimast.master.views.attempts import (
     LOCATED_MAX,
     AttemptRow,
@@ -520,7 +519,8 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
 def _find_revision(call: Call, name: JobName) -> JobRevision:
     """Return the job as this request has left it. A later command may be applied already."""
     if call.outcome is None or call.outcome.job is None:  # A master runs release 1.0 or 1.1.
-        return revision_of(find_job(call, name))
+        job = find_job(call, name)
+        return JobRevision(name, job.index, job.version, modify_index=0)
     return call.outcome.job
 
 
