@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.cluster import local_cluster
 from tests.harness.cluster.disasters import lose, restore, trimast
-from tests.harness.cluster.local_cluster import StartCluster, invoke_on
+from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
 from trimast.local.lifecycle import revive
 from trimast.local.processes import is_alive
@@ -31,10 +32,10 @@ def test_tasks_outlive_masters_that_have_lost_everything(
             lose(cluster, masters)
             with pytest.raises(StartFailed, match="trimast restore"):
                 await revive(cluster.directory)
-            status = await asyncio.to_thread(invoke_on, cluster, "status")
-            assert status.exit_code != 0
-            assert "1 agent of another cluster" in status.output
-            assert "trimast restore" in status.output
+            status = await asyncio.to_thread(local_cluster.trimast, cluster, "status")
+            assert status.returncode == 1
+            assert "1 agent of another cluster" in status.stdout
+            assert "trimast restore" in status.stdout
             assert all(map(is_alive, tasks))
 
             lose(cluster, masters)

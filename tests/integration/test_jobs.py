@@ -67,7 +67,7 @@ def test_jobs_from_python_and_over_http(shared_cluster: ClusterFile, tmp_path: P
         request = Request(f"http://{master.http}/v1/jobs", json.dumps(description).encode())
         with urlopen(request) as response:
             submitted = json.load(response)
-            assert submitted.pop("index") > 0
+            assert submitted.pop("index") == submitted.pop("modify_index") > 0
             assert submitted == {
                 "name": "web",
                 "version": 1,

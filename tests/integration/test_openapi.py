@@ -73,7 +73,7 @@ def test_responses_have_the_described_form(ask: Ask) -> None:
     for role in ("master", "agent", "other"):
         ask("GET", f"/v1/prometheus/targets?role={role}", "/v1/prometheus/targets")
     submitted = ask("POST", "/v1/jobs", body=JOB)
-    assert submitted.pop("index") > 0
+    assert submitted.pop("index") == submitted.pop("modify_index") > 0
     assert submitted == {
         "name": "described",
         "version": 1,

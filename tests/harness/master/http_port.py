@@ -14,7 +14,9 @@ from trimast.net.http_server import HttpServer, new_application
 @asynccontextmanager
 async def http_port(*routes: object) -> AsyncIterator[str]:
     leader_check: Any = SimpleNamespace(
-        leadership=SimpleNamespace(leader=None), directory=SimpleNamespace(masters={})
+        leadership=SimpleNamespace(leader=None),
+        directory=SimpleNamespace(masters={}),
+        replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(applied_index=0)),
     )
     app = new_application()
     Router(leader_check, RegistryState(), OperatorRequests()).mount(app, routes)

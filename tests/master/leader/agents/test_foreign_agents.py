@@ -37,7 +37,8 @@ def identify(cluster: LedCluster, uuid: str) -> LedCluster:
     """Let a new leader adopt the rules, and with them this id."""
     cluster.registry.rules_version = 2
     cluster.leader.state.proposed_uuid = uuid
-    cluster.wait(cluster.settings.tick_ms)
+    cluster.wait(cluster.settings.tick_ms + 100)
+    assert cluster.registry.has_rules_of_1_2
     return cluster
 
 

@@ -23,7 +23,7 @@ from trimast.jobs.environments.workers import _obtain_optional
 INDEX = '[[tool.uv.index]]\nname = "corp"\nurl = "{url}"\n'
 ASSIGNED = INDEX + 'explicit = true\n[tool.uv.sources]\nbeta = {{ index = "corp" }}\n'
 LINKS = '[tool.uv]\nfind-links = ["{url}/beta"]\n'
-REFUSAL = r"for beta \(from \S*private\S*\), so .* uv add \./FILE\.whl"
+REFUSAL = r"for beta \(from \S*private\S*\), so .*\(uv add \./FILE\.whl"
 
 
 def use_patched_beta(project: Path, settings: str) -> Path:
