@@ -102,10 +102,10 @@ def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     half_life_ms = state.settings.share_half_life_ms
     if not half_life_ms:
         return []
-    today = state.wall_ms(now_ms) // DAY_MS
+    today = state.clock_ms(now_ms) // DAY_MS
     if not state.days_to_count:
         first = today - HALF_LIVES * half_life_ms // DAY_MS
-        # A later day comes from a wrong clock, and its weight would grow without a bound.
+        # A later day comes from a wrong clock before release 1.2, and would never decay.
         state.days_to_count = [day for day in state.registry.usage if first <= day <= today + 1]
         state.past_usage = {}
     if state.days_to_count:

@@ -477,15 +477,8 @@ class RegistryState:
         return freed
 
     def _record_usage(self, task: TaskRecord, used: Resources) -> None:
-        start_ms = self.clock.to_wall(task.launched_clock_ms)
-        record_usage(
-            self.usage,
-            self.usage_key_of(task),
-            used.amounts,
-            start_ms,
-            self.at_ms,
-            expires_by_date=not self.has_rules_of_1_2,
-        )
+        key = self.usage_key_of(task)
+        record_usage(self.usage, key, used.amounts, task.launched_clock_ms, self.clock_ms)
 
     def _index_reports(self, task: TaskRecord) -> None:
         owner, task_id = task.key

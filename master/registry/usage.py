@@ -27,31 +27,18 @@ class UsageKey(NamedTuple):
 
 
 Usage = dict[int, dict[UsageKey, Resources]]
-"""Scalars by day since 1970 (UTC), in seconds x thousandths: 3,600,000 of `cpus` are one core for
-an hour."""
+"""Scalars by day of the cluster clock, in seconds x thousandths: 3,600,000 of `cpus` are one core
+for an hour."""
 
 
 def record_usage(
-    usage: Usage,
-    use: UsageKey,
-    amounts: Resources,
-    start_ms: int,
-    end_ms: int,
-    *,
-    expires_by_date: bool = True,
+    usage: Usage, use: UsageKey, amounts: Resources, start_ms: int, end_ms: int
 ) -> None:
-    """Record the resources that a task used between two wall clock times.
-
-    Args:
-        expires_by_date: The rule before release 1.2, under which one wrong date erases all usage.
-            Otherwise, the oldest day goes when there are too many.
-    """
+    """Record the resources that a task used between two times on the cluster clock."""
     for day, ms in _split_by_day(start_ms, end_ms):
-        if day not in usage and expires_by_date:
+        if day not in usage:
             for old in [recorded for recorded in usage if recorded <= day - RETENTION_DAYS]:
                 del usage[old]
-        elif day not in usage and len(usage) >= RETENTION_DAYS:
-            del usage[min(usage)]
         uses = usage.setdefault(day, {})
         key = use
         if use not in uses and len(uses) >= USES_MAX:

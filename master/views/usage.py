@@ -41,7 +41,7 @@ def usage_rows(
     """Yield the usage rows, largest first. Yield None while summing, to let the caller pause.
 
     Args:
-        since_ms, now_ms: Wall-clock times. Usage of finished tasks is stored per UTC day, so the
+        since_ms, now_ms: Wall-clock times. Usage of finished tasks is stored per day, so the
             first day counts in full.
     """
     sums: dict[str, dict[str, float]] = {}
@@ -52,9 +52,10 @@ def usage_rows(
         for resource, milli in seconds.scalars:
             used[resource] = used.get(resource, 0) + milli * factor
 
+    first_day = (since_ms - registry.clock.skew_ms) // DAY_MS
     running = list(registry.tasks.values())
     for day, uses in list(registry.usage.items()):
-        if day >= since_ms // DAY_MS:
+        if day >= first_day:
             for use, seconds in list(uses.items()):
                 add(use, seconds)
         yield None

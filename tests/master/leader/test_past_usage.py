@@ -61,3 +61,15 @@ def test_usage_is_forgotten_after_several_half_lives(days: int, counts: bool) ->
     cluster.wait(1_100)
     assert bool(cluster.leader.state.past_usage) is counts
     assert PeriodicTask.COUNT_PAST_USAGE in cluster.leader.state.due_ms
+
+
+@pytest.mark.parametrize("error_days", [-5, 7, 10_000])
+def test_a_wrong_clock_changes_neither_usage_nor_its_decay(error_days: int) -> None:
+    plain = a_cluster_after_a_week("a", "ann")
+    skewed = a_cluster_after_a_week("a", "ann")
+    skewed.set_clock(error_days * DAY_MS)
+    for cluster in (plain, skewed):
+        cluster.end("now.0.0")
+        cluster.wait(RECOUNT_INTERVAL_MS)
+    assert skewed.registry.usage == plain.registry.usage
+    assert skewed.leader.state.past_usage == plain.leader.state.past_usage
