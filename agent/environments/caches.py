@@ -31,6 +31,7 @@ from trimast.agent.sandbox.collector.trash import TRASH, empty_trash
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
 from trimast.model.ids import LaunchId
+from trimast.process.clock import monotonic_ms
 from trimast.process.durable_files import sync_directory
 from trimast.process.system_calls import sync_whole
 from trimast.process.user_paths import access_as, open_directory
@@ -49,7 +50,7 @@ class UserCache:
     Attributes:
         holders: The launches that use the cache, each with the digest of its environment or "".
         change_count: Grows whenever somebody begins or ceases to use the directory.
-        used_s: The Unix time of the last use.
+        used_ms: The monotonic time of the last use, or None if there was none since the start.
         is_overfull: What is in use exceeds the bound by far; see `CacheCollector`.
     """
 
@@ -59,7 +60,7 @@ class UserCache:
         self.environments: Final = path / "environments"
         self.holders: Final[dict[LaunchId, str]] = {}
         self.change_count = 0
-        self.used_s = 0.0
+        self.used_ms: int | None = None
         self.is_overfull = False
         self._incarnation = incarnation
         self._dirty = path / "dirty"
@@ -92,11 +93,11 @@ class UserCache:
             self._is_marked_dirty = True
 
     def release(self, launch: LaunchId) -> None:
-        self.used_s = time.time()
+        self.used_ms = monotonic_ms()
         self.change_count += 1
         if digest := self.holders.get(launch):
             # The event loop must not wait for the disk, so `_record_releases` writes this later.
-            self._released_s[digest] = self.used_s
+            self._released_s[digest] = time.time()
         self.holders.pop(launch, None)
 
     def link_to(self, sandbox: Path) -> Path:

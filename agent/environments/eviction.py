@@ -1,7 +1,6 @@
 """Keeps the cache of each user within its bound, and shrinks caches when the disk is short."""
 
 import asyncio
-import time
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,14 +15,16 @@ from prometheus_client import CollectorRegistry, Gauge
 from trimast.agent.environments.caches import UV_CACHE, UserCache, UserCaches
 from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.contents import EntryUsage, Size, measure_entries
+from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_user, working_for
+from trimast.process.clock import monotonic_ms
 from trimast.process.fair_threads import FairThreads
 
 log = structlog.get_logger()
 
 INTERVAL_S: Final = 60.0
-RECENT_S: Final = 600.0
-"""A cache or environment used within this many seconds is likely to be needed again soon.
+RECENT_MS: Final = 600_000
+"""A cache or environment used within this time is likely to be needed again soon.
 
 It is evicted only if the disk is full or its user exceeds the size limit.
 """
@@ -63,7 +64,7 @@ class CacheCollector:
     Args:
         bytes_max: The bound for the cache and the environments of one user together.
         headroom: The fraction to keep free, of the space that is free or held by caches.
-        now_s: Returns the Unix time.
+        now_ms: Returns the monotonic time.
     """
 
     def __init__(
@@ -74,13 +75,16 @@ class CacheCollector:
         bytes_max: int,
         headroom: float,
         disk: Callable[[Path], tuple[Size, Size]] = read_disk,
-        now_s: Callable[[], float] = time.time,
+        now_ms: Callable[[], int] = monotonic_ms,
     ) -> None:
         self._caches = caches
         self._bytes_max = bytes_max
         self._headroom = headroom
         self._disk = disk
-        self._now_s = now_s
+        self._now_ms = now_ms
+        self._clock_path = caches.root / ".clock"
+        self._clock = FileClock()
+        self._clock.load(self._clock_path)
         self._accounts = defaultdict[UserCache, _Account](_Account)
         self._threads = FairThreads("caches", 2, current_user=current_user)
         Gauge(
@@ -97,6 +101,7 @@ class CacheCollector:
                 await self.restore_headroom()
                 for cache in self._caches:
                     reviews.create_task(self.review(cache))
+                await asyncio.to_thread(self._clock.save, self._clock_path)
 
     async def review(self, cache: UserCache) -> None:
         """Enforce the bound of a cache and sync it, if it may have changed."""
@@ -180,8 +185,9 @@ class CacheCollector:
         """Evict whole entries, since programs do not expect partial ones. Return False if none."""
         ranks = self._rank_candidates(cache, is_urgent=is_urgent)
         measured = ranks.keys() & usage.keys()
+        used_ms = {path: self._clock.to_monotonic(usage[path].used_s) for path in measured}
         evicted: list[str] = []
-        for path in sorted(measured, key=lambda path: (ranks[path], usage[path].used_s)):
+        for path in sorted(measured, key=lambda path: (ranks[path], used_ms[path])):
             if excess_bytes <= 0:
                 break
             with suppress(OSError):  # A task has replaced the entry, or closed it to the agent.
@@ -193,20 +199,23 @@ class CacheCollector:
         return bool(evicted)
 
     def _rank_candidates(self, cache: UserCache, *, is_urgent: bool) -> dict[Path, _Rank]:
-        recent_s = self._now_s() - RECENT_S
-        is_idle = not cache.is_active and cache.used_s < recent_s
-        ranks = {path: _rank(cache, path, recent_s) for path in cache.list_unused()}
+        unused = cache.list_unused()
+        self._clock.observe()
+        recent_ms = self._now_ms() - RECENT_MS
+        is_recent = cache.used_ms is not None and cache.used_ms >= recent_ms
+        is_idle = not cache.is_active and not is_recent
+        ranks = {path: _rank(cache, path, recent_ms, self._clock) for path in unused}
         if is_urgent or is_idle:
             return ranks
         return {path: rank for path, rank in ranks.items() if rank is _Rank.OLD_ENVIRONMENT}
 
 
-def _rank(cache: UserCache, path: Path, recent_s: float) -> _Rank:
+def _rank(cache: UserCache, path: Path, recent_ms: int, clock: FileClock) -> _Rank:
     if path == cache.home / UV_CACHE:
         return _Rank.DOWNLOADS
     if path.parent == cache.home:
         return _Rank.CACHE_ENTRY
-    if path.lstat().st_mtime < recent_s:
+    if clock.to_monotonic(path.lstat().st_mtime) < recent_ms:
         return _Rank.OLD_ENVIRONMENT
     return _Rank.RECENT_ENVIRONMENT
 

@@ -65,7 +65,8 @@ class FileClock:
         self.observe()
 
     def save(self, path: Path) -> None:
+        """Write the history durably, since a clock is most often wrong after a power cut."""
         self.observe()
         with suppress(OSError):  # A full disk must not stop the collector.
             data = json.encode((read_boot_id(), self._periods))
-            replace_file(path, data, draft=f"{path}.new", sync=False, mode=0o600)
+            replace_file(path, data, draft=f"{path}.new", sync=True, mode=0o600)

@@ -32,7 +32,9 @@ class ImageCollector:
     def __init__(self, podman: Podman, directory: Path) -> None:
         self._podman = podman
         self._directory = directory
+        self._clock_path = directory.with_suffix(".clock")
         self._clock = FileClock()
+        self._clock.load(self._clock_path)
         self._removing = asyncio.Lock()
         self._pauses: Counter[str] = Counter()
 
@@ -54,6 +56,8 @@ class ImageCollector:
             self._directory.mkdir(0o700, exist_ok=True)
             with path.open("a") as file:
                 file.write(f"{name}\n")
+            if not self._clock_path.exists():  # The agent may restart before it first collects.
+                self._clock.save(self._clock_path)
 
     def record_use(self, image_id: str) -> None:
         with suppress(FileNotFoundError):
@@ -73,7 +77,7 @@ class ImageCollector:
 
     async def collect(self, unused_s: float) -> None:
         """Remove the images that have been unused for this long. Raises PodmanFailed, OSError."""
-        self._clock.observe()
+        await asyncio.to_thread(self._clock.save, self._clock_path)
         paths = await asyncio.to_thread(lambda: list(self._directory.glob("*")))
         if not paths:
             return

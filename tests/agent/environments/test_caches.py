@@ -12,9 +12,10 @@ from prometheus_client import CollectorRegistry
 from tests.harness.agent.job_tasks import KEY
 from trimast.agent.environments import caches as caches_module
 from trimast.agent.environments.caches import UserCache, UserCaches
-from trimast.agent.environments.eviction import RECENT_S, CacheCollector
+from trimast.agent.environments.eviction import RECENT_MS, CacheCollector
 from trimast.agent.sandbox.contents import Size
 from trimast.model.ids import LaunchId
+from trimast.process.clock import monotonic_ms
 
 LAUNCH = LaunchId(KEY, 7)
 OWNER = (os.geteuid(), os.getegid())
@@ -26,7 +27,7 @@ class Rig:
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.ahead_s = 0.0
+        self.ahead_ms = 0
         self.cache = self.restart("first boot")
 
     def restart(self, incarnation: str) -> UserCache:
@@ -66,7 +67,7 @@ class Rig:
             bytes_max=int(units * UNIT),
             headroom=0.1,
             disk=lambda _: (Size(), Size()),
-            now_s=lambda: time.time() + self.ahead_s,
+            now_ms=lambda: monotonic_ms() + self.ahead_ms,
         )
 
     def list_kept(self) -> set[str]:
@@ -197,7 +198,7 @@ def test_an_idle_cache_gives_up_only_as_much_as_the_headroom_needs(rig: Rig) -> 
     rig.download("model")
     rig.download("uv")
     rig.caches.release(LAUNCH)
-    rig.ahead_s = 2 * RECENT_S
+    rig.ahead_ms = 2 * RECENT_MS
     collector = rig.create_collector(100)
     asyncio.run(collector.review(rig.cache))
     asyncio.run(collector.restore_headroom())
@@ -209,3 +210,14 @@ def test_the_environment_of_a_long_task_is_recent_when_the_task_finishes(rig: Ri
     rig.caches.release(LAUNCH)
     asyncio.run(rig.create_collector(100).reclaim(UNIT, is_urgent=False))
     assert rig.list_kept() == {"used"}
+
+
+def test_a_step_of_the_clock_ages_no_cache(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    collector = rig.create_collector(100)
+    rig.fill()
+    rig.caches.release(LAUNCH)
+    true_ns = time.time_ns
+    monkeypatch.setattr(time, "time_ns", lambda: true_ns() + 7_200 * 10**9)
+    monkeypatch.setattr(time, "time", lambda: time.time_ns() / 10**9)
+    asyncio.run(collector.reclaim(100 * UNIT, is_urgent=False))
+    assert rig.list_kept() == {"used", "recent", "model", "uv"}

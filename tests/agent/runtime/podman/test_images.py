@@ -1,6 +1,7 @@
 """Tags are resolved to digests, and only unused images that the agent has pulled are removed."""
 
 import asyncio
+import time
 from pathlib import Path
 
 import pytest
@@ -214,3 +215,17 @@ def test_a_loaded_image_serves_new_versions_after_it_was_identified(
 def test_an_image_from_release_1_0_is_identified_by_its_digest(images: Images) -> None:
     identified = asyncio.run(images.identify("good", "", "good"))
     assert identified == f"good docker.io/library/good@{DIGEST}"
+
+
+def test_a_step_of_the_clock_during_a_restart_ages_no_image(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    (tmp_path / "home/podman").mkdir(exist_ok=True)
+    images = Images(Podman(rules), rules, tmp_path / "pulls")
+    asyncio.run(images.provide("far", always=False))
+    true_ns = time.time_ns
+    monkeypatch.setattr(time, "time_ns", lambda: true_ns() + 7_200 * 10**9)
+    restarted = Images(Podman(rules), rules, tmp_path / "pulls")
+    asyncio.run(restarted.collector.collect(3_600))
+    assert (tmp_path / "home/podman/pulled").exists()
