@@ -121,9 +121,11 @@ def _write_new(directory: int, name: str, content: bytes | Iterable[bytes]) -> N
 def are_fresh(directory: Path) -> bool:
     """Return whether a leader has confirmed the addresses of the masters within a day."""
     try:
-        return time.time() - (directory / MASTERS_FILE).stat().st_mtime < FRESH_S
+        age_s = time.time() - (directory / MASTERS_FILE).stat().st_mtime
     except OSError:
         return False
+    # A date in the future must not suspend the renewal of the certificate until then.
+    return abs(age_s) < FRESH_S
 
 
 def has_authorities(directory: Path, digest: str) -> bool:

@@ -1,12 +1,13 @@
 """The clusters of a user are found in the user's directory."""
 
 import os
+import time
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
 
-from trimast.auth.identity_directory import CERTIFICATE_FILE, MASTERS_FILE, are_fresh
+from trimast.auth.identity_directory import CERTIFICATE_FILE, FRESH_S, MASTERS_FILE, are_fresh
 from trimast.auth.known_clusters import directory_for, save_masters
 from trimast.jobs.masters import MASTERS_VARIABLE, choose_cluster
 
@@ -17,8 +18,9 @@ def test_addresses_of_masters_are_fresh_once_a_leader_has_confirmed_them(tmp_pat
     assert not are_fresh(tmp_path)
     save_masters(tmp_path, master)
     assert are_fresh(tmp_path)
-    os.utime(tmp_path / MASTERS_FILE, (0, 0))
-    assert not are_fresh(tmp_path)
+    for stamp_s in (0, time.time() + 2 * FRESH_S):
+        os.utime(tmp_path / MASTERS_FILE, (stamp_s, stamp_s))
+        assert not are_fresh(tmp_path)
     save_masters(tmp_path, master)
     assert are_fresh(tmp_path)
 

@@ -38,8 +38,11 @@ class Archive(NamedTuple):
     expires_at_s: float | None
 
     def is_current(self) -> bool:
-        if self.expires_at_s is not None and self.expires_at_s < time.time():
-            return False
+        if self.expires_at_s is not None:
+            left_s = self.expires_at_s - time.time()
+            # More than a lifetime is left only if the clock has been set back.
+            if not 0 <= left_s <= LIFETIME_S:
+                return False
         return all(fingerprint.is_current() for fingerprint in self.fingerprints)
 
 

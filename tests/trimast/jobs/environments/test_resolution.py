@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 import zipfile
 from importlib.metadata import requires, version
 from pathlib import Path
@@ -281,3 +282,12 @@ def test_a_lock_of_another_git_revision_is_refused(project: Path, has_source: bo
     write_files(project, {"pyproject.toml": settings.replace("release/1", "release/2")})
     with pytest.raises(BadDescription, match="run: uv lock"):
         obtain("uv.lock")
+
+
+@pytest.mark.parametrize(("lifetimes", "is_current"), [(-0.5, False), (0.5, True), (1.5, False)])
+def test_an_archive_expires_whichever_way_the_clock_moves(
+    lifetimes: float, is_current: bool
+) -> None:
+    expires_at_s = time.time() + lifetimes * archives.LIFETIME_S
+    archive = archives.Archive(b"", "", "", [], [], fingerprints=[], expires_at_s=expires_at_s)
+    assert archive.is_current() is is_current
