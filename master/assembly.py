@@ -646,7 +646,7 @@ def _start_background_tasks(
         start_critical_task(leader.pauses.run()),
         start_critical_task(replica.leadership.publish_clock()),
         start_critical_task(
-            replica.registry_log.clock.keep_saved(config.data_dir, replica.is_following)
+            replica.registry_log.clock.keep_saved(config.data_dir, replica.has_leader)
         ),
     ]
     if config.identity is not None:

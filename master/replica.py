@@ -43,9 +43,10 @@ class Replica:
     leader_check: LeaderCheck
     warm_up: WarmUp
 
-    def is_following(self) -> bool:
-        """Return whether another master is known to lead."""
-        return self.replicated_log.status().leader_id not in (None, self.own_id)
+    def has_leader(self) -> bool:
+        """Return whether a master is known to lead, and has reported what is committed."""
+        status = self.replicated_log.status()
+        return status.leader_id is not None and status.leader_commit_index > 0
 
 
 async def start_replica(config: MasterConfig) -> Replica:

@@ -47,6 +47,13 @@ class ClusterClock:
             return ClusterMs(wall_ms())
         return self._anchor.extrapolate(self._now_ms())
 
+    def on_outage_counted(self, outage_ms: int) -> None:
+        """Deduct what a leader has committed, so that its successor does not count it again."""
+        before = self._before_reboot
+        # An epoch from before the reboot is being replayed, and has counted an earlier outage.
+        if before is not None and before.epoch < self._registry.epoch:
+            self._before_reboot = replace(before, skew_ms=before.skew_ms + outage_ms)
+
     def forget_outage(self) -> None:
         """Note that a leader has accounted for the outage, or has outlasted it."""
         self._before_reboot = None
@@ -72,25 +79,41 @@ class ClusterClock:
                 self._before_reboot = replace(anchor.reading, skew_ms=skew_ms)
 
     def save(self, data_dir: Path) -> None:
-        """Write the anchor for the next process. Without it, the clock only loses time."""
+        """Write the anchor for the next process. Without it, no outage is counted."""
         with suppress(OSError):
             data = msgpack.encode((read_boot_id(), self._anchor, wall_ms() - self.read()))
-            # The file is useless after a power failure, so it needs no fsync.
+            # After a power failure, the outage is estimated from the skew in this file.
             draft = data_dir / f"{CLOCK_FILE}.new"
-            replace_file(data_dir / CLOCK_FILE, data, draft=draft, sync=False, mode=0o600)
+            replace_file(data_dir / CLOCK_FILE, data, draft=draft, sync=True, mode=0o600)
 
-    async def keep_saved(self, data_dir: Path, is_following: Callable[[], bool]) -> None:
+    async def keep_saved(self, data_dir: Path, has_leader: Callable[[], bool]) -> None:
         """Save the anchor whenever the file is outdated, until cancelled."""
         threads = FairThreads("clock")
         written = self._anchor
+        await self._wait_for_working_leader(has_leader)
+        self.forget_outage()
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            if self._before_reboot is not None:
-                if not is_following():
-                    continue  # The next process may still need the wall time in the file.
-                self.forget_outage()
             anchor = self._anchor
             is_old = anchor.applied_ms - written.applied_ms >= SAVE_INTERVAL_MS
             if is_old or anchor.reading.epoch != written.reading.epoch:
                 await threads.run(self.save, data_dir)
                 written = anchor
+
+    async def _wait_for_working_leader(self, has_leader: Callable[[], bool]) -> None:
+        """Wait after a reboot until a leader has committed, and still leads a check later.
+
+        A leader counts the outage in its first commands. If it dies before they are committed, its
+        successor needs the estimate, and the next process needs the file as it is.
+        """
+        registry = self._registry
+        working_epoch: int | None = None
+        while self._before_reboot is not None:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            has_committed = registry.clock.epoch == registry.epoch
+            if not (has_leader() and has_committed):
+                working_epoch = None
+            elif working_epoch == registry.epoch:
+                return
+            else:
+                working_epoch = registry.epoch

@@ -369,7 +369,8 @@ class Leadership:
         if outage_ms and (registry.access.tokens or registry.access.sessions):
             # A token must not outlast a weekend without power. It is easy to replace.
             self.submit(ev.CommandRequested(0, AgeCredentials(outage_ms)))
-        self.registry_log.clock.forget_outage()
+        else:
+            self.registry_log.clock.forget_outage()
         self.began()
         while self._to_record:
             self.submit(ev.CommandRequested(0, self._to_record.popleft()))

@@ -9,6 +9,7 @@ from trimast.master.registry.apply import apply
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import RecordInternalError
 from trimast.master.registry.jobs.command import JobCommand
+from trimast.master.registry.logins import AgeCredentials
 from trimast.master.registry.outcome import Outcome, refused
 from trimast.master.registry.ownership import owner_of_framework
 from trimast.master.registry.reservations import ConvertResources
@@ -92,6 +93,8 @@ class RegistryLog:
         except Exception as error:
             outcome = self._refuse_failed(index, entry, error)
         self.clock.on_applied()
+        if isinstance(entry.command, AgeCredentials) and not isinstance(outcome, Refused):
+            self.clock.on_outage_counted(entry.command.outage_ms)
         try:
             self._announce(index, entry, outcome, is_new_epoch=self.state.epoch != epoch)
         except Exception as error:

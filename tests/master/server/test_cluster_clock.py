@@ -1,10 +1,12 @@
 """The cluster clock keeps pace with real time across failovers and restarts, and is never ahead."""
 
+import asyncio
 from pathlib import Path
 from random import Random
 
 import pytest
 
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum
 from trimast.master.registry.restore import begin_restored_cluster
@@ -102,3 +104,29 @@ def test_a_restore_counts_the_age_of_its_backup() -> None:
     restored = begin_restored_cluster(capture(replicas.masters[0].state), FOUNDED_MS + DAY_MS)
     assert restored.clock is not None
     assert restored.clock.clock_ms == FOUNDED_MS + DAY_MS
+
+
+def test_a_follower_remembers_an_outage_until_its_leader_commits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replicas = Replicas()
+    monkeypatch.setattr(cluster_clock, "wall_ms", lambda: replicas.true_ms)
+    replicas.masters[0].clock.save(tmp_path)
+    replicas.true_ms += DAY_MS
+    monkeypatch.setattr(cluster_clock, "read_boot_id", lambda: "another")
+    for number in range(3):
+        replicas.restart(number, tmp_path, has_snapshot=False)
+    replicas.elect(1)
+    clock = replicas.masters[0].clock
+
+    async def follow() -> None:
+        saver = asyncio.create_task(clock.keep_saved(tmp_path, lambda: True))
+        await asyncio.sleep(10.5 * cluster_clock.CHECK_INTERVAL_S)
+        assert clock.estimate_outage_ms() == pytest.approx(DAY_MS, abs=1_000)
+        replicas.commit(ConfirmQuorum())
+        await asyncio.sleep(2 * cluster_clock.CHECK_INTERVAL_S)
+        assert clock.estimate_outage_ms() == 0
+        saver.cancel()
+        await asyncio.wait([saver])
+
+    run_in_virtual_time(follow())

@@ -441,8 +441,9 @@ def test_allocations_are_measured_and_other_iterations_are_not() -> None:
     assert [duration_s >= 0 for duration_s in took_s] == [True]
 
 
+@pytest.mark.parametrize("first_attempt", ["none", "lost", "committed"])
 def test_a_token_does_not_outlast_a_power_cut_of_all_masters(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    first_attempt: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     true_ns = time.time_ns
 
@@ -457,6 +458,11 @@ def test_a_token_does_not_outlast_a_power_cut_of_all_masters(
         monkeypatch.setattr(cluster_clock, "read_boot_id", lambda: "another")
         monkeypatch.setattr(time, "time_ns", lambda: true_ns() + 7_200 * 10**9)
         clock.load(tmp_path)
+        if first_attempt != "none":
+            master.log.gain_leadership()
+            while master.epoch_led() is None:
+                master.pending.popleft()()
+            master.log.lose_leadership(commit_open=first_attempt == "committed")
         master.lead()
         tokens = registry.access.tokens.values()
         assert [token.ends_at_ms > clock.read() for token in tokens] == [False, True]
