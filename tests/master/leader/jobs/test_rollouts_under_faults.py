@@ -411,7 +411,7 @@ def test_an_agent_that_died_with_the_leader_does_not_fail_an_update() -> None:
     pace = {**PACE, "surge": "auto", "progress_deadline": "5s"}
     cluster = start(1, count=1)
     cluster.connect("a2", an_agent())
-    cluster.fail_over()
+    cluster.elect("m2")
     cluster.connect(A1, an_agent(cpus=1))
     cluster.deploy("v2", count=1, update=pace)
     cluster.settle(2_000)
