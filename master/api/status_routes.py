@@ -192,6 +192,7 @@ class StatusRoutes:
         leader = self._leader_check.leadership.leader
         leader_state = None if leader is None else leader.state
         stalls = {} if leader_state is None else leader_state.agents.stalled
+        rejections = {} if leader_state is None else leader_state.agents.rejections
         state_of = agent_state_of(leader_state)
         async for agent in self._agents():
             state = state_of(agent)
@@ -208,8 +209,11 @@ class StatusRoutes:
                     distrusted[agent.agent_id] = claims
             elif is_missed and len(missing) < MISSING_AGENTS_MAX:
                 stall = stalls.get(agent.agent_id, "")
+                rejection = rejections.get(agent.agent_id, "")
                 missing.append(
-                    MissingAgent(agent.agent_id, agent.info.hostname, state, stall, agent.name)
+                    MissingAgent(
+                        agent.agent_id, agent.info.hostname, state, stall, agent.name, rejection
+                    )
                 )
         return AgentSummary(
             dict(states),

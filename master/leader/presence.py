@@ -197,6 +197,7 @@ class AgentPresence:
             with the listening time at which to record it.
         challenges: The waiting hello for each id.
         unconfirmed_moves: For absent agents, the address at which their disk has appeared.
+        rejections: For absent agents, why the registry has refused their latest registration.
         foreign: When each agent of another cluster was last refused, by its address or id.
         audits: The agents whose results are being verified.
         uninvited: The links in standby that have not been asked for their hello, oldest first.
@@ -229,6 +230,7 @@ class AgentPresence:
     unrecorded: dict[AgentId, int] = field(default_factory=dict)
     challenges: dict[AgentId, Challenge] = field(default_factory=dict)
     unconfirmed_moves: dict[AgentId, str] = field(default_factory=dict)
+    rejections: dict[AgentId, str] = field(default_factory=dict)
     foreign: dict[str, int] = field(default_factory=dict)
     audits: dict[AgentId, ResultAudit] = field(default_factory=dict)
     uninvited: OrderedDict[LinkId, None] = field(default_factory=OrderedDict)
@@ -253,6 +255,7 @@ class AgentPresence:
         self.stalled.pop(agent_id, None)
         self.announced_stalls.pop(agent_id, None)
         self.unconfirmed_moves.pop(agent_id, None)
+        self.rejections.pop(agent_id, None)
         for agents in (self.awaited, self.registering, self.past_brake, self.confirmed_lost):
             agents.discard(agent_id)
 

@@ -169,6 +169,7 @@ class MissingAgent:
             agent is `stalled` or `short_of_space`. One that has announced its exit is `stopped`.
         stall: Why a stalled agent cannot start tasks, or "".
         name: The host name of its machine if that is known, and otherwise `hostname`.
+        rejection: Why the leader has refused its latest registration, or "".
     """
 
     id: str
@@ -176,6 +177,7 @@ class MissingAgent:
     state: str
     stall: str = ""
     name: str = ""
+    rejection: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -588,6 +588,7 @@ class MissingAgent(TypedDict):
     state: str
     stall: NotRequired[str]
     name: NotRequired[str]
+    rejection: NotRequired[str]
 
 # trimast.master.api.file_routes.MissingFiles
 class MissingFiles(TypedDict):

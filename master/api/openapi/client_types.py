@@ -39,7 +39,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Lane": {"agent_name"},
     "MasterStatus": {"can_commit", "files_error", "impairment"},
     "MemberHealth": {"impairment"},
-    "MissingAgent": {"name", "stall"},
+    "MissingAgent": {"name", "rejection", "stall"},
     "OutputLocation": {"agent_key", "is_interrupted"},
     "Straggler": {"agent_name"},
     "Submission": {"modify_index", "notes"},

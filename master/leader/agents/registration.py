@@ -104,6 +104,8 @@ def on_agent_admitted(
         state.agents.disconnect(link.link_id, _reconnect_deadline_ms(state, now_ms))
         if event.outcome.reason is RefusalReason.OVERLOADED:
             return [CloseAgentLink(link.link_id, event.outcome.detail)]
+        if link.agent_id in state.registry.agents:
+            state.agents.rejections[link.agent_id] = event.outcome.detail
         return [SendOrder(link.link_id, AgentRejected(f"{link.agent_id}: {event.outcome.detail}"))]
     effects = _fit_account(state, command.agent_id)
     state.agents.to_exclude.pop(command.agent_id, None)
@@ -193,6 +195,7 @@ def _reconnect_deadline_ms(state: LeaderState, now_ms: int) -> int:
 def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
     """Accept an agent's hello, send the orders that have waited for it, and compare the tasks."""
     tasks = _expected_tasks(state, link.agent_id)
+    state.agents.rejections.pop(link.agent_id, None)
     held_orders = state.agents.held_orders.pop(link.link_id, [])
     unsent = {
         HeldTask(order.framework_id, order.task.task_id, order.fence)

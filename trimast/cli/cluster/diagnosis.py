@@ -431,6 +431,12 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
 
 def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
     name = f"agent {agent.id} ({agent.name or agent.hostname})"
+    if agent.rejection:
+        return Problem(
+            f"the leader has rejected {name}: {agent.rejection}",
+            "restart it with its former settings, and drain it before you change them; "
+            f"or give up its tasks and results: trimast agent remove {agent.id}",
+        )
     if agent.state == "stalled":
         return Problem(
             f"{name} is stalled: {agent.stall}",

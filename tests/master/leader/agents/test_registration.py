@@ -275,6 +275,15 @@ def test_a_rejected_agent_counts_as_disconnected() -> None:
     assert not cluster.leader.state.agents.links
 
 
+def test_the_reason_for_a_rejection_is_kept_until_the_agent_is_accepted() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.agent_connects(link_id=AGAIN, info=replace(AGENT_INFO, resources=NOTHING))
+    assert "its tasks use" in cluster.leader.state.agents.rejections[AGENT]
+    cluster.agent_connects(link_id=LinkId(AGAIN + 1))
+    assert not cluster.leader.state.agents.rejections
+
+
 @pytest.mark.parametrize("outcome", [APPLIED, refused(RefusalReason.OVERLOADED, "busy")])
 def test_only_a_committed_change_of_trust_takes_an_agent_out_of_use(outcome: Outcome) -> None:
     cluster = a_cluster_with_agent_and_framework()

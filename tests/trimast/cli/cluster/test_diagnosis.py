@@ -216,6 +216,14 @@ def test_connected_agents_that_accept_no_tasks_are_problems() -> None:
     ]
 
 
+def test_a_rejected_agent_is_named_with_the_reason() -> None:
+    missing = [MissingAgent("a1", "one", "unreachable", rejection="it is too small")]
+    summary = replace(SUMMARY, agents=replace(AGENTS, missing=missing))
+    [found] = diagnose(reports(), summary, 0).problems
+    assert found.problem == "the leader has rejected agent a1 (one): it is too small"
+    assert "former settings" in found.remedy
+
+
 def test_an_agent_with_untrusted_claims_is_a_problem() -> None:
     agents = replace(AGENTS, distrusted={"S7": "hostname b"})
     [problem] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
