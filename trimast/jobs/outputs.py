@@ -248,6 +248,7 @@ def retry_lost(client: JobApi, name: str) -> tuple[list[int], bool]:
         lines = [f"cannot tell which results of {name} are lost:", *unknown.describe()]
         wait = ["try again when the agent is back, or is listed as unreachable"]
         raise ClusterError("\n  ".join(lines + wait * gaps.is_transient))
+    gaps.lost |= _find_cut_off(found)
     lost = sorted(
         (n, location.attempt)
         for location in found.only(gaps.lost).locations
@@ -259,6 +260,18 @@ def retry_lost(client: JobApi, name: str) -> tuple[list[int], bool]:
         for begin in range(0, len(lost) or 1, LOST_MAX)
     ]
     return sorted(gaps.lost), any(result["is_changed"] for result in results)
+
+
+def _find_cut_off(found: JobLocations) -> set[int]:
+    """Return the instances whose results are only on agents that the masters cannot reach.
+
+    Such an agent may still serve this user, but it serves jobs only with the leader's consent.
+    """
+    numbers = set[int]()
+    for location in found.locations:
+        if location.agent_state == "unreachable" and not location.is_stored:
+            numbers.update(location.numbers)
+    return numbers
 
 
 def _find_lost_in_store(found: JobLocations) -> set[int]:

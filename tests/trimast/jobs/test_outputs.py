@@ -100,6 +100,16 @@ def test_lost_results_are_computed_again(served: ServedCluster) -> None:
     assert (JOB.state, JOB.outputs()) == ("done", expected)
 
 
+def test_results_that_only_the_user_can_reach_are_computed_again(served: ServedCluster) -> None:
+    agents = spread(served)
+    served.lose(A2)
+    served.down.remove(A2)
+    assert len(JOB.outputs()) == len(agents)
+    assert JOB.retry(lost=True)
+    expected = {f"job.{number}.1" for number, agent in agents.items() if agent == A2}
+    assert set(served.core.all_running) == expected
+
+
 def test_a_job_that_runs_at_most_once_is_not_computed_again(served: ServedCluster) -> None:
     spread(served, at_most_once=True)
     served.lose(A2)
