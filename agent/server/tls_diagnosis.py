@@ -38,7 +38,7 @@ async def _probe(address: str, identity: "OwnIdentity | None") -> TlsFailure | N
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     else:
-        context = identity.client_context()
+        context = identity.http2_context()
     host, _, port = address.rpartition(":")
     try:
         async with asyncio.timeout(TIMEOUT_S):

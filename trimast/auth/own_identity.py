@@ -152,6 +152,10 @@ class OwnIdentity:
             return self._pinning_context
         return self._client_context
 
+    def http2_context(self) -> ssl.SSLContext:
+        """Return a client context for a gRPC port, which drops clients that offer no HTTP/2."""
+        return self._http2_context
+
     def _new_server_context(self) -> ssl.SSLContext:
         context = self._new_context(ssl.PROTOCOL_TLS_SERVER)
         context.verify_mode = ssl.CERT_OPTIONAL
@@ -166,6 +170,9 @@ class OwnIdentity:
         pinning_context = self._new_context(ssl.PROTOCOL_TLS_CLIENT)
         pin_keys(pinning_context)
         self._pinning_context = pinning_context
+        http2_context = self._new_context(ssl.PROTOCOL_TLS_CLIENT)
+        http2_context.set_alpn_protocols(["h2"])
+        self._http2_context = http2_context
 
     def _new_context(self, protocol: "ssl._SSLMethod") -> ssl.SSLContext:
         try:

@@ -3,6 +3,7 @@ import ssl
 from datetime import UTC, datetime
 from pathlib import Path
 
+import grpc.aio
 import pytest
 
 from trimast.agent.server.tls_diagnosis import diagnose_tls
@@ -54,6 +55,23 @@ def test_the_side_that_rejects_is_named(
     master = identity(tmp_path, IdentityKind.MASTER, OURS, OURS)
     agent = None if issuer is None else identity(tmp_path, IdentityKind.AGENT, issuer, trusts)
     assert cause in str(asyncio.run(cause_of(agent, master.server_context())))
+
+
+@pytest.mark.parametrize("issuer", [OURS, OTHER])
+def test_a_grpc_server_rejects_only_a_wrong_certificate(tmp_path: Path, issuer: Authority) -> None:
+    master = identity(tmp_path, IdentityKind.MASTER, OURS, OURS)
+    agent = identity(tmp_path, IdentityKind.AGENT, issuer, OURS)
+
+    async def is_accepted() -> bool:
+        server = grpc.aio.server()
+        port = server.add_secure_port("127.0.0.1:0", master.server_credentials())
+        await server.start()
+        try:
+            return await diagnose_tls([f"127.0.0.1:{port}"], agent) is None
+        finally:
+            await server.stop(None)
+
+    assert asyncio.run(is_accepted()) == (issuer is OURS)
 
 
 def test_a_master_without_tls_is_named(tmp_path: Path) -> None:
