@@ -23,6 +23,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.model.strings import printable
 from trimast.model.units import duration_text
+from trimast.process.cpu_priority import reset_priority
 from trimast.process.fatal import start_critical_task
 from trimast.process.system_calls import memfd_create, spawn_session
 
@@ -131,6 +132,7 @@ async def run_hook(
             files=(source, output, output),
             default_signals=(signal.SIGPIPE, signal.SIGXFSZ),
         )
+        reset_priority(pid)  # A hook may start an agent, whose tasks would inherit it.
         code = await _wait(pid, timeout_ms)
         tail = os.pread(output, OUTPUT_BYTES, max(0, os.fstat(output).st_size - OUTPUT_BYTES))
     except OSError as error:

@@ -36,6 +36,13 @@ class CpuPriority:
             log.info("cpu_priority_raised", wait_ms=wait_ms, nice=_NICE)
 
 
+def reset_priority(process_group: int) -> None:
+    """Give a group of child processes the ordinary priority, if it has inherited a higher one."""
+    with suppress(ProcessLookupError, PermissionError):
+        if os.getpriority(os.PRIO_PGRP, process_group) < 0:
+            os.setpriority(os.PRIO_PGRP, process_group, 0)
+
+
 def _renice_threads() -> None:
     # On Linux, each thread has its own value. One that was left out would wait with the GIL held.
     os.setpriority(os.PRIO_PROCESS, 0, _NICE)
