@@ -114,6 +114,9 @@ def pytest_configure() -> None:
     ):
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, action)
+    # At the default priority, masters would raise theirs, and starve the tests of other workers.
+    if os.getpriority(os.PRIO_PROCESS, 0) == 0:
+        os.nice(1)
     # Before xdist starts its workers, which inherit the environment.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False

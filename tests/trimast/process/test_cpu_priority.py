@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from trimast.process.cpu_priority import CpuPriority
+from trimast.process.cpu_priority import CpuPriority, reset_priority
 
 
 @pytest.mark.parametrize(("nice", "wait_s", "expected"), [(0, 0.5, -15), (0, 0.05, 0), (5, 0.5, 5)])
@@ -32,3 +32,14 @@ def test_a_process_without_the_privilege_tries_once(monkeypatch: pytest.MonkeyPa
     priority.on_cpu_wait(1.0)
     priority.on_cpu_wait(1.0)
     assert attempts == [-15]
+
+
+@pytest.mark.parametrize(("inherited", "expected"), [(-15, 0), (5, 5)])
+def test_children_lose_only_a_raised_priority(
+    inherited: int, expected: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    values = {7: inherited}
+    monkeypatch.setattr(os, "getpriority", lambda _which, who: values[who])
+    monkeypatch.setattr(os, "setpriority", lambda _which, who, value: values.update({who: value}))
+    reset_priority(7)
+    assert values[7] == expected
