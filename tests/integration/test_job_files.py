@@ -4,7 +4,9 @@ import asyncio
 import json
 import signal
 from collections.abc import Iterable
+from contextlib import closing
 from http import HTTPStatus
+from http.client import HTTPConnection
 from urllib.request import urlopen
 
 import pytest
@@ -39,6 +41,12 @@ def submit(api: ApiClient, name: str, *digests: str, **fields: object) -> None:
 
 def count_copies(cluster: ClusterFile, masters: Iterable[str], digest: str) -> int:
     return sum(any((cluster.directory / name).glob(f"content/{digest}*")) for name in masters)
+
+
+def is_ready(address: str) -> bool:
+    with closing(HTTPConnection(address, timeout=WAIT_MAX_S)) as connection:
+        connection.request("GET", "/ready")
+        return connection.getresponse().status == HTTPStatus.OK
 
 
 def test_files_survive_the_replacement_of_all_masters(start_cluster: StartCluster) -> None:
@@ -81,14 +89,15 @@ def test_a_lost_file_is_reported_and_makes_no_master_unready(start_cluster: Star
     leader = asyncio.run(leader_of(cluster, WAIT_MAX_S))
     follower = next(name for name in OLD if name != leader.id)
     kill_member(cluster, follower)
+    kill_member(cluster, leader.id)  # After its restart, it is sure to notice the loss.
     for path in list(cluster.directory.glob(f"m?/content/{digest}*")):
         path.unlink()
+    start(cluster.directory, leader.id)
+    survivors = [master.http for master in cluster.masters if master.id != follower]
+    assert eventually(lambda: all(map(is_ready, survivors)), 30, retry_on=(ConnectionError,))
     problem = "a file of job waits is on no master"
     assert eventually(lambda: problem in invoke_on(cluster, "status", "--json").stdout, 60)
-    for master in cluster.masters:
-        if master.id != follower:
-            with urlopen(f"http://{master.http}/ready") as response:
-                assert response.status == HTTPStatus.OK
+    assert all(map(is_ready, survivors))
 
 
 @pytest.mark.long
@@ -140,8 +149,8 @@ def test_lost_results_can_be_computed_again_for_a_waiting_job(start_cluster: Sta
     prep = Job("prep", tuple(cluster.master_addresses))
     with ApiClient(cluster.master_addresses, WAIT_MAX_S) as api:
         submit(api, "prep", upload(cluster, b"p" * 100_000))
-        submit(api, "train", input_from=["prep"], cpus=999)
         prep.wait(60)
+        submit(api, "train", input_from=["prep"], cpus=999)
         unused = upload(cluster, b"u" * 100_000)
         kill_member(cluster, "m1")  # This ends the protection of recent uploads.
         cluster = revived(cluster)
