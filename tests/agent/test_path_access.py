@@ -31,7 +31,7 @@ REVIEWED: Final = {
         runtime/podman/image_collector runtime/podman/pull_journal runtime/terminals runtime/uids
         sandbox/collector/deletions sandbox/collector/trash:empty_trash sandbox/fetcher/cache
         sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
-        sandbox/volumes:_read_fence sandbox/volumes:_make
+        sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         server/core_failure server/incarnation server/journal server/self_tests server/work_dir
         server/machine_usage:_read_table server/starvation
     """,
