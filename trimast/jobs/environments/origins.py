@@ -8,8 +8,8 @@ import os
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from hashlib import file_digest
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
@@ -29,6 +29,7 @@ from trimast.jobs.environments.uv_commands import Uv
 from trimast.process.package_index import index_variables, read_uv_settings
 
 _PYPI: Final = "https://pypi.org/simple"
+_WITH_HASHES: Final = "--generate-hashes"
 _ANNOTATED_PIN: Final = re.compile(r"(?m)^([\w.-]+).*\n\s+# from (\S+)")
 _SOURCE_OPTION: Final = re.compile(r"(?m)^\s*(--extra-index-url|--find-links|-f)[\s=]+(\S+)")
 
@@ -131,17 +132,27 @@ class PackageOrigins:
         self._read_project_settings(directory)
         indexes = self._indexes
         pages = {link for link in indexes.links if "://" in link}
+        unassigned = {name: pin for name, pin in pins.items() if not self.is_private(name)}
+        hashes: dict[str, set[str]] = {}
         for link in indexes.links - pages:
-            for requirement in _list_files(Path(link)):
+            for requirement, path in _list_files(Path(link)):
                 name = requirement.partition("==")[0]
-                if name in pins and str(pins[name]) == requirement:
+                if name in unassigned and str(pins[name]) == requirement:
                     self._add(name, link)
+                    hashes.setdefault(name, set()).add(_hash_file(path))
         self._contents.depend_on("text", directory / REQUIREMENTS)
         options = _SOURCE_OPTION.findall(os.path.expandvars(read_text(directory / REQUIREMENTS)))
         has_other_sources = bool(options or (indexes.extras | pages) - indexes.defaults)
-        is_refused = any(map(self.is_private, pins))
-        if has_other_sources and not is_refused:
-            self._query_indexes(pins, [f"{flag}={url}" for flag, url in options], directory)
+        unlocated = {name: pin for name, pin in pins.items() if not self.is_private(name)}
+        is_refused = len(unassigned) < len(pins)
+        if has_other_sources and unlocated and not is_refused:
+            flags = [f"{flag}={url}" for flag, url in options]
+            hashes |= self._query_indexes(unlocated, flags, directory)
+        # A further source often has copies of public packages, as that of PyTorch does.
+        public = self._find_public_hashes([str(pins[name]) for name in hashes], directory)
+        for name, found in hashes.items():
+            if found and found <= public.get(name, set()):
+                self._private.pop(name, None)
 
     def _read_project_settings(self, directory: Path) -> None:
         assigned: list[tuple[str, str]] = []
@@ -153,16 +164,55 @@ class PackageOrigins:
         for name, index in assigned:
             self._add(name, self._indexes.named.get(index, index))
 
-    def _query_indexes(self, pins: Mapping[str, Pin], options: list[str], directory: Path) -> None:
-        with TemporaryDirectory(prefix="trimast-") as temporary:
-            file = Path(temporary, "requirements.in")
-            file.write_text("\n".join(map(str, pins.values())), encoding="utf-8")
-            try:
-                output = self._uv.locate([*options, str(file)], directory)
-            except Unsatisfiable as error:
-                # The packages are installed, so this is no conflict of the user's requirements.
-                raise CannotDescribe(str(error).removeprefix("requirements: ")) from None
+    def _query_indexes(
+        self, pins: Mapping[str, Pin], options: list[str], directory: Path
+    ) -> dict[str, set[str]]:
+        """Add the sources of these pins, and return the hashes of those from further indexes."""
+        try:
+            output = self._uv.locate(map(str, pins.values()), options, directory)
+        except Unsatisfiable as error:
+            # The packages are installed, so this is no conflict of the user's requirements.
+            raise CannotDescribe(str(error).removeprefix("requirements: ")) from None
         self.add_annotations(output, directory)
+        # uv may download a file to hash it, so it is asked only for the hashes that are needed.
+        private = [str(pin) for name, pin in pins.items() if self.is_private(name)]
+        if not private:
+            return {}
+        try:
+            return _parse_hashes(self._uv.locate(private, [*options, _WITH_HASHES], directory))
+        except (CannotDescribe, Unsatisfiable):
+            return {}  # The packages remain private.
+
+    def _find_public_hashes(self, pins: list[str], directory: Path) -> dict[str, set[str]]:
+        """Return the hashes of those pins that the default index is known to have."""
+        if not pins:
+            return {}
+        try:
+            return _parse_hashes(self._uv.locate(pins, [_WITH_HASHES], directory, is_public=True))
+        except CannotDescribe:
+            return {}
+        except Unsatisfiable:
+            if len(pins) == 1:
+                return {}
+        # One missing package fails the whole query.
+        middle = len(pins) // 2
+        first_half = self._find_public_hashes(pins[:middle], directory)
+        return first_half | self._find_public_hashes(pins[middle:], directory)
+
+
+def _parse_hashes(output: str) -> dict[str, set[str]]:
+    """Return the hashes of each package in a requirements.txt from uv."""
+    found = {}
+    for line in output.replace("\\\n", " ").splitlines():
+        requirement, *hashes = map(str.strip, line.split("--hash="))
+        if hashes:
+            found[normalize_name(requirement.partition("==")[0])] = set(hashes)
+    return found
+
+
+def _hash_file(path: Path) -> str:
+    with path.open("rb") as file:
+        return f"sha256:{file_digest(file, 'sha256').hexdigest()}"
 
 
 def _is_ambiguous(pin: Pin) -> bool:
@@ -198,14 +248,14 @@ def _list_assigned_indexes(settings: Mapping[str, Any]) -> Iterator[tuple[str, s
                 yield name, source["index"]
 
 
-def _list_files(directory: Path) -> Iterator[str]:
-    """Yield `name==version` for each wheel and source distribution in a directory."""
+def _list_files(directory: Path) -> Iterator[tuple[str, Path]]:
+    """Yield `name==version` and the path of each wheel and source distribution in a directory."""
     for file in directory.glob("*-*.whl"):
         name, version, *_ = file.name.split("-")
-        yield f"{normalize_name(name)}=={version}"
+        yield f"{normalize_name(name)}=={version}", file
     for file in directory.glob("*-*.tar.gz"):
         name, _, version = file.name.removesuffix(".tar.gz").rpartition("-")
-        yield f"{normalize_name(name)}=={version}"
+        yield f"{normalize_name(name)}=={version}", file
 
 
 def _normalize_location(location: str, directory: Path) -> str:

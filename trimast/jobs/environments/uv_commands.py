@@ -3,7 +3,7 @@
 import os
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -18,6 +18,7 @@ OPTIONAL_TIMEOUT_S: Final = 120
 _CHARS_SHOWN: Final = 8_000
 _PLAIN: Final = ("--no-header", "--no-annotate")
 _WITH_SOURCES: Final = (*_PLAIN, "--emit-index-annotation")
+_FURTHER_SOURCES: Final = ("UV_CONFIG_FILE", "UV_EXTRA_INDEX_URL", "UV_FIND_LINKS", "UV_INDEX")
 _ZIP_EPOCH: Final = "315532800"
 """The start of 1980, the earliest time that a wheel can record."""
 
@@ -44,10 +45,32 @@ class Uv:
         command += ["--python", sys.executable, "--python-version", oldest_python]
         return self._run([*command, *arguments], directory, "resolve them")
 
-    def locate(self, arguments: Sequence[str], directory: Path) -> str:
-        """Return the given pins, each with a comment that names the index that has it."""
+    def locate(
+        self,
+        pins: Iterable[str],
+        options: Sequence[str],
+        directory: Path,
+        *,
+        is_public: bool = False,
+    ) -> str:
+        """Return the given pins, each with a comment that names the index that has it.
+
+        Args:
+            is_public: Ask only the default index.
+        """
         command = ["pip", "compile", "--no-deps", *_WITH_SOURCES, "--python", sys.executable]
-        return self._run([*command, *arguments], directory, "find the installed packages")
+        # An earlier index may have only other versions. Nothing is installed from the result.
+        command += ["--index-strategy", "unsafe-first-match", *options]
+        ignored: Sequence[str] = ()
+        if is_public:
+            command.append("--no-config")
+            ignored = _FURTHER_SOURCES
+        with TemporaryDirectory(prefix="trimast-") as temporary:
+            file = Path(temporary, "requirements.in")
+            file.write_text("\n".join(pins), encoding="utf-8")
+            return self._run(
+                [*command, str(file)], directory, "find the installed packages", ignored
+            )
 
     def build(self, source: Path, python: str) -> Wheel:
         """Return the wheel of a directory or a source distribution."""
@@ -58,9 +81,17 @@ class Uv:
             [wheel] = Path(output).glob("*.whl")
             return read_wheel(wheel)
 
-    def _run(self, command: Sequence[str], directory: Path, purpose: str) -> str:
+    def _run(
+        self,
+        command: Sequence[str],
+        directory: Path,
+        purpose: str,
+        ignored_variables: Sequence[str] = (),
+    ) -> str:
         variables = {**os.environ, **index_variables(os.environ), "SOURCE_DATE_EPOCH": _ZIP_EPOCH}
         for name in ("UV_LOCKED", "UV_PROJECT", "UV_WORKING_DIR"):  # They contradict our arguments.
+            variables.pop(name, None)
+        for name in ignored_variables:
             variables.pop(name, None)
         try:
             result = subprocess.run(

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import sys
 from hashlib import sha256
 from pathlib import Path
@@ -78,3 +79,18 @@ def test_workers_get_an_installed_private_package_only_as_a_file(
             _obtain_optional(request)
         run_uv("pip", "install", "--target", site, "--reinstall", wheel)
         assert list_packages(obtain_archive(request).data) == ["alpha==1.0", "wheels/beta"]
+
+
+@pytest.mark.parametrize("settings", [INDEX, LINKS])
+def test_a_copy_of_a_public_package_in_a_further_source_is_not_private(
+    project: Path, monkeypatch: pytest.MonkeyPatch, settings: str
+) -> None:
+    obtain_archive(Request(("alpha",)))
+    wheel = use_patched_beta(project, settings)
+    public = Path(os.environ["UV_DEFAULT_INDEX"].removeprefix("file://"))
+    shutil.copytree(public / "beta", wheel.parent, dirs_exist_ok=True)
+    site = project.parent / "site"
+    run_uv("pip", "install", "--target", site, "alpha")
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
+        assert "beta==1.0" in list_packages(obtain_archive(Request(("current",), project)).data)
