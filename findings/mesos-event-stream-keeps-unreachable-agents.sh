@@ -34,7 +34,7 @@ cp -r $(find unpacked -path '*/dist-packages/mesos/*' -prune -type d) modules/me
 touch modules/mesos/__init__.py
 for package in *.deb; do dpkg-deb -x "$package" lib; done
 
-cat > trimast/cli/local/commands.py <<'PYTHON'
+cat > local.py <<'PYTHON'
 import ctypes, os, time
 from mesos.interface import Scheduler, mesos_pb2
 from mesos.scheduler import MesosSchedulerDriver, _scheduler
@@ -51,7 +51,7 @@ PYTHON
 LIBPROCESS_IP=127.0.0.1 LIBPROCESS_PORT=15077 MESOS_WORK_DIR=$folder/work MESOS_NUM_SLAVES=1 MESOS_LAUNCHER=posix \
     MESOS_LAUNCHER_DIR=$folder MESOS_AGENT_PING_TIMEOUT=1secs PYTHONPATH=modules \
     LD_LIBRARY_PATH=$folder/env/lib:$folder/lib/usr/lib/x86_64-linux-gnu:$folder/lib/lib/x86_64-linux-gnu \
-    env/bin/python trimast/cli/local/commands.py > mesos.log 2>&1 &
+    env/bin/python local.py > mesos.log 2>&1 &
 mesos=$!
 disown
 
