@@ -282,6 +282,21 @@ dist: .venv/installed
 	@$(call install,-e '.[dist]')
 	$(BIN)/python -m deploy.release $(ARTIFACTS)
 
+# Not a part of CI: these scripts test other software. See docs/testing.md.
+FINDINGS = $(sort $(wildcard findings/*$(ONLY:.sh=)*.sh))
+.PHONY: findings
+findings:
+	@test -n "$(FINDINGS)" || { echo "No script in findings/ has '$(ONLY)' in its name."; exit 1; }
+	@summary=; failures=0; \
+	for script in $(FINDINGS); do \
+		echo "== $$script"; \
+		if $$script </dev/null; then result=passed; else result=FAILED; failures=$$((failures + 1)); fi; \
+		summary="$$summary $$result $$script"; \
+	done; \
+	echo; printf '%s  %s\n' $$summary; \
+	echo "$$failures of $(words $(FINDINGS)) failed."; \
+	test $$failures = 0
+
 # Selects the newest dependencies that pyproject.toml allows.
 lock: .venv/installed
 	$(BIN)/uv pip compile -q --system-certs --upgrade --python-version 3.11 --python-platform linux --extra results \
