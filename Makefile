@@ -282,6 +282,20 @@ dist: .venv/installed
 	@$(call install,-e '.[dist]')
 	$(BIN)/python -m deploy.release $(ARTIFACTS)
 
+# These packages have no dependencies that could change. uPlot supplies the types for the page's copy of it.
+WEB_TOOLS := @biomejs/biome@2.6.12 typescript@5.9.3 uplot@1.6.32
+WEB_SCRIPTS = $(filter-out %/uplot.js,$(wildcard master/api/web/page/*.js))
+.PHONY: web-lint
+web-lint: .venv/installed
+	@if [ "$$(id -u)" = 0 ]; then $(call install_tools,npm,npm); fi
+	@command -v npm >/dev/null || { echo "npm is missing. Install it as root (apt-get install npm), then run make again."; exit 1; }
+	@grep -sqxF '$(WEB_TOOLS)' .venv/web/versions || \
+		npm install --prefix .venv/web --save-exact --ignore-scripts --no-audit --no-fund --loglevel error $(WEB_TOOLS)
+	@echo '$(WEB_TOOLS)' >.venv/web/versions
+	@.venv/web/node_modules/.bin/biome lint --config-path tests/web_lint --error-on-warnings $(WEB_SCRIPTS)
+	$(BIN)/python -m tests.web_lint.api_types >.venv/web/api.d.ts
+	.venv/web/node_modules/.bin/tsc --project tests/web_lint
+
 # Not a part of CI: these scripts test other software. See docs/testing.md.
 FINDINGS = $(sort $(wildcard findings/*$(ONLY:.sh=)*.sh))
 .PHONY: findings

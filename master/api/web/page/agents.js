@@ -2,9 +2,11 @@
 
 import { h } from "./dom.js";
 import { agentOperations, buttons } from "./operations.js";
-import { ago, amount, amountsIn, badge, can, count, errorMessage, facts, link, loaded, number, pages, panel, placeholder, RESOURCES, short, table, usage } from "./components.js";
+import { badge, can, errorMessage, facts, link, loaded, pages, panel, placeholder, table, usage } from "./components.js";
+import { ago, amount, amountsIn, count, number, RESOURCES, short } from "./format.js";
 import { taskTable } from "./tasks.js";
 
+/** @param {State} state */
 export function agents(state) {
   const { data } = state.responses.agents ?? {};
   return panel("Agents", { wide: true, aside: data && !data.next && !state.route.query.after && count(data.items.length, "agent") },
@@ -23,12 +25,15 @@ export function agents(state) {
     ], items.map(withAmounts), { key: (agent) => agent.id, label: "agents", empty: "No agents have registered yet." })), pages(state, data));
 }
 
+/** @param {Api.AgentRow} row */
 function withAmounts(row) {
   return { ...row, total: amountsIn(row.resources), used: amountsIn(row.used) };
 }
 
-/** What the whole machine uses, in the units of requests: thousandths of a core, a MiB or a GPU. */
+/** What the whole machine uses, in the units of requests: thousandths of a core, a MiB or a GPU.
+ * @param {ReturnType<typeof withAmounts>} agent */
 function measured({ usage: machine, total }) {
+  /** @param {number} bytes */
   const size = (bytes) => 1000 * Math.round(bytes / 2 ** 20);
   return {
     total: { cpus: 1000 * machine.cpus, mem: size(machine.memory_bytes), disk: size(machine.disk_bytes), gpus: machine.gpus_used === null ? 0 : total.gpus },
@@ -36,14 +41,17 @@ function measured({ usage: machine, total }) {
   };
 }
 
+/** @param {ReturnType<typeof withAmounts>} agent */
 function cpuWait({ usage: machine }) {
   return machine ? `${Math.round(100 * machine.cpu_wait_ratio)}%` : "unknown";
 }
 
+/** @param {Shares} amounts */
 function bars(amounts) {
   return Object.keys(RESOURCES).filter((name) => amounts.total[name]).map((name) => usage(RESOURCES[name], name, amounts));
 }
 
+/** @param {State} state @param {Actions} actions */
 export function agent(state, actions) {
   const { data, error } = state.responses.agent ?? {};
   if (!data) return placeholder(state.route.id || "Agent", state.responses.agent, "agents");
@@ -65,12 +73,14 @@ export function agent(state, actions) {
   ];
 }
 
-/** Without cgroups, tasks may use more than they asked for. */
+/** Without cgroups, tasks may use more than they asked for.
+ * @param {Result<Api.Isolation>} response */
 function isolation({ data, error } = {}) {
   if (!data) return error ? `unknown: ${error}` : "Loading";
   return data.reason ? `none: ${data.reason}` : `enforced by ${data.kind}`;
 }
 
+/** @param {Api.AgentDetails} details */
 function reservations({ reservations: rows, volumes: kept }) {
   return rows.length > 0 && panel("Reservations", { wide: kept.length === 0 }, table([
     ["Role", ({ role }) => role],
@@ -78,6 +88,7 @@ function reservations({ reservations: rows, volumes: kept }) {
   ], rows, { key: ({ role }) => role, label: "reservations" }));
 }
 
+/** @param {Api.AgentDetails} details */
 function volumes({ reservations: rows, volumes: kept }) {
   return panel("Volumes", { wide: rows.length === 0 }, table([
     ["Volume", ({ id }) => id],

@@ -2,7 +2,8 @@
 
 import { api } from "./api-path.js";
 import { agentName, duration } from "./chart.js";
-import { badge, clock, errorMessage, facts, link, panel, placeholder, table } from "./components.js";
+import { badge, errorMessage, facts, link, panel, placeholder, table } from "./components.js";
+import { clock } from "./format.js";
 import { h } from "./dom.js";
 import { files } from "./files.js";
 import { comparison, describeCause } from "./job-report.js";
@@ -11,6 +12,7 @@ import { taskUsage } from "./usage.js";
 
 const LIVE_MS = 2000;
 
+/** @param {State} state @returns {Requests} */
 export function attemptRequests(state) {
   const found = attemptOf(state);
   if (!found) return {};
@@ -19,6 +21,7 @@ export function attemptRequests(state) {
   const instance = responses.instance?.data;
   const once = { interval_ms: Infinity, needs_leader: true };
   const source = found.agent_id && sourceOf(found);
+  /** @param {string} name @param {QueryValues} [query] */
   const onAgent = (name, query) => ({ path: `${source.sandbox}/${name}`, query, is_local: true, interval_ms: source.is_live ? LIVE_MS : Infinity });
   return {
     instance: { path: `${path}/instances/${found.number}`, needs_leader: true, interval_ms: LIVE_MS, if_changed: true },
@@ -29,7 +32,8 @@ export function attemptRequests(state) {
   };
 }
 
-/** Returns the attempt that the address names as `JOB.NUMBER.ATTEMPT` or `JOB.NUMBER.latest`, or null. */
+/** Returns the attempt that the address names as `JOB.NUMBER.ATTEMPT` or `JOB.NUMBER.latest`, or null.
+ * @param {State} state */
 function attemptOf({ route, responses }) {
   const [, name, number, which] = /^(.+)\.(\d+)\.(\d+|latest)$/.exec(route.id) ?? [];
   if (!name) return null;
@@ -40,7 +44,8 @@ function attemptOf({ route, responses }) {
   return { name, number, task_id, record, running, agent_id: (record ?? running)?.agent_id };
 }
 
-/** Returns the source for the log viewer. */
+/** Returns the source for the log viewer.
+ * @param {ReturnType<typeof attemptOf>} attempt */
 function sourceOf({ name, number, task_id, record, agent_id }) {
   return {
     sandbox: api`/v1/agents/${agent_id}/tasks/jobs/${task_id}`, job: name, instance: number, attempt: task_id.split(".").at(-1),
@@ -48,11 +53,12 @@ function sourceOf({ name, number, task_id, record, agent_id }) {
   };
 }
 
+/** @param {State} state @param {Actions} actions */
 export function attempt(state, actions) {
   const { route, responses } = state;
   const found = attemptOf(state);
   if (!found) return placeholder(route.id || "Attempt", { error: "The address of an attempt ends with JOB.NUMBER.ATTEMPT.", status: 404 }, "jobs");
-  const missing = ["instance", "attempts"].find((name) => !responses[name]?.data);
+  const missing = /** @type {const} */ (["instance", "attempts"]).find((name) => !responses[name]?.data);
   if (missing) return placeholder(route.id, responses[missing], "jobs");
   const { name, number, task_id, record, running, agent_id } = found;
   const [instance, records] = [responses.instance.data, responses.attempts.data.items];
@@ -87,13 +93,14 @@ export function attempt(state, actions) {
     })),
     others.some((each) => each.task_id !== task_id) && panel("Attempts of this instance", { wide: true }, table([
       ["Attempt", (each) => (each.task_id === task_id ? each.task_id : link(each.task_id, "attempt", each.task_id))],
-      ["Result", (each) => (each.reason ? badge(resultOf(each), describeCause(each)[0]) : badge(each.state))],
+      ["Result", (each) => ("reason" in each ? badge(resultOf(each), describeCause(each)[0]) : badge(each.state))],
       ["Agent", (each) => link(agentName(each), "agent", each.agent_id)],
       ["Started", (each) => each.started_at_ms && clock(each.started_at_ms)],
     ], others.toReversed(), { key: (each) => each.task_id, label: "attempts" })),
   ].flat();
 }
 
+/** @param {Api.AttemptRow} row */
 function resultOf({ is_failure, reason }) {
   return is_failure ? "failed" : reason === "exited" ? "done" : "stopped";
 }

@@ -6,9 +6,11 @@ import { failoverPanel } from "./failover.js";
 import { queue } from "./job-list.js";
 import { timeline } from "./timeline.js";
 import { buttons, inCluster, killLeader, TRANSFER } from "./operations.js";
-import { badge, can, command, count, link, loaded, number, panel, RESOURCES, usage } from "./components.js";
+import { badge, can, command, link, loaded, panel, usage } from "./components.js";
+import { count, number, RESOURCES } from "./format.js";
 import { isRunning, leader, failureTolerance } from "./state.js";
 
+/** @type {Record<string, string>} */
 const IMPAIRMENTS = {
   disk_full: "disk nearly full",
   disk_stalled: "disk stalled",
@@ -19,6 +21,7 @@ const IMPAIRMENTS = {
   link_down: "cannot reach a master",
 };
 
+/** @param {State} state @param {Actions} actions */
 export function cluster(state, actions) {
   const failover = state.failovers[0];
   return [
@@ -32,6 +35,7 @@ export function cluster(state, actions) {
   ];
 }
 
+/** @param {State} state */
 function noFailover(state) {
   const how = mayKillLeader(state) ? "kill the leader" : "transfer leadership";
   return panel("Failovers", { key: "failover", wide: true },
@@ -39,16 +43,19 @@ function noFailover(state) {
       Object.keys(state.masters).length > 1 ? can(state, "operate") && `To see one, ${how}: the button is above.` : "A cluster with a single master cannot fail over."));
 }
 
+/** @param {State} state */
 function mayKillLeader({ responses }) {
   return responses.permissions?.data?.may_kill_leader;
 }
 
+/** @param {Api.RecordFailover[]} failovers */
 function earlier(failovers) {
   return failovers.length > 0 && h("p", { class: "quiet" }, "Before: ",
     failovers.map(({ epoch, old_leader, new_leader, committed_ms, lost }) =>
       h("span", { class: "earlier", key: epoch }, `${old_leader} → ${new_leader} in ${committed_ms} ms, ${lost} lost`)));
 }
 
+/** @param {State} state @param {Actions} actions */
 function masters(state, actions) {
   const all = Object.values(state.masters).sort((a, b) => a.id.localeCompare(b.id, "en", { numeric: true }));
   const leading = leader(state);
@@ -61,6 +68,7 @@ function masters(state, actions) {
     spare >= 0 && leading && all.length > 1 && can(state, "operate") && buttons(state, [TRANSFER, mayKillLeader(state) && killLeader(leading, spare)], actions));
 }
 
+/** @param {State} state @param {Master} master @param {Master} leading */
 function stateOf(state, master, leading) {
   if (!master.connected) return isRunning(state, master) ? "not reachable" : "no connection";
   // A frozen or partitioned leader does not know yet that another one leads.
@@ -70,11 +78,13 @@ function stateOf(state, master, leading) {
 /** More entries than any log holds. A larger lag counts the indexes that a restore has skipped. */
 const LOG_ENTRIES_MAX = 1e9;
 
+/** @param {number} entries */
 function describeLag(entries) {
   if (entries > LOG_ENTRIES_MAX) return "needs a snapshot";
   return entries ? count(entries, "entry", "entries") : "no";
 }
 
+/** @param {Master} master @param {number} newest @param {string} state @param {boolean} is_stream */
 function card(master, newest, state, is_stream) {
   const behind = newest - (master.applied_index ?? 0);
   const figures = master.connected
@@ -94,6 +104,7 @@ function card(master, newest, state, is_stream) {
     h("dl", {}, figures.map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))));
 }
 
+/** @param {Api.ClusterCounts} counts */
 function resources(counts) {
   const names = Object.keys(RESOURCES).filter((name) => counts?.total[name]);
   return panel("Resources", { aside: legend(counts?.offered) }, names.length === 0
@@ -101,11 +112,14 @@ function resources(counts) {
     : names.map((name) => usage(RESOURCES[name], name, counts)));
 }
 
+/** @param {Amounts} offered */
 function legend(offered) {
   return [h("span", { class: "legend" }, "requested"), offered && h("span", { class: "legend open" }, "offered"), h("span", { class: "legend free" }, "free")];
 }
 
+/** @param {Api.ClusterCounts} counts */
 function work(counts) {
+  /** @type {[string, Record<string, number>][]} */
   const rows = [["agents", counts?.agents], ["frameworks", counts?.frameworks], ["jobs", counts?.jobs], ["tasks", counts?.tasks]];
   return panel("Totals", {}, h("dl", { class: "work" }, rows.map(([name, states]) => {
     const found = Object.entries(states ?? {}).filter(([, value]) => value > 0);
@@ -114,7 +128,8 @@ function work(counts) {
   })));
 }
 
-/** The leader's name, in the header of all views. */
+/** The leader's name, in the header of all views.
+ * @param {State} state */
 export function leaderLine(state) {
   const leading = leader(state);
   if (leading) return badge("leading", `${leading.id} leads`);

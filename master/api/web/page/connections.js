@@ -14,11 +14,15 @@ const LOOPBACK = /^(localhost|127\.0\.0\.1|\[::1\])$/;
  * `receive` gets all messages, `cursor` returns the log index to continue at.
  */
 export class MasterConnections {
+  /** @param {Receiver} receive @param {() => number | null} cursor */
   constructor(receive, cursor) {
     this.receive = receive;
     this.cursor = cursor;
+    /** @type {Map<string, Connection>} */
     this.byAddress = new Map();
+    /** @type {Pick<Master, "id" | "http">[]} */
     this.masters = [];
+    /** @type {Set<Connection>} */
     this.balanced = new Set();
     // A reverse proxy may serve the page below a path, which is then part of the address.
     this.home = location.host + location.pathname.slice(0, location.pathname.lastIndexOf("/"));
@@ -33,25 +37,28 @@ export class MasterConnections {
 
   /** Behind a load balancer, one more connection to the same address may reach a master that has none yet. */
   discover() {
+    /** @param {string} id */
     const isMissing = (id) => !this.connected().some((connection) => connection.id === id);
     if (!this.isBehindProxy() || !this.masters.some(({ id }) => isMissing(id))) return;
     const connection = new Connection(this.home, "only=status", (message) => {
       if (message.type === "hello" && isMissing(message.id)) this.balanced.add(connection);
-      if (this.balanced.has(connection)) this.onStatus(connection, message);
+      if (this.balanced.has(connection)) this.onStatus(message);
       else connection.socket.close();
     }, () => this.balanced.delete(connection));
   }
 
+  /** @param {string} address @param {number} retry_ms */
   open(address, retry_ms = RETRY_MS) {
     prepareConnection(address);
-    const connection = new Connection(address, "only=status", (message) => this.onStatus(connection, message), () => {
+    const connection = new Connection(address, "only=status", (message) => this.onStatus(message), () => {
       const next_ms = connection.id ? RETRY_MS : Math.min(2 * retry_ms, RETRY_MAX_MS);
       setTimeout(() => this.open(address, next_ms), retry_ms);
     });
     this.byAddress.set(address, connection);
   }
 
-  onStatus(connection, message) {
+  /** @param {Message} message */
+  onStatus(message) {
     if (message.type === "masters") {
       this.masters = message.masters;
       for (const { http } of message.masters) {
@@ -62,7 +69,8 @@ export class MasterConnections {
     this.receive(message);
   }
 
-  /** Learn of changes from this master, and from another one when it fails. The views request the events themselves. */
+  /** Learn of changes from this master, and from another one when it fails. The views request the events themselves.
+   * @param {string} address */
   follow(address) {
     const cursor = this.cursor();
     const begin = cursor === null ? "last=1" : `after=${cursor}`;
@@ -73,7 +81,8 @@ export class MasterConnections {
     });
   }
 
-  /** A connected master, the leader if possible; else the next one in turn. */
+  /** A connected master, the leader if possible; else the next one in turn.
+   * @param {string} failed */
   best(failed) {
     const connected = this.connected().filter((connection) => connection.address !== failed);
     const addresses = [...this.byAddress.keys()];
@@ -84,6 +93,7 @@ export class MasterConnections {
 
   /** Open connections, the one to the leader first. A frozen leader has an older epoch than the next one. */
   connected() {
+    /** @param {Connection} connection */
     const rank = ({ status }) => (status?.state === "leading" ? status.epoch : 0);
     return [...this.byAddress.values(), ...this.balanced].filter((connection) => connection.isOpen).sort((a, b) => rank(b) - rank(a));
   }
@@ -92,7 +102,8 @@ export class MasterConnections {
     return this.connected().some((connection) => connection.status?.state === "leading");
   }
 
-  /** Send a request to the HTTP API. Without `needs_leader`, any master may respond from its replica. */
+  /** Send a request to the HTTP API. Without `needs_leader`, any master may respond from its replica.
+   * @param {ApiRequest} request */
   async request({ method = "GET", path, query = {}, body, needs_leader = method !== "GET", is_local }) {
     const connected = this.connected();
     const leading = connected.find((connection) => connection.status?.state === "leading");
@@ -101,14 +112,16 @@ export class MasterConnections {
     // Followers know the same, and have less to do.
     const connection = needs_leader ? (leading ?? forwarding) : (following ?? connected[0]);
     if (!connection) throw new Error(connected.length > 0 ? "no master leads at this moment" : "no master can be reached");
-    const given = Object.entries({ ...query, ...(needs_leader || is_local ? {} : { stale: true }) }).filter(([, value]) => value !== "");
+    const parameters = needs_leader || is_local ? query : { ...query, stale: true };
+    const given = Object.entries(parameters).map(([name, value]) => [name, String(value)]).filter(([, value]) => value !== "");
     // A browser repeats a request by itself if its connection is reset.
     if (method !== "GET" && !is_local && connection.status?.remembers_requests) given.push(["request_id", crypto.getRandomValues(new Uint32Array(4)).join("-")]);
+    /** @type {RequestInit} */
     const options = { method, headers: sessionHeaders(), body: body && JSON.stringify(body), credentials: "include", cache: "no-store", signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) };
     const response = await fetch(`//${connection.address}${path}?${new URLSearchParams(given)}`, options).catch(() => {
       throw new Error(method === "GET" ? "the master does not respond" : "the master did not respond, so the outcome is unknown");
     });
-    const content = await response.json().catch(() => null);
+    const content = await response.json().catch(/** @returns {null} */ () => null);
     if (!response.ok || !content) {
       throw Object.assign(new Error(content?.error ?? `the master's response is incomplete (status ${response.status})`), { status: response.status });
     }
@@ -117,6 +130,7 @@ export class MasterConnections {
 }
 
 class Connection {
+  /** @param {string} address @param {string} query @param {Receiver} receive @param {(id: string) => void} closed */
   constructor(address, query, receive, closed) {
     this.address = address;
     this.status = null;
@@ -131,6 +145,7 @@ class Connection {
     return this.socket.readyState === WebSocket.OPEN;
   }
 
+  /** @param {Message} message @param {Receiver} receive */
   on(message, receive) {
     this.resetTimeout();
     if (message.type === "hello") this.id = message.id;
@@ -141,9 +156,10 @@ class Connection {
   /** Masters send a message every few seconds. An unresponsive one may have lost its power or its network. */
   resetTimeout() {
     clearTimeout(this.timer);
-    this.timer = setTimeout(() => this.socket.onclose(), IDLE_TIMEOUT_MS);
+    this.timer = setTimeout(() => this.socket.onclose(new CloseEvent("close")), IDLE_TIMEOUT_MS);
   }
 
+  /** @param {Receiver} receive @param {(id: string) => void} closed */
   end(receive, closed) {
     clearTimeout(this.timer);
     this.socket.onclose = this.socket.onmessage = null;
@@ -154,7 +170,8 @@ class Connection {
   }
 }
 
-/** A browser on the same machine may know it as localhost, and the masters know it as 127.0.0.1. */
+/** A browser on the same machine may know it as localhost, and the masters know it as 127.0.0.1.
+ * @param {string} http */
 function toBrowserAddress(http) {
   const at = http.lastIndexOf(":");
   const [host, port] = [http.slice(0, at), http.slice(at + 1)];

@@ -1,9 +1,11 @@
 // The parts of a job's page that only cron jobs have: the next run and the past ones.
 
 import { duration } from "./chart.js";
-import { ago, badge, clock, link, number, panel, table } from "./components.js";
+import { badge, link, panel, table } from "./components.js";
+import { ago, clock, number } from "./format.js";
 import { h } from "./dom.js";
 
+/** @param {Api.JobDetails} details @param {number} now */
 export function cronFigures({ schedule: { next_run_ms, runs: rows } }, now) {
   const last = rows.find((run) => run.ended_at_ms !== null);
   const failed = rows.filter((run) => run.state === "failed").length;
@@ -15,6 +17,7 @@ export function cronFigures({ schedule: { next_run_ms, runs: rows } }, now) {
   ];
 }
 
+/** @param {Api.Schedule} schedule @param {number} now */
 export function runs({ runs: rows, skip_reason, skipped_ms }, now) {
   return panel("Runs", { wide: true },
     skip_reason && h("p", { class: "hint scope" }, `The run of ${dateAndTime(skipped_ms)} was skipped: ${skip_reason}`),
@@ -27,6 +30,7 @@ export function runs({ runs: rows, skip_reason, skipped_ms }, now) {
     ], rows, { key: (run) => run.name, label: "runs", empty: "No run has started yet." }));
 }
 
+/** @param {number} at_ms */
 function dateAndTime(at_ms) {
   return `${new Date(at_ms).toLocaleDateString("en-GB", { day: "numeric", month: "short" })}, ${clock(at_ms)}`;
 }

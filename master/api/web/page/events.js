@@ -1,17 +1,21 @@
 // The list of events, in which those of one job are folded into one line.
 
-import { badge, clock, count, filters, link, loaded, number, pages, panel, searchField, selectField, short } from "./components.js";
+import { badge, filters, link, loaded, pages, panel, searchField, selectField } from "./components.js";
+import { clock, count, number, short } from "./format.js";
 import { h } from "./dom.js";
 
 const VIEWS = new Set(["agent", "framework", "job"]);
 const UNFOLDED_MAX = 20;
 
-/** The requests for `eventList`. A search shows each event. */
+/** The requests for `eventList`. A search shows each event.
+ * @param {Query} query @param {number} limit @returns {Requests} */
 export function eventRequests({ text = "", subject = "", group = "", after = "", open }, limit) {
+  /** @param {QueryValues} query */
   const list = (query) => ({ path: "/v1/events", query: { reverse: true, search: text, subject, ...query } });
   return { events: list({ limit, after, group, fold: !text && !group }), unfolded: open && list({ limit: UNFOLDED_MAX, group: open }) };
 }
 
+/** @param {State} state @param {Actions} actions */
 export function events(state, actions) {
   const { group } = state.route.query;
   return panel("Events", { wide: true, aside: "the last 10,000, newest first" },
@@ -22,6 +26,7 @@ export function events(state, actions) {
     eventList(state, actions), pages(state, state.responses.events?.data));
 }
 
+/** @param {State} state @param {Actions} actions */
 export function eventList(state, actions) {
   const { text, subject, group } = state.route.query;
   return loaded(state.responses.events, ({ items }) => {
@@ -30,6 +35,7 @@ export function eventList(state, actions) {
   });
 }
 
+/** @param {Api.EventRow} row */
 function line(row) {
   const { event, position } = row;
   // A master that leads is healthy, but a list of elections must not look like good news.
@@ -40,6 +46,7 @@ function line(row) {
     h("span", { class: "detail" }, badge(shown, event.state), event.detail && h("span", {}, event.detail)));
 }
 
+/** @param {Api.EventRow} row @param {State} state @param {Actions} actions */
 function foldedLine({ event, group, count: total, tasks, job_state }, { route, responses }, actions) {
   const [kind, id] = [group.split("/")[0], group.slice(group.indexOf("/") + 1)];
   const is_open = route.query.open === group;
@@ -59,6 +66,7 @@ function foldedLine({ event, group, count: total, tasks, job_state }, { route, r
     ])));
 }
 
+/** @param {Api.EventRow} row */
 function subjectLink({ event: { subject, id, framework_id, agent_id }, fence }) {
   if (subject === "task") return link(id, "task", id, { framework: framework_id, agent: agent_id, fence });
   return VIEWS.has(subject) ? link(short(id), subject, id) : short(id);

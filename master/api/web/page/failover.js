@@ -1,7 +1,7 @@
 // The failover strip: who did what in the milliseconds after a leader failed, and its slow motion.
 
 import { h } from "./dom.js";
-import { ago, count, number } from "./components.js";
+import { ago, count, number } from "./format.js";
 
 export const SLOWER = 50;
 
@@ -11,9 +11,11 @@ const RIGHT = 190;
 const LANE = 34;
 const TOP = 14;
 
-/** The moments of a failover in order, in milliseconds since the last heartbeat of the old leader. */
+/** The moments of a failover in order, in milliseconds since the last heartbeat of the old leader.
+ * @param {Api.RecordFailover} failover */
 export function moments(failover) {
   const { candidate_ms, elected_ms, committed_ms, first_offer_ms, agents, frameworks } = failover;
+  /** @type {Moment[]} */
   const found = [
     [0, `last heartbeat of ${failover.old_leader}`],
     [candidate_ms, `${failover.new_leader} asks for votes`],
@@ -26,13 +28,15 @@ export function moments(failover) {
   return found.filter(([ms], index) => index === 0 || ms).sort((a, b) => a[0] - b[0]);
 }
 
-/** The end of the strip. Clients that return much later do not squeeze the rest. */
+/** The end of the strip. Clients that return much later do not squeeze the rest.
+ * @param {Api.RecordFailover} failover */
 export function end_ms(failover) {
   const { committed_ms, agents, frameworks } = failover;
   const last_ms = Math.max(committed_ms, agents.last_ms, frameworks.last_ms);
   return Math.min(last_ms, 6 * committed_ms + 100) * 1.12 + 5;
 }
 
+/** @param {Api.RecordFailover} failover */
 export function verdict(failover) {
   const { old_leader, new_leader, committed_ms, tasks, lost, duplicated, restarted, agents } = failover;
   const cause = failover.is_handover ? `${old_leader} transferred leadership.` : `${old_leader} failed.`;
@@ -45,10 +49,12 @@ export function verdict(failover) {
     away > 0 && ` ${count(away, "agent")} not back yet.`);
 }
 
-/** `at_ms`: the moment to show; null shows all of it. */
+/** `at_ms`: the moment to show; null shows all of it.
+ * @param {Api.RecordFailover} failover @param {number} at_ms */
 export function strip(failover, at_ms) {
   const end = end_ms(failover);
   const now = at_ms ?? end;
+  /** @param {number} ms */
   const x = (ms) => LEFT + ((WIDTH - LEFT - RIGHT) * (ms + 0.08 * end)) / (1.08 * end);
   const lanes = lanesOf(failover, end);
   const height = TOP + lanes.length * LANE + 26;
@@ -59,11 +65,14 @@ export function strip(failover, at_ms) {
     at_ms !== null && h("line", { class: "playhead", x1: x(now), x2: x(now), y1: TOP - 6, y2: height - 22 }));
 }
 
-/** Each lane has bars `[from, to, kind]`, dots `[ms, kind]`, and a text from a moment on. */
+/** Each lane has bars `[from, to, kind]`, dots `[ms, kind]`, and a text from a moment on.
+ * @param {Api.RecordFailover} failover @param {number} end @returns {FailoverLane[]} */
 function lanesOf(failover, end) {
   const { old_leader, new_leader, candidate_ms, elected_ms, committed_ms, agents, frameworks, tasks } = failover;
   const before = -0.08 * end;
+  /** @param {Api.RecordFailover["agents"]["first"][number]} client @returns {Moment} */
   const client = ({ after_ms }) => [after_ms, "back"];
+  /** @type {FailoverLane[]} */
   const lanes = [
     { name: old_leader, bars: [[before, 0, "leading"]], texts: [[0, failover.is_handover ? "transferred" : "no heartbeat"]] },
     {
@@ -86,13 +95,16 @@ function lanesOf(failover, end) {
     },
     { name: "tasks", bars: [[before, end, "running"]], texts: [[before, `${count(tasks, "task")} kept running`]] },
   ];
+  /** @type {Record<string, boolean>} */
   const absent = { agents: !agents.expected, frameworks: !frameworks.expected };
   return lanes.filter(({ name }) => !absent[name]);
 }
 
+/** @param {FailoverLane} lane @param {number} y @param {number} now @param {number} end @param {Scale} x */
 function drawLane({ name, bars, dots = [], texts }, y, now, end, x) {
   const text = texts.filter(([ms]) => ms <= now).at(-1)?.[1] ?? "";
   const middle = y + LANE / 2;
+  /** @param {number} from @param {number} to @param {string} kind @param {boolean} seen */
   const drawn = (from, to, kind, seen) => h("rect", {
     class: `${kind}${seen ? "" : " future"}`, x: x(from), y: middle - 7, height: 14, rx: 3,
     width: Math.max(0, x(Math.min(to, end)) - x(from)),
@@ -105,6 +117,7 @@ function drawLane({ name, bars, dots = [], texts }, y, now, end, x) {
     h("text", { class: "now", x: WIDTH - RIGHT + 14, y: middle + 5 }, text));
 }
 
+/** @param {number} end @param {Scale} x @param {number} height */
 function ticks(end, x, height) {
   const step = [10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10000].find((each) => end / each <= 8) ?? 30000;
   const at = Array.from({ length: Math.floor(end / step) + 1 }, (_, index) => index * step);
@@ -113,10 +126,12 @@ function ticks(end, x, height) {
     h("text", { x: x(ms), y: height - 6, "text-anchor": "middle" }, ms ? `${number(ms)} ms` : "last heartbeat")));
 }
 
+/** @param {Api.RecordFailover} failover */
 function spoken(failover) {
   return moments(failover).map(([ms, text]) => `${ms} ms: ${text}`).join("; ");
 }
 
+/** @param {Api.RecordFailover} failover @param {State["replay"]} replay @param {number} now @param {{ play: Actions["replay"], more: Content }} options */
 export function failoverPanel(failover, replay, now, { play, more }) {
   const is_playing = replay?.epoch === failover.epoch;
   return h("section", { class: "panel wide failover", key: "failover" },

@@ -1,15 +1,19 @@
 // The directories in the sandbox of a task.
 
-import { ago, count, hashWith, loaded, panel, size, table } from "./components.js";
+import { hashWith, loaded, panel, table } from "./components.js";
+import { ago, count, size } from "./format.js";
 import { h } from "./dom.js";
 import { downloadLink } from "./logs.js";
 
+/** @type {Record<string, string>} */
 const KINDS = { l: "link", p: "pipe", s: "socket" };
 
-/** `source`: as for the log viewer, which shows the chosen file. */
+/** `source`: as for the log viewer, which shows the chosen file.
+ * @param {State} state @param {LogSource} source */
 export function files(state, source) {
   const { route, responses, now } = state;
   const directory = route.query.directory ?? "";
+  /** @param {string} name */
   const inside = (name) => (directory ? `${directory}/${name}` : name);
   return panel("Files", { wide: true, aside: breadcrumbs(route, directory) }, loaded(responses.directory, ({ entries, omitted }) => [
     table([
@@ -25,6 +29,7 @@ export function files(state, source) {
   ]));
 }
 
+/** @param {Route} route @param {string} directory */
 function breadcrumbs(route, directory) {
   const names = directory ? directory.split("/") : [];
   const steps = ["sandbox", ...names].map((name, depth) => [name, names.slice(0, depth).join("/")]);

@@ -1,8 +1,10 @@
 // The list of frameworks, and one framework: its share, its offers, and why it gets no more.
 
 import { h } from "./dom.js";
-import { badge, describeAmounts, errorMessage, facts, link, loaded, number, pages, panel, placeholder, short, table } from "./components.js";
+import { badge, errorMessage, facts, link, loaded, pages, panel, placeholder, table } from "./components.js";
+import { describeAmounts, number, short } from "./format.js";
 
+/** @param {State} state */
 export function frameworks(state) {
   return panel("Frameworks", { wide: true }, loaded(state.responses.frameworks, (data) => [
     table([
@@ -15,6 +17,7 @@ export function frameworks(state) {
     ], data.items, { key: (row) => row.id, label: "frameworks", empty: "No framework has subscribed. Jobs need none." }), pages(state, data)]));
 }
 
+/** @param {State} state */
 export function framework(state) {
   const { data, error } = state.responses.framework ?? {};
   if (!data) return placeholder(state.route.id || "Framework", state.responses.framework, "frameworks");
@@ -40,6 +43,7 @@ export function framework(state) {
   ];
 }
 
+/** @param {Api.HeldOffer[]} rows @param {string} until @param {string} empty */
 function resourceTable(rows, until, empty) {
   return table([
     ["Agent", ({ agent_id }) => link(short(agent_id), "agent", agent_id)],

@@ -6,16 +6,19 @@ import uPlot from "./uplot.js";
 const STEPS_MS = [1, 2, 5, 10, 20, 50, 100, 200, 500, ...[1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1800].map((s) => s * 1000), ...[1, 2, 6, 12, 24, 120, 720].map((hours) => hours * 3_600_000)];
 const COUNTS = [1, 10, 100, 1e3, 1e4, 1e5, 1e6].flatMap((power) => [power, 2 * power, 5 * power]);
 
-customElements.define("duration-histogram", class extends Chart {
+/** @extends {Chart<{ data: Api.Durations }>} */
+class DurationHistogram extends Chart {
   height() {
     return 150;
   }
 
+  /** @returns {PlotData} */
   data() {
     const { bounds_ms, bins } = this.value.data;
     return [bounds_ms, [...bins.map((each) => each || null), null]];
   }
 
+  /** @returns {PlotOptions} */
   options() {
     const colour = () => this.colour("leading");
     return {
@@ -29,4 +32,5 @@ customElements.define("duration-histogram", class extends Chart {
       ],
     };
   }
-});
+}
+customElements.define("duration-histogram", DurationHistogram);

@@ -1,19 +1,24 @@
 // The instances of a job, as a grid and as a table with filters.
 
 import { agentName, duration } from "./chart.js";
-import { badge, clock, filters, link, loaded, number, pages, panel, searchField, selectField, size, table } from "./components.js";
+import { badge, filters, link, loaded, pages, panel, searchField, selectField, table } from "./components.js";
+import { clock, number, size } from "./format.js";
 import { h } from "./dom.js";
 import { hashOf } from "./state.js";
 
+/** @type {Record<string, "done" | "running" | "failed" | "waiting" | "cancelled">} */
 const STATES = { d: "done", r: "running", f: "failed", w: "waiting", c: "cancelled" };
 const CELLS_LARGE = 600;
 
-/** Cells are for the mouse. The table is their equivalent for keyboards and screen readers. */
+/** Cells are for the mouse. The table is their equivalent for keyboards and screen readers.
+ * @param {Api.JobRow} row @param {Api.Grid} grid */
 export function grid(row, { per_cell, cells }) {
+  /** @param {ControlEvent} event */
   const click = ({ target }) => {
     const start = target.getAttribute("data-start");
     if (start !== null) location.hash = per_cell === 1 ? hashOf("attempt", `${row.name}.${start}.latest`) : hashOf("job", row.name, { tab: "instances", start });
   };
+  /** @param {string} letter @param {number} index */
   const cell = (letter, index) => {
     const start = index * per_cell;
     const title = `${row.name}.${start}${per_cell > 1 ? ` to ${Math.min(row.count, start + per_cell) - 1}` : ""}: ${STATES[letter]}`;
@@ -28,12 +33,15 @@ export function grid(row, { per_cell, cells }) {
   ];
 }
 
+/** @param {State} state @param {Actions} actions @param {Api.JobDetails} details */
 export function instances(state, actions, { job: row }) {
   const { route, responses, now } = state;
   const { like, start, agent } = route.query;
   const report = responses.report?.data;
   const scope = [like && `that have failed like ${row.name}.${like}`, start && `from number ${start}`, agent && `on agent ${agent}`].filter(Boolean);
+  /** @param {Listing<Api.InstanceRow>} listing */
   const show = (listing) => {
+    /** @param {keyof Api.InstanceRow} name */
     const has = (name) => listing.items.some((each) => each[name]);
     return [table([
       ["Instance", (each) => instanceLink(row, each)],
@@ -53,6 +61,7 @@ export function instances(state, actions, { job: row }) {
     loaded(responses.instances, show));
 }
 
+/** @param {Api.JobRow} job @param {Api.InstanceRow} instance */
 export function instanceLink({ name }, { number: index, task_id, agent_id }) {
   return link(`${name}.${index}`, "attempt", agent_id ? task_id : `${name}.${index}.latest`);
 }

@@ -1,6 +1,7 @@
 // The search for jobs, and the queue on the first page.
 
-import { ago, badge, bar, can, command, count, filters, link, loaded, number, pages, panel, searchField, selectField, table } from "./components.js";
+import { badge, bar, can, command, filters, link, loaded, pages, panel, searchField, selectField, table } from "./components.js";
+import { ago, count, number } from "./format.js";
 import { h } from "./dom.js";
 import { inCluster } from "./operations.js";
 import { leader } from "./state.js";
@@ -11,6 +12,7 @@ const EXPLAINED_MAX = 6;
 const EXPLANATION_INTERVAL_MS = 5000;
 const CALLS_INTERVAL_MS = 2000;
 
+/** @param {State} state @param {Actions} actions */
 export function jobs(state, actions) {
   const { route: { query }, responses: { jobs: response } } = state;
   const is_complete = response?.data && !response.data.next && !query.after;
@@ -26,25 +28,30 @@ export function jobs(state, actions) {
     pages(state, response?.data));
 }
 
-/** Returns the options for a listing of jobs. Only the leader knows the calls of running instances, and they cause no events. */
+/** Returns the options for a listing of jobs. Only the leader knows the calls of running instances, and they cause no events.
+ * @param {State} state @param {Result<Bodies["jobs"]>} response */
 export function callPolling(state, response) {
   const is_counting = response?.data?.items.some((job) => job.calls && job.running > 0);
   return is_counting && leader(state) && { needs_leader: true, interval_ms: CALLS_INTERVAL_MS };
 }
 
-/** Only the leader knows why jobs wait, and it looks at all agents for each, so few are explained. */
+/** Only the leader knows why jobs wait, and it looks at all agents for each, so few are explained.
+ * @param {State} state @returns {Requests} */
 export function queueRequests(state) {
   const { responses } = state;
   const waiting = (responses.queue?.data?.items ?? []).filter(isWaiting).slice(0, EXPLAINED_MAX);
+  /** @param {Api.JobRow} row */
   const explain = ({ name }) =>
     [`explanation ${name}`, { path: `/v1/jobs/${encodeURIComponent(name)}/explanation`, needs_leader: true, interval_ms: EXPLANATION_INTERVAL_MS }];
   return { queue: { path: "/v1/jobs", query: { reverse: true, limit: QUEUE_MAX }, ...callPolling(state, responses.queue) }, ...Object.fromEntries(waiting.map(explain)) };
 }
 
+/** @param {State} state */
 export function queue(state) {
   const { responses, counts } = state;
   const aside = [["running", "waiting"].map((name) => counts?.jobs[name] > 0 && badge(name, `${number(counts.jobs[name])} ${name}`)), link("all jobs", "jobs")];
   return panel("Queue", { wide: true, aside }, loaded(responses.queue, ({ items, next }) => {
+    /** @param {Api.JobRow} job */
     const reasons = (job) => {
       const lines = isWaiting(job) ? responses[`explanation ${job.name}`]?.data?.lines.slice(1, 4) : !job.is_cron && job.reason && [job.reason];
       return lines ? h("ul", { class: "reasons" }, lines.map((line) => h("li", {}, line.trim()))) : isWaiting(job) && link("show the reason", "job", job.name);
@@ -57,18 +64,22 @@ export function queue(state) {
   }));
 }
 
+/** @param {Api.JobRow} job */
 function isWaiting(job) {
   return job.waiting > 0 && !job.is_cron;
 }
 
+/** @param {State} state */
 function example(state) {
   return can(state, "run") && command(inCluster(state, "trimast submit").concat(" -- sleep 60"));
 }
 
+/** @param {Api.JobRow} row */
 function jobName({ name, is_service, is_cron }) {
   return [link(name, "job", name), (is_service || is_cron) && [" ", h("span", { class: "kind" }, is_cron ? "cron" : "service")]];
 }
 
+/** @param {Api.JobRow} job */
 function jobState(job) {
   const is_open = job.ended_at_ms === null && job.state !== "cancelled";
   if (job.is_held) return badge("held");
@@ -77,22 +88,27 @@ function jobState(job) {
   return badge(job.state);
 }
 
+/** @param {Api.JobRow} job */
 function progress(job) {
   if (job.is_cron) return job.reason;
   if (job.calls) return callProgress(job.calls);
   const is_serving = job.is_service && job.state !== "cancelled";
-  const others = ["failed", !is_serving && "running", "unreachable", "waiting", "cancelled"].filter((name) => job[name] > 0).map((name) => `${number(job[name])} ${name}`);
+  const counts = { failed: job.failed, running: is_serving ? 0 : job.running, unreachable: job.unreachable, waiting: job.waiting, cancelled: job.cancelled };
+  const others = Object.entries(counts).filter(([, value]) => value > 0).map(([name, value]) => `${number(value)} ${name}`);
   const head = is_serving ? `${number(job.healthy)} of ${number(job.count)} healthy` : !job.is_service && `${number(job.done)} of ${number(job.count)} done`;
   const text = [head, ...others].filter(Boolean).join(", ");
+  /** @type {BarPart[]} */
   const parts = is_serving ? [["done", job.healthy], ["used", Math.max(0, job.running - job.healthy)]] : [["done", job.done], ["failed", job.failed], ["used", job.running]];
   return labelledBar([...parts, ["away", job.unreachable]], job.count, text);
 }
 
+/** @param {Api.Calls} calls */
 function callProgress({ count: total, done, failed }) {
   const text = `${number(done)} of ${count(total, "call")} done${failed > 0 ? `, ${number(failed)} failed` : ""}`;
   return labelledBar([["done", done], ["failed", failed]], total, text);
 }
 
+/** @param {BarPart[]} parts @param {number} total @param {string} text */
 function labelledBar(parts, total, text) {
   return h("div", { class: "job-progress" }, bar(parts, total, text), h("span", { "aria-hidden": "true" }, text));
 }

@@ -1,13 +1,16 @@
 // The panels of a job's report: failure groups, durations, and used beside requested resources.
 
 import { agentName, duration } from "./chart.js";
-import { bar, count, link, number, panel, size } from "./components.js";
+import { bar, link, panel } from "./components.js";
+import { count, number, size } from "./format.js";
 import { h } from "./dom.js";
 import "./histogram.js";
 import { hashOf } from "./state.js";
 
+/** @param {State} state @param {Actions} actions @param {Api.JobRow} row @param {Api.JobReport} report */
 export function failures({ responses }, actions, row, { failure_groups }) {
   const { may_read_output, may_control } = responses.definition?.data ?? {};
+  /** @param {Api.FailureGroup} group */
   const item = (group) => {
     const [title, detail] = describeCause(group);
     const example = `${row.name}.${group.number}`;
@@ -29,16 +32,18 @@ export function failures({ responses }, actions, row, { failure_groups }) {
   return failure_groups.length > 0 && panel("Failures", { wide: true, aside: count(failure_groups.length, "cause") }, h("ul", { class: "failure-groups" }, failure_groups.map(item)));
 }
 
-/** Returns the title and the detail of how an attempt ended, in the words of `trimast job show`. */
+/** Returns the title and the detail of how an attempt ended, in the words of `trimast job show`.
+ * @param {Api.AttemptRow | Api.FailureGroup} failure */
 export function describeCause({ reason, exit_code, signal, message, last_error_line }) {
   if (reason === "exited") return [`exit ${exit_code}`, last_error_line];
   return reason === "signalled" ? [message || `signal ${signal}`, last_error_line] : [reason.replaceAll("_", " "), message];
 }
 
+/** @param {Api.JobRow} row @param {Api.JobReport} report */
 export function durations(row, { durations: data }) {
   if (!data) return null;
   const bins = data.bins.map((each, index) => each > 0 && `${each} from ${duration(data.bounds_ms[index])}`).filter(Boolean);
-  const figures = ["min", "median", "p95", "max"].map((name) => h("span", {}, `${name} `, h("strong", {}, duration(data[`${name}_ms`]))));
+  const figures = /** @type {const} */ (["min", "median", "p95", "max"]).map((name) => h("span", {}, `${name} `, h("strong", {}, duration(data[`${name}_ms`]))));
   return panel("Durations", { aside: figures },
     data.count > 1 && h("duration-histogram", { value: { data }, role: "img", "aria-label": `Histogram of the durations: ${bins.join(", ")}` }),
     data.stragglers.length === 0 ? h("p", { class: "quiet" }, data.count > 1 ? "No instance is much slower than the others." : "Only one instance is done.")
@@ -47,16 +52,21 @@ export function durations(row, { durations: data }) {
         each.is_running ? " has run " : " took ", h("strong", {}, duration(each.run_ms)), " on ", h("a", { href: hashOf("agent", each.agent_id) }, agentName(each)))))));
 }
 
+/** @param {Api.JobReport} report @param {boolean} wide */
 export function sizing({ sizing: data }, wide) {
   if (data.peak_memory_bytes === null && data.cpus_used === null) return null;
   return panel("Used and requested", { aside: "per finished attempt", wide }, comparison(data, "highest peak"),
     data.hints.map((hint) => h("p", { class: "hint" }, hint.replace(/^./, (letter) => letter.toUpperCase()).split(/(--\w+ \S+)/).map((part, index) => (index % 2 ? h("code", {}, part) : part)), ".")));
 }
 
+/** @param {Omit<Api.Sizing, "hints">} sizing @param {string} peak */
 export function comparison({ cpus, cpus_used, memory_bytes, peak_memory_bytes }, peak = "peak") {
+  /** @param {number} value */
   const cores = (value) => (value < 0.01 ? "< 0.01" : value.toLocaleString("en", { maximumFractionDigits: 2 }));
+  /** @param {string} title @param {number} used @param {number} requested @param {(value: number) => string} format */
   const row = (title, used, requested, format) => {
     const text = used === null ? `not measured; ${format(requested)} requested` : `${format(used)} of ${format(requested)} requested`;
+    /** @type {BarPart[]} */
     const parts = [["used", Math.min(used, requested)], ["failed", Math.max(0, used - requested)]];
     return h("div", { class: "comparison" }, h("p", {}, h("span", { class: "quiet" }, title), h("strong", {}, text)), bar(parts, Math.max(used, requested), `${title}: ${text}`));
   };

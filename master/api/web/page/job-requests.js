@@ -9,38 +9,45 @@ const SLOW_INTERVAL_MS = 6000;
 const FEW_ATTEMPTS = 500;
 const ROWS = 50;
 
+/** @param {Api.JobRow} row @param {Api.JobDefinition} definition */
 export function tabsOf(row, definition) {
   if (row.is_cron) return ["overview", "definition"];
   return ["overview", !row.is_service && "instances", definition?.may_read_output !== false && "logs", "definition"].filter(Boolean);
 }
 
+/** @param {State} state */
 export function tabOf({ route, responses }) {
   const tabs = tabsOf(responses.job.data.job, responses.definition?.data);
   return tabs.includes(route.query.tab) ? route.query.tab : "overview";
 }
 
-/** Returns whether the page explains why instances wait. While others run, that takes a click. */
+/** Returns whether the page explains why instances wait. While others run, that takes a click.
+ * @param {Api.JobRow} row @param {Query} query */
 export function isExplained(row, query) {
   return row.ended_at_ms === null && !row.is_cron && (row.unreachable > 0 || (row.waiting > 0 && (row.running === 0 || row.is_service || Boolean(query.why))));
 }
 
+/** @param {Api.JobRow} row */
 export function logSource(row) {
   return { job: row.name, is_live: row.ended_at_ms === null };
 }
 
-/** A `map` that is cancelled for a failed call has no failed instance, so only its stderr has the cause. */
+/** A `map` that is cancelled for a failed call has no failed instance, so only its stderr has the cause.
+ * @param {State} state */
 export function failedCallsSource({ responses }) {
   const { job: row } = responses.job.data;
   const is_needed = row.calls?.failed > 0 && row.failed === 0 && row.ended_at_ms !== null;
   return is_needed && responses.definition?.data?.may_read_output && { ...logSource(row), stream: "stderr" };
 }
 
+/** @param {State} state @returns {Requests} */
 export function jobRequests(state) {
   const { id, query } = state.route;
   const row = state.responses.job?.data?.job;
   const path = `/v1/jobs/${encodeURIComponent(id)}`;
   const is_finished = Boolean(row?.ended_at_ms);
   // A follower may not have the end of the job yet, and the request would not be repeated.
+  /** @param {number} interval_ms */
   const pace = (interval_ms) => (is_finished ? { interval_ms: Infinity, needs_leader: true, version: [row.index, row.ended_at_ms] } : { interval_ms });
   // A finished job may be retried or forgotten, but only if the cluster changes.
   const job = { path, query: { brief: true }, needs_leader: true, interval_ms: is_finished ? SLOW_INTERVAL_MS : INTERVAL_MS, if_changed: is_finished };

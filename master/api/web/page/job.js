@@ -1,7 +1,8 @@
 // The page of a job: its summary, and the tabs below it.
 
 import { duration } from "./chart.js";
-import { ago, badge, bar, clock, count, errorMessage, facts, link, loaded, number, panel, placeholder, quoted } from "./components.js";
+import { badge, bar, errorMessage, facts, link, loaded, panel, placeholder, quoted } from "./components.js";
+import { ago, clock, count, number } from "./format.js";
 import { cronFigures, runs } from "./cron.js";
 import { h } from "./dom.js";
 import { grid, instances } from "./job-instances.js";
@@ -13,6 +14,7 @@ import { replicas, rollout, serviceBadge, serviceFigures, serviceInputs, service
 import { hashOf } from "./state.js";
 import { timeline } from "./timeline.js";
 
+/** @param {State} state @param {Actions} actions */
 export function job(state, actions) {
   const details = state.responses.job?.data;
   if (!details) return placeholder(state.route.id || "Job", state.responses.job, "jobs");
@@ -26,6 +28,7 @@ export function job(state, actions) {
   ].flat();
 }
 
+/** @param {State} state @param {Actions} actions @param {Api.JobDetails} details */
 function summary(state, actions, details) {
   const { route, responses, now } = state;
   const row = details.job;
@@ -50,7 +53,8 @@ function summary(state, actions, details) {
     may_control && buttons(state, [...serviceOperations(state, row), ...jobOperations(row)], actions)));
 }
 
-/** Returns `[name, value, note, tone]` for each figure. A job with calls counts those. */
+/** Returns `[name, value, note, tone]` for each figure. A job with calls counts those.
+ * @param {State} state @param {Api.JobDetails} details */
 function batchFigures({ route, responses }, { job: row }) {
   const { calls } = row;
   const { timing, at_ms } = responses.report?.data ?? {};
@@ -71,16 +75,20 @@ function batchFigures({ route, responses }, { job: row }) {
   ];
 }
 
+/** @param {number} per_second */
 function rate(per_second) {
   if (per_second >= 1) return [number(per_second), "a second"];
   return per_second >= 1 / 60 ? [number(per_second * 60), "a minute"] : [number(per_second * 3600), "an hour"];
 }
 
+/** @param {Api.JobDetails} details */
 function progress({ job: row }) {
-  const { done, failed, running = 0, unreachable = 0, count: total } = row.calls ?? row;
+  const { done, failed, count: total } = row.calls ?? row;
+  const { running, unreachable } = row.calls ? { running: 0, unreachable: 0 } : row;
   return bar([["done", done], ["failed", failed], ["used", running], ["away", unreachable]], total, `${done} done and ${failed} failed of ${total}`);
 }
 
+/** @param {State} state @param {Actions} actions @param {Api.JobDetails} details */
 function overview(state, actions, details) {
   const { route, responses } = state;
   const row = details.job;
@@ -102,14 +110,17 @@ function overview(state, actions, details) {
   ];
 }
 
+/** @param {State} state @param {Actions} actions @param {Api.JobDetails} details */
 function logs(state, actions, { job: row }) {
   return panel("Logs", { wide: true }, loaded(state.responses.definition, () => logViewer(state, actions, logSource(row))));
 }
 
+/** @param {State} state @param {Actions} _actions @param {Api.JobDetails} details */
 function definition({ responses }, _actions, { job: row }) {
+  /** @param {string} name @param {any} value */
   const show = (name, value) => {
     if (name === "command") return h("pre", {}, commandLine(value));
-    if (name === "after") return value.map((each) => [link(each, "job", each.replace(/:any$/, "")), " "]);
+    if (name === "after") return value.map((/** @type {string} */ each) => [link(each, "job", each.replace(/:any$/, "")), " "]);
     if (name === "memory" || name === "memory_limit") return `${number(value)} MiB`;
     if (Array.isArray(value)) return value.join(", ") + (name === "items" && value.length < row.count ? ", …" : "");
     return typeof value === "object" ? Object.entries(value).map((pair) => pair.join(": ")).join(", ") : value === true ? "yes" : value;
@@ -124,6 +135,7 @@ function definition({ responses }, _actions, { job: row }) {
   ]));
 }
 
+/** @param {string | string[]} command */
 function commandLine(command) {
   return Array.isArray(command) ? command.map(quoted).join(" ") : command;
 }

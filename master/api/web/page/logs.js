@@ -7,7 +7,8 @@
 // `default_file` replaces stdout as the first file. The address holds `file`, `find`, `at` (an offset), and for all instances `log_state` and `log_start`.
 
 import { colourize, overwrite, stripEscapes } from "./ansi.js";
-import { badge, count, errorMessage, filters, hashWith, loaded, number, searchField, selectField, size } from "./components.js";
+import { badge, errorMessage, filters, hashWith, loaded, searchField, selectField } from "./components.js";
+import { count, number, size } from "./format.js";
 import { h } from "./dom.js";
 import { hashOf, PART_BYTES } from "./state.js";
 
@@ -17,7 +18,8 @@ const LOGS_INTERVAL_MS = 5000;
 const TYPING_MS = 300;
 const RESET = { at: "", log_start: "" };
 
-/** The requests that `logViewer` needs for the same source. */
+/** The requests that `logViewer` needs for the same source.
+ * @param {State} state @param {LogSource} source @returns {Requests} */
 export function logRequests({ route: { query } }, source) {
   const { job, instance, attempt, is_live } = source;
   const [file, search] = [fileOf(query, source), query.find ?? ""];
@@ -34,52 +36,64 @@ export function logRequests({ route: { query } }, source) {
   return { file: { path: `${path}/file`, query: { ...launch, path: file, offset: query.at ?? "" }, is_local: true, interval_ms: is_live ? FILE_INTERVAL_MS : Infinity } };
 }
 
-/** The controls and the output, for a panel. Show it only to users who may read the output. */
+/** The controls and the output, for a panel. Show it only to users who may read the output.
+ * @param {State} state @param {Actions} actions @param {LogSource} source */
 export function logViewer(state, actions, source) {
   const { route, responses } = state;
   const file = fileOf(route.query, source);
   const names = isWholeJob(source) ? ["", ...STREAMS] : [...new Set([...STREAMS, file])];
+  /** @param {string} name */
   const tab = (name) => h("a", { key: name, href: hashWith(route, { file: name, ...RESET }), "aria-current": name === file && "page" }, name || "both");
-  const [name, request] = Object.entries(logRequests(state, source))[0];
+  const requests = logRequests(state, source);
+  const name = requests.file ? "file" : "logs";
+  const request = requests[name];
   // The response to another file, search or page must not pass for this one.
-  const response = JSON.stringify(responses[name]?.query) === JSON.stringify(request.query) ? responses[name] : undefined;
-  const show = name === "file" ? filePart : isWholeJob(source) ? jobOutputs : matches;
+  const is_current = JSON.stringify(responses[name]?.query) === JSON.stringify(request.query);
+  const show = isWholeJob(source) ? jobOutputs : matches;
   return h("div", { class: "logs", key: "logs" },
     filters(
       !source.stream && h("nav", { class: "tabs", "aria-label": "files" }, names.map(tab)),
       searchField("Search", "find", state, actions, { hint: isWholeJob(source) ? "text in all instances" : "text", reset: RESET }),
       isWholeJob(source) && selectField("Instances", "log_state", ["", "running", "failed", "done"], state, actions, { reset: RESET }),
       request.interval_ms !== Infinity && badge("running", "live")),
-    loaded(response, (data) => show(data, state, source, actions)));
+    name === "file"
+      ? loaded(is_current && responses.file, (data) => filePart(data, state, source))
+      : loaded(is_current && responses.logs, (data) => show(data, state, source, actions)));
 }
 
-/** A link that downloads a file through the master that serves the events. */
+/** A link that downloads a file through the master that serves the events.
+ * @param {State} state @param {LogSource} source @param {string} file @param {string} text @param {string} [label] */
 export function downloadLink(state, source, file, text, label) {
   const { path, launch } = locate(source);
   const query = new URLSearchParams(Object.entries({ ...launch, path: file }).filter(([, value]) => value !== ""));
   return state.address && h("a", { href: `//${state.address}${path}/download?${query}`, target: "_blank", rel: "noopener", "aria-label": label }, text);
 }
 
+/** @param {LogSource} source */
 function isWholeJob({ sandbox, instance }) {
   return !sandbox && instance === undefined;
 }
 
+/** @param {Query} query @param {LogSource} source */
 function fileOf({ file }, source) {
   if (isWholeJob(source)) return source.stream ?? (STREAMS.includes(file) ? file : "");
   return file || source.default_file || "stdout";
 }
 
-/** With `at`, the user looks at the surroundings of a match. */
+/** With `at`, the user looks at the surroundings of a match.
+ * @param {Query} query @param {LogSource} source */
 function isSearchedByMaster(query, source) {
   return query.find && !query.at && source.job && STREAMS.includes(fileOf(query, source));
 }
 
-/** Only the routes of an instance join the rotated parts of stdout and stderr. */
+/** Only the routes of an instance join the rotated parts of stdout and stderr.
+ * @param {LogSource} source */
 function locate({ sandbox, fence, job, instance, attempt }) {
   if (!job) return { path: sandbox, launch: { fence: fence ?? "" } };
   return { path: `/v1/jobs/${encodeURIComponent(job)}/instances/${instance}`, launch: { attempt: attempt ?? "" } };
 }
 
+/** @param {Bodies["file"]} part @param {State} state @param {LogSource} source */
 function filePart({ text, begin, bytes, dropped = 0 }, state, source) {
   const { route } = state;
   const [file, search] = [fileOf(route.query, source), route.query.find ?? ""];
@@ -97,9 +111,11 @@ function filePart({ text, begin, bytes, dropped = 0 }, state, source) {
   ];
 }
 
+/** @param {Route} route @param {number} begin @param {number} bytes @param {number} first */
 function partLinks(route, begin, bytes, first) {
   if (bytes <= PART_BYTES && !route.query.at) return null;
   const end = Math.min(bytes, begin + PART_BYTES);
+  /** @param {string} text @param {number | string} at */
   const part = (text, at) => h("a", { key: text, href: hashWith(route, { at: String(at) }) }, text);
   return h("nav", { class: "pages parts", "aria-label": "parts of the file" },
     h("span", { class: "quiet" }, `${number(begin)} to ${number(end)} of ${number(bytes)} bytes`),
@@ -108,7 +124,8 @@ function partLinks(route, begin, bytes, first) {
     route.query.at && part(route.query.find ? "all matches" : "end", ""));
 }
 
-/** The matches in one file. */
+/** The matches in one file.
+ * @param {Api.JobLogs} logs @param {State} state */
 function matches({ outputs: [output] }, { route }) {
   if (output?.error) return errorMessage(output.error);
   const total = output ? output.lines.length + output.omitted_lines : 0;
@@ -119,6 +136,7 @@ function matches({ outputs: [output] }, { route }) {
   ];
 }
 
+/** @param {Api.JobLogs} logs @param {State} state @param {LogSource} source @param {Actions} actions */
 function jobOutputs({ outputs, examined, earlier, remaining, waiting, next }, { route }, { job, is_live }, actions) {
   const search = route.query.find ?? "";
   const total = earlier + examined + remaining;
@@ -126,6 +144,7 @@ function jobOutputs({ outputs, examined, earlier, remaining, waiting, next }, { 
   const selection = count(total, `${route.query.log_state ?? "started"} instance`);
   const covered = examined === total ? selection : `${number(earlier + 1)} to ${number(earlier + examined)} of ${selection}`;
   const found = outputs.reduce((sum, each) => sum + each.lines.length + each.omitted_lines, 0);
+  /** @param {string} text @param {number | string} log_start */
   const page = (text, log_start) => h("a", { key: text, href: hashWith(route, { log_start }) }, text);
   return [
     h("p", { class: "note", role: "status" },
@@ -143,8 +162,10 @@ function jobOutputs({ outputs, examined, earlier, remaining, waiting, next }, { 
   ];
 }
 
+/** @param {string} job @param {Api.InstanceOutput} output @param {string} search */
 function instanceOutput(job, output, search) {
   const { number: instance, attempt, stream, state, hostname, agent_name = hostname, error } = output;
+  /** @param {string} at */
   const place = (at) => hashOf("attempt", `${job}.${instance}.${attempt}`, { file: stream, find: search, at });
   return h("div", { class: "instance", key: `${instance} ${stream}` },
     h("p", { class: "source" }, h("a", { href: place("") }, `${job}.${instance}`), h("strong", {}, stream), badge(state), h("span", { class: "quiet" }, agent_name),
@@ -152,6 +173,7 @@ function instanceOutput(job, output, search) {
     error ? h("p", { class: "error" }, `Not read: ${error}`) : lineList(output, search, place));
 }
 
+/** @param {Api.InstanceOutput} output @param {string} search */
 function describeGaps({ omitted_lines, unread_bytes }, search) {
   if (!search) return (omitted_lines > 0 || unread_bytes > 0) && "earlier lines are left out";
   return [
@@ -160,7 +182,8 @@ function describeGaps({ omitted_lines, unread_bytes }, search) {
   ];
 }
 
-/** `place`: returns the address of the file at an offset. */
+/** `place`: returns the address of the file at an offset.
+ * @param {Api.InstanceOutput} output @param {string} search @param {(at: string) => string} place */
 function lineList({ lines }, search, place) {
   if (!search) return h("pre", {}, colourize(overwrite(lines.map((line) => line.text).join("\n"))));
   return lines.map(({ offset, text }) => h("div", { class: "match", key: offset },

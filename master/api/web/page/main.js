@@ -25,6 +25,7 @@ await startSession((text) => dispatch({ type: "session_checked", text })).catch(
 let state = { ...START, now: Date.now(), route: routeOf(location.hash) };
 let is_drawing = false;
 
+/** @param {Message} message */
 function dispatch(message) {
   state = reduce(state, message);
   if (is_drawing) return;
@@ -38,7 +39,7 @@ function draw() {
   const operations = document.activeElement?.closest(".operations");
   render(document.getElementById("page"), page(state, actions));
   // Keep the keyboard's place when the focused control is replaced, as by a confirmation.
-  if (state.focus && document.activeElement === document.body) document.querySelector(state.focus)?.focus({ preventScroll: true });
+  if (state.focus && document.activeElement === document.body) /** @type {HTMLElement} */ (document.querySelector(state.focus))?.focus({ preventScroll: true });
   if (document.activeElement === document.body) operations?.querySelector("button")?.focus({ preventScroll: true });
   state = { ...state, focus: "" };
   poll();
@@ -48,6 +49,7 @@ const connections = new MasterConnections(dispatch, () => state.cursor);
 const poller = new Poller((request) => connections.request(request), (name, result) => dispatch({ type: "responded", name, ...result }));
 const started_ms = performance.now();
 
+/** @type {Actions} */
 const actions = {
   /** Change the query in the address, without an entry in the history for each letter. */
   search(changes) {
@@ -81,7 +83,8 @@ function poll() {
   poller.poll(requests(state), state.cursor);
 }
 
-/** Replay a failover in slow motion; null stops it. Without motion, it goes from moment to moment. */
+/** Replay a failover in slow motion; null stops it. Without motion, it goes from moment to moment.
+ * @param {number} epoch */
 function replay(epoch) {
   const failover = state.failovers.find((each) => each.epoch === epoch);
   const began = performance.now();
@@ -89,6 +92,7 @@ function replay(epoch) {
   dispatch({ type: "replayed", epoch: failover ? epoch : null, ms: 0 });
   if (!failover) return;
   const end = end_ms(failover);
+  /** @param {number} now */
   const step = (now) => {
     if (state.replay?.epoch !== epoch) return;
     const ms = (now - began) / SLOWER;

@@ -4,7 +4,8 @@ import { api } from "./api-path.js";
 import { h } from "./dom.js";
 import { command, quoted } from "./components.js";
 
-/** An operation has `title`, `effect`, `command`, the `request` for the leader, and `danger` if something stops. */
+/** An operation has `title`, `effect`, `command`, the `request` for the leader, and `danger` if something stops.
+ * @param {State} state @param {Operation[]} operations @param {Actions} actions */
 export function buttons(state, operations, actions) {
   const pending = operations.find((operation) => operation && operation.title === state.pending);
   if (pending) return confirmation(pending, state, actions);
@@ -13,6 +14,7 @@ export function buttons(state, operations, actions) {
     state.notice && h("output", {}, state.notice));
 }
 
+/** @param {Operation} operation @param {State} state @param {Actions} actions */
 function confirmation(operation, state, actions) {
   return h("div", { class: operation.danger ? "confirm stops" : "confirm", key: "confirm", role: "group", "aria-label": operation.title },
     h("p", {}, operation.effect),
@@ -21,12 +23,15 @@ function confirmation(operation, state, actions) {
     h("span", { class: "quiet" }, "or: ", command(inCluster(state, operation.command))));
 }
 
-/** The command line finds other clusters by itself: through a variable, or at the usual address. */
+/** The command line finds other clusters by itself: through a variable, or at the usual address.
+ * @param {State} state @param {string} text */
 export function inCluster({ localDir }, text) {
   return localDir ? `${text} --dir ${quoted(localDir)}` : text;
 }
 
+/** @param {Api.JobRow} job */
 export function jobOperations(job) {
+  /** @param {string} verb @param {string} title @param {string} effect @param {boolean} danger */
   const operation = (verb, title, effect, danger = false) =>
     ({ title, effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, request: { path: api`/v1/jobs/${job.name}/${verb}`, body: { reason: "in the web UI" } } });
   const is_open = job.ended_at_ms === null;
@@ -39,6 +44,7 @@ export function jobOperations(job) {
   ];
 }
 
+/** @param {Pick<Api.AgentRow, "id" | "state" | "tasks">} agent */
 export function agentOperations({ id, state, tasks }) {
   const path = api`/v1/agents/${id}`;
   if (state === "draining") return [{ title: "Activate", effect: "It takes new tasks again.", command: `trimast agent activate ${quoted(id)}`, request: { path: `${path}/activate` } }];
@@ -51,8 +57,10 @@ export function agentOperations({ id, state, tasks }) {
   }];
 }
 
+/** @param {Api.TaskRow & { is_over: boolean }} task */
 export function taskOperations({ id, framework_id, state, paused, is_over }) {
   const path = api`/v1/tasks/${framework_id}/${id}`;
+  /** @param {string} title @param {string} effect @param {string} verb */
   const pause = (title, effect, verb) =>
     ({ title, effect, command: `trimast task ${verb} ${quoted(id)}`, request: { path: `${path}/${verb}` } });
   return [
@@ -69,6 +77,7 @@ export const TRANSFER = {
   request: { path: "/v1/leader/transfer" },
 };
 
+/** @param {Master} master @param {number} spare */
 export function killLeader({ id }, spare) {
   return {
     title: "Kill the leader", danger: true, command: "trimast kill-leader", request: { path: "/v1/leader/kill", is_local: true },

@@ -14,9 +14,11 @@ import { hashOf } from "./state.js";
 import { task } from "./task.js";
 import { tasks } from "./tasks.js";
 
+/** @type {Record<string, (state: State, actions: Actions) => Content>} */
 const VIEWS = { cluster, jobs, job, attempt, agents, agent, tasks, task, frameworks, framework, roles, events };
 const TABS = ["cluster", "jobs", "agents", "tasks", "frameworks", "roles", "events"];
 
+/** @param {State} state @param {Actions} actions */
 export function page(state, actions) {
   const { view } = state.route;
   const show = Object.hasOwn(VIEWS, view) && VIEWS[view];

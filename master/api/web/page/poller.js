@@ -12,18 +12,21 @@ const CLIENT_ERRORS = new Set([400, 401, 403, 404, 409]);
  * and a request is never sent while the same one is in flight. A changed request waits for `delay_ms`, in case it changes again.
  */
 export class Poller {
+  /** @param {(request: ApiRequest) => Promise<unknown>} send @param {(name: keyof Bodies, result: Result<unknown>) => void} receive */
   constructor(send, receive) {
     this.send = send;
     this.receive = receive;
+    /** @type {Map<keyof Bodies, PollEntry>} */
     this.entries = new Map();
   }
 
-  /** Send those of `requests` that are due. `cursor` changes with each change of the cluster. */
+  /** Send those of `requests` that are due. `cursor` changes with each change of the cluster.
+   * @param {Requests} requests @param {number} cursor */
   poll(requests, cursor) {
     for (const name of this.entries.keys()) {
       if (!requests[name]) this.entries.delete(name);
     }
-    for (const [name, request] of Object.entries(requests)) {
+    for (const [name, request] of /** @type {[keyof Bodies, ApiRequest][]} */ (Object.entries(requests))) {
       if (!request) continue;
       const key = JSON.stringify(request);
       const entry = this.entries.get(name);
@@ -37,8 +40,10 @@ export class Poller {
     this.entries.clear();
   }
 
+  /** @param {keyof Bodies} name @param {ApiRequest} request @param {PollEntry} entry */
   start(name, request, entry) {
     this.entries.set(name, entry);
+    /** @param {number} delay_ms @param {Result<unknown>} result */
     const finish = (delay_ms, result) => {
       if (this.entries.get(name) !== entry) return;
       Object.assign(entry, { due_ms: performance.now() + delay_ms, has_failed: "error" in result });
@@ -50,6 +55,7 @@ export class Poller {
   }
 }
 
+/** @param {PollEntry} entry @param {ApiRequest} request @param {number} cursor */
 function isDue(entry, request, cursor) {
   return performance.now() >= entry.due_ms && (entry.has_failed || (request.interval_ms !== undefined && !request.if_changed) || entry.cursor !== cursor);
 }

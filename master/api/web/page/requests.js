@@ -14,10 +14,12 @@ const FIRST_PAGE_EVENTS = 10;
 const TIMELINE_INTERVAL_MS = 2000;
 const permissions = { path: "/v1/permissions", is_local: true, interval_ms: 60000 };
 
-/** The requests of a view, by the name of their response. `needs_leader`: followers lack this state. See poller.js for `interval_ms`. */
+/** The requests of a view, by the name of their response. `needs_leader`: followers lack this state. See poller.js for `interval_ms`.
+ * @param {State} state @returns {Requests} */
 export function requests(state) {
   const { view, id, query } = state.route;
   const after = query.after ?? "";
+  /** @param {string} path @param {QueryValues} filters */
   const newest = (path, filters) => ({ path, query: { completed: true, reverse: true, limit: ROWS, after, ...filters } });
   switch (view) {
     case "cluster":

@@ -2,15 +2,18 @@
 
 import { api } from "./api-path.js";
 import { agentName, duration } from "./chart.js";
-import { ago, badge, bar, count, link, loaded, number, pages, panel, quoted, table } from "./components.js";
+import { badge, bar, link, loaded, pages, panel, quoted, table } from "./components.js";
+import { ago, count, number } from "./format.js";
 import { h } from "./dom.js";
 import { instanceLink } from "./job-instances.js";
 import { describeCause } from "./job-report.js";
 
+/** @param {Api.JobRow} row */
 export function serviceBadge({ healthy, count: total }) {
   return badge(healthy >= total ? "healthy" : healthy > 0 ? "degraded" : "unhealthy");
 }
 
+/** @param {Api.JobRow} row @param {Api.JobReport} report @param {number} now */
 export function serviceFigures(row, report, now) {
   const is_open = row.ended_at_ms === null;
   const restarts = report?.failure_groups.reduce((sum, group) => sum + group.retried, 0);
@@ -24,6 +27,7 @@ export function serviceFigures(row, report, now) {
   ];
 }
 
+/** @param {Api.JobDetails} details */
 export function rollout({ job: row, rollout: { is_updating, newest_version, error } }) {
   const updated = row.running + row.unreachable - row.outdated;
   const text = `${newest_version > row.version ? "Rollback" : "Rolling update"} to version ${row.version}: ${number(updated)} of ${count(row.count, "instance")} replaced`;
@@ -33,7 +37,9 @@ export function rollout({ job: row, rollout: { is_updating, newest_version, erro
   ];
 }
 
+/** @param {State} state @param {Api.JobRow} row */
 export function replicas(state, row) {
+  /** @param {Listing<Api.InstanceRow>} listing */
   const show = (listing) => [table([
     ["Instance", (each) => instanceLink(row, each)],
     ["Health", (each) => badge(each.state === "running" ? "healthy" : each.state)],
@@ -47,12 +53,16 @@ export function replicas(state, row) {
   return panel("Instances", { wide: true }, loaded(state.responses.instances, show));
 }
 
+/** @param {State} state */
 export function versions({ responses, now }) {
+  /** @param {number} at_ms */
   const when = (at_ms) => at_ms && h("span", { title: new Date(at_ms).toLocaleString("en-GB") }, ago(at_ms, now));
+  /** @param {Api.AttemptRow} attempt */
   const failure = (attempt) => {
     const [title, detail] = describeCause(attempt);
     return h("div", { key: attempt.task_id }, link(title, "attempt", attempt.task_id, { file: "stderr" }), " ", when(attempt.ended_at_ms), " ", detail && h("code", {}, detail));
   };
+  /** @param {Api.ServiceVersions} history */
   const show = (history) => table([
     ["Version", (row) => `version ${row.version}`],
     ["State", (row) => badge(row.state)],
@@ -65,7 +75,8 @@ export function versions({ responses, now }) {
   return panel("Versions", { wide: true }, loaded(responses.versions, show));
 }
 
-/** Returns the choices for scaling and rolling back, or null if the job allows neither. */
+/** Returns the choices for scaling and rolling back, or null if the job allows neither.
+ * @param {State} state @param {Api.JobRow} row */
 function choicesOf({ route, responses }, row) {
   if (!row.is_service || row.ended_at_ms !== null) return null;
   const history = responses.versions?.data;
@@ -74,9 +85,11 @@ function choicesOf({ route, responses }, row) {
   return { earlier, version, size: route.query.count ?? "" };
 }
 
+/** @param {State} state @param {Actions} actions @param {Api.JobRow} row */
 export function serviceInputs(state, actions, row) {
   const choices = choicesOf(state, row);
   if (!choices) return null;
+  /** @param {string} name @returns {Props["on"]} */
   const choose = (name) => ({ input: (event) => actions.search({ [name]: event.target.value }) });
   return h("div", { class: "operations", key: "choices" },
     h("label", {}, "New count ", h("input", { inputmode: "numeric", size: 5, placeholder: row.count, value: choices.size, on: choose("count") })),
@@ -84,6 +97,7 @@ export function serviceInputs(state, actions, row) {
       h("select", { value: String(choices.version), on: choose("version") }, choices.earlier.map((version) => h("option", { key: version }, version)))));
 }
 
+/** @param {State} state @param {Api.JobRow} row */
 export function serviceOperations(state, row) {
   const choices = choicesOf(state, row);
   if (!choices) return [];

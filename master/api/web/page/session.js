@@ -9,14 +9,16 @@ const ATTEMPTS_MAX = 20;
 const CHECK_MS = 5000;
 const BLOB_KEPT_MS = 60000;
 
-/** The secret of this tab's session, or null. */
+/** The secret of this tab's session, or null.
+ * @type {string | null} */
 let secret = null;
 
 export const hasLink = () => location.hash.startsWith(LINK_PREFIX);
 export const sessionHeaders = () => (secret ? { Authorization: `Bearer ${secret}` } : {});
 export const sessionProtocols = () => (secret ? ["trimast-session", secret] : []);
 
-/** Open or resume the session, if this is the page for sessions. Throws an error for the user. */
+/** Open or resume the session, if this is the page for sessions. Throws an error for the user.
+ * @param {(text: string) => void} notify */
 export async function startSession(notify) {
   if (!location.pathname.endsWith("/ui")) return;
   if (hasLink()) {
@@ -30,20 +32,23 @@ export async function startSession(notify) {
   setInterval(() => reportEnd(notify), CHECK_MS);
 }
 
-/** Masters ask for an optional certificate. Chromium cancels WebSockets until a plain request has declined that. */
+/** Masters ask for an optional certificate. Chromium cancels WebSockets until a plain request has declined that.
+ * @param {string} address */
 export function prepareConnection(address) {
   if (!secret) return;
+  /** @type {RequestInit} */
   const options = { headers: sessionHeaders(), credentials: "include", signal: AbortSignal.timeout(CHECK_MS) };
-  fetch(`//${address}/v1/permissions`, options).catch(() => null);
+  fetch(`//${address}/v1/permissions`, options).catch(/** @returns {null} */ () => null);
 }
 
-/** Exchange the link for a new secret. The request is repeated for as long as an election takes. */
+/** Exchange the link for a new secret. The request is repeated for as long as an election takes.
+ * @param {string} link */
 async function exchange(link) {
   const bytes = crypto.getRandomValues(new Uint8Array(32));
   const chosen = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
   const body = JSON.stringify({ link, secret: chosen });
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
-    const response = await fetch("v1/sessions", { method: "POST", body, signal: AbortSignal.timeout(CHECK_MS) }).catch(() => null);
+    const response = await fetch("v1/sessions", { method: "POST", body, signal: AbortSignal.timeout(CHECK_MS) }).catch(/** @returns {null} */ () => null);
     if (response?.ok) return chosen;
     if (response && response.status !== 503) throw new Error((await response.json()).error);
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
@@ -51,16 +56,19 @@ async function exchange(link) {
   throw new Error("the leader cannot be reached, or this browser does not trust its certificate");
 }
 
-/** A refused WebSocket does not say why, so the end of the session would look like an outage. */
+/** A refused WebSocket does not say why, so the end of the session would look like an outage.
+ * @param {(text: string) => void} notify */
 async function reportEnd(notify) {
-  const response = await fetch("v1/permissions", { headers: sessionHeaders() }).catch(() => null);
+  const response = await fetch("v1/permissions", { headers: sessionHeaders() }).catch(/** @returns {null} */ () => null);
   if (response?.ok) notify("");
   if (response?.status === 401) notify((await response.json()).error);
 }
 
-/** A link cannot carry the session's header, so its file is fetched here. */
+/** A link cannot carry the session's header, so its file is fetched here.
+ * @param {Event} event */
 async function download(event) {
-  const link = event.target.closest("a[href^='//']");
+  /** @type {HTMLAnchorElement} */
+  const link = /** @type {Element} */ (event.target).closest("a[href^='//']");
   if (!link) return;
   event.preventDefault();
   const response = await fetch(link.href, { headers: sessionHeaders() });

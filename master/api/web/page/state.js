@@ -4,6 +4,7 @@ export const SAMPLES_MAX = 120;
 /** A file is shown in parts of this size. */
 export const PART_BYTES = 64 * 1024;
 
+/** @type {State} */
 export const START = {
   cluster: "",
   localDir: "", // directory of a cluster made by `trimast up`
@@ -24,11 +25,13 @@ export const START = {
   now: 0,
 };
 
+/** @param {State} state @param {Message} message @returns {State} */
 export function reduce(state, message) {
-  const change = CHANGES[message.type];
+  const change = /** @type {Change<Message["type"]>} */ (CHANGES[message.type]);
   return change ? { ...state, ...change(state, message) } : state;
 }
 
+/** @type {{ [Type in Message["type"]]: Change<Type> }} */
 const CHANGES = {
   hello: (state, { cluster, id, local_dir, failovers, is_stream, address }) => ({
     cluster,
@@ -70,43 +73,50 @@ const CHANGES = {
   ticked: (_state, { now }) => ({ now }),
 };
 
-/** A newer report about a failover replaces the earlier one. */
+/** A newer report about a failover replaces the earlier one.
+ * @param {Api.RecordFailover[]} failovers @param {Api.RecordFailover} failover */
 function withFailover(failovers, failover) {
   const others = failovers.filter((each) => each.epoch !== failover.epoch);
   return [failover, ...others].sort((a, b) => b.epoch - a.epoch);
 }
 
-/** Two browsers that ask at the same time get the same sample. */
+/** Two browsers that ask at the same time get the same sample.
+ * @param {Api.TaskUsage[]} samples @param {Api.TaskUsage} sample */
 function withSample(samples, sample) {
   if (samples.length > 0 && samples.at(-1).at_s >= sample.at_s) return samples;
   return [...samples, sample].slice(-SAMPLES_MAX);
 }
 
-/** The master that leads in the newest epoch, or null. */
+/** The master that leads in the newest epoch, or null.
+ * @param {State} state */
 export function leader(state) {
   const leading = Object.values(state.masters).filter((each) => each.connected && each.state === "leading");
   return leading.sort((a, b) => b.epoch - a.epoch)[0] ?? null;
 }
 
-/** Whether the leader, or any master if none leads, is connected to this master. */
+/** Whether the leader, or any master if none leads, is connected to this master.
+ * @param {State} state @param {Master} master */
 export function isRunning(state, { id }) {
   const leading = leader(state);
   const reached = leading ? [leading] : Object.values(state.masters).filter((each) => each.connected);
   return reached.some((each) => each.id === id || each.peers.includes(id));
 }
 
-/** How many more masters may fail before the cluster stops accepting changes. */
+/** How many more masters may fail before the cluster stops accepting changes.
+ * @param {State} state */
 export function failureTolerance(state) {
   const masters = Object.values(state.masters);
   const running = masters.filter((each) => isRunning(state, each) && !each.impairment).length;
   return running - (Math.floor(masters.length / 2) + 1);
 }
 
-/** Whether two routes show the same subject, so that the responses of one are valid for the other. */
+/** Whether two routes show the same subject, so that the responses of one are valid for the other.
+ * @param {Route} one @param {Route} other */
 export function isSameView(one, other) {
   return one.view === other.view && one.id === other.id && ["fence", "framework"].every((name) => one.query[name] === other.query[name]);
 }
 
+/** @param {string} text */
 function decode(text) {
   try {
     return decodeURIComponent(text);
@@ -115,14 +125,16 @@ function decode(text) {
   }
 }
 
+/** @param {string} hash */
 export function routeOf(hash) {
   const [path, search] = hash.replace(/^#\/?/, "").split("?");
   const [view, ...rest] = path.split("/");
   return { view: view || "cluster", id: decode(rest.join("/")), query: Object.fromEntries(new URLSearchParams(search)) };
 }
 
+/** @param {string} view @param {string} id @param {QueryValues} query */
 export function hashOf(view, id = "", query = {}) {
   const filled = Object.entries(query).filter(([, value]) => value !== "" && value !== 0);
-  const search = new URLSearchParams(filled).toString();
+  const search = new URLSearchParams(filled.map(([name, value]) => [name, String(value)])).toString();
   return `#/${view}${id && `/${encodeURIComponent(id)}`}${search && `?${search}`}`;
 }

@@ -1,7 +1,8 @@
 // One task: its life so far, what it uses, its output and its files.
 
 import { api } from "./api-path.js";
-import { ago, amount, amountsIn, badge, clock, errorMessage, facts, link, number, panel, placeholder, short, size } from "./components.js";
+import { badge, errorMessage, facts, link, panel, placeholder } from "./components.js";
+import { ago, amount, amountsIn, clock, number, short, size } from "./format.js";
 import { h } from "./dom.js";
 import { files } from "./files.js";
 import { logRequests, logViewer } from "./logs.js";
@@ -12,11 +13,13 @@ const TERMINAL_STATES = new Set(["finished", "failed", "killed", "lost", "gone",
 const LIVE_MS = 2000;
 const USAGE_MS = 1000;
 
+/** @param {State} state @returns {Requests} */
 export function taskRequests(state) {
   const { id, query } = state.route;
   const task = { path: api`/v1/tasks/${frameworkOf(state)}/${id}`, query: { fence: query.fence ?? "" } };
   const source = sourceOf(state);
   if (!source) return { task };
+  /** @param {string} name @param {number} interval_ms @param {QueryValues} [filters] */
   const onAgent = (name, interval_ms, filters) => ({ path: `${source.sandbox}/${name}`, query: filters, is_local: true, interval_ms });
   const usage = source.is_live && onAgent("usage", USAGE_MS);
   if (!mayRead(state)) return { task, usage };
@@ -28,6 +31,7 @@ export function taskRequests(state) {
   };
 }
 
+/** @param {State} state @param {Actions} actions */
 export function task(state, actions) {
   const { route: { id }, responses } = state;
   const { data, error, status } = responses.task ?? {};
@@ -53,15 +57,18 @@ export function task(state, actions) {
   ].flat();
 }
 
+/** @param {State} state */
 function frameworkOf({ route }) {
   return route.query.framework || "jobs";
 }
 
+/** @param {State} state */
 function mayRead({ responses }) {
   return responses.task.data?.may_read_output ?? true;
 }
 
-/** The source for the log viewer, or null while the task's agent is unknown. */
+/** The source for the log viewer, or null while the task's agent is unknown.
+ * @param {State} state */
 function sourceOf(state) {
   const { route, route: { query }, responses } = state;
   const { task: row, attempt: record, events = [] } = responses.task?.data ?? {};
@@ -77,9 +84,11 @@ function sourceOf(state) {
   };
 }
 
+/** @param {Api.TaskDetails} details @param {State} state */
 function describe({ task: row, hostname, agent_name = hostname, command: line, attempt }, state) {
   const { job } = sourceOf(state);
   const requested = amountsIn(row.resources);
+  /** @param {string} name @param {string} used */
   const beside = (name, used) => `${used}${requested[name] ? ` of ${amount(name, requested[name])} requested` : ""}`;
   const run_ms = attempt && attempt.ended_at_ms - attempt.started_at_ms;
   return facts([
@@ -99,7 +108,8 @@ function describe({ task: row, hostname, agent_name = hostname, command: line, a
   ]);
 }
 
-/** Ids are used again: says which launch is shown if the agent has the files of several. */
+/** Ids are used again: says which launch is shown if the agent has the files of several.
+ * @param {State} state */
 function launches(state) {
   const { route, responses } = state;
   const fences = responses.launches?.data?.fences ?? [];
@@ -108,7 +118,8 @@ function launches(state) {
     fences.filter((fence) => fence !== shown).map((fence) => [link(`log ${number(fence)}`, "task", route.id, { framework: frameworkOf(state), agent: sourceOf(state).agent, fence }), " "]));
 }
 
-/** The states of the task, each with its time. */
+/** The states of the task, each with its time.
+ * @param {Api.TaskEvent[]} steps @param {number} now */
 function lifeline(steps, now) {
   return h("ol", { class: "lifeline", "aria-label": "states of this task" }, steps.map((step, place) =>
     h("li", { key: `${step.index} ${step.state} ${place}`, title: `log index ${number(step.index)}` },
@@ -116,6 +127,7 @@ function lifeline(steps, now) {
   h("li", { class: "quiet", key: "now" }, ago(steps.at(-1).at_ms, now)));
 }
 
+/** @param {number} ms */
 function duration(ms) {
   return ms < 1000 ? `${ms} ms` : `${number(ms / 1000)} s`;
 }

@@ -1,10 +1,12 @@
 // The search for tasks, and the table that other views show, too.
 
-import { ago, badge, filters, link, loaded, pages, panel, searchField, selectField, short, table } from "./components.js";
+import { badge, filters, link, loaded, pages, panel, searchField, selectField, table } from "./components.js";
+import { ago, short } from "./format.js";
 import { h } from "./dom.js";
 
 const STATES = ["", "staging", "starting", "running", "killing", "unreachable", "finished", "failed", "killed", "lost"];
 
+/** @param {State} state @param {Actions} actions */
 export function tasks(state, actions) {
   const { query } = state.route;
   return panel("Tasks", { wide: true },
@@ -15,7 +17,9 @@ export function tasks(state, actions) {
     taskTable(state, { empty: query.text || query.state ? "No task matches. The tasks of forgotten jobs are not listed." : "No tasks." }));
 }
 
+/** @param {State} state @param {{ has_agent?: boolean, empty?: string }} options */
 export function taskTable(state, { has_agent = true, empty = "No tasks." }) {
+  /** @param {Api.TaskRow} row */
   const ownName = ({ id, name }) => (id.startsWith(name) ? "" : name);
   return loaded(state.responses.tasks, (listing) => [table([
     ["Task", (task) => link(task.id, "task", task.id, { framework: task.framework_id, agent: task.agent_id, fence: task.fence })],

@@ -1,7 +1,7 @@
 // The element <timeline-chart>: zooming, panning, tooltips and clicks.
 
 import { agentName, Chart, duration } from "./chart.js";
-import { clock, count } from "./components.js";
+import { clock, count } from "./format.js";
 import { hashOf } from "./state.js";
 import { describeMarker, drawTimeline, layOut } from "./timeline-drawing.js";
 
@@ -10,11 +10,14 @@ const RANGE_MIN_MS = 20;
 /** A gesture changes the address, and so causes a request, only after this pause. */
 const SETTLE_MS = 200;
 const DRAG_MIN = 5;
-/** By key: the factor of the length of the range, and its shift as a share of that length. */
+/** By key: the factor of the length of the range, and its shift as a share of that length.
+ * @type {Record<string, [number, number]>} */
 const KEYS = { "+": [0.5, 0], "=": [0.5, 0], "-": [2, 0], ArrowLeft: [1, -0.25], ArrowRight: [1, 0.25] };
 
-customElements.define("timeline-chart", class extends Chart {
-  /** The range that the user has chosen, until the data for it arrives. */
+/** @extends {Chart<TimelineValue>} */
+export class TimelineChart extends Chart {
+  /** The range that the user has chosen, until the data for it arrives.
+   * @type {[number, number] | null} */
   chosen = null;
   pointers = new Map();
 
@@ -39,11 +42,14 @@ customElements.define("timeline-chart", class extends Chart {
     return this.layout.height + AXIS_HEIGHT;
   }
 
+  /** @returns {PlotData} */
   data() {
     return [this.range, [0, 1]];
   }
 
+  /** @returns {PlotOptions} */
   options() {
+    /** @type {PlotAxis["values"]} */
     const values = (_plot, splits, _axis, _space, step) => splits.map((ms) => formatTick(ms, step));
     return {
       ms: 1, padding: [0, 0, 0, 0], series: [{}, { paths: () => null, points: { show: false } }],
@@ -53,20 +59,23 @@ customElements.define("timeline-chart", class extends Chart {
     };
   }
 
-  /** Returns whether the key has a meaning. */
+  /** Returns whether the key has a meaning.
+   * @param {string} key */
   press(key) {
     if (key === "0") this.reset();
     else if (key in KEYS) this.move(...KEYS[key]);
     return key === "0" || key in KEYS;
   }
 
-  /** Scales the range around `anchor`, which is a share of the width, and then shifts it. */
+  /** Scales the range around `anchor`, which is a share of the width, and then shifts it.
+   * @param {number} factor @param {number} shift @param {number} anchor */
   move(factor, shift, anchor = 0.5) {
     const [from, to] = this.range;
     const length = Math.max(RANGE_MIN_MS, (to - from) * factor);
     this.choose(from + anchor * (to - from - length) + shift * length, length);
   }
 
+  /** @param {number} from @param {number} length */
   choose(from, length) {
     const [first, last] = [this.value.first_ms, this.value.last_ms ?? Math.max(Date.now(), this.value.data.to_ms)];
     if (length >= last - first) return this.reset();
@@ -85,10 +94,13 @@ customElements.define("timeline-chart", class extends Chart {
     this.value.setQuery({ from: "", to: "" });
   }
 
+  /** @param {HTMLElement} area */
   listen(area) {
     const [tooltip, selection] = ["tooltip", "selection"].map((className) => area.appendChild(Object.assign(document.createElement("div"), { className, hidden: true })));
     let [start, isDrag] = [0, false];
+    /** @param {PointerEvent} event */
     const isSelecting = (event) => event.pointerType === "mouse" && !event.shiftKey;
+    /** @param {PointerEvent} event */
     const release = (event) => {
       this.pointers.delete(event.pointerId);
       selection.hidden = tooltip.hidden = true;
@@ -130,6 +142,7 @@ customElements.define("timeline-chart", class extends Chart {
     }, { passive: false });
   }
 
+  /** @param {HTMLElement} area @param {HTMLElement} tooltip @param {PointerEvent} event */
   hover(area, tooltip, event) {
     const found = this.find(event);
     area.classList.toggle("on-link", Boolean(found?.hash));
@@ -140,12 +153,14 @@ customElements.define("timeline-chart", class extends Chart {
     Object.assign(tooltip.style, { left: `${left}px`, top: `${event.offsetY + 16}px` });
   }
 
-  /** Returns the `text` and `hash` of what is under the pointer, or null. */
+  /** Returns the `text` and `hash` of what is under the pointer, or null.
+   * @param {PointerEvent} event */
   find({ offsetX: x, offsetY: y }) {
     const { data } = this.value;
     const [ms, pixel_ms] = [this.plot.posToVal(x, "x"), (this.range[1] - this.range[0]) / this.plot.width];
     const row = this.layout.rows.find(({ top, height }) => y >= top && y < top + height);
     const slot = row && Math.floor((y - row.top) / this.layout.slot);
+    /** @param {number} slack */
     const near = (slack) => row?.lane.bars.findLast((each) => each.slot === slot && each.from_ms - slack <= ms && ms <= each.to_ms + slack);
     const bar = near(0) ?? near(2 * pixel_ms);
     if (bar) {
@@ -158,21 +173,25 @@ customElements.define("timeline-chart", class extends Chart {
     const load = row?.lane.load[index];
     return load === undefined ? null : { text: `${clock(ms)}: ${load} running, ${count(row.lane.failures[index], "failure")}` };
   }
-});
+}
+customElements.define("timeline-chart", TimelineChart);
 
-/** Returns whether the label of a tick fits between the edges. */
+/** Returns whether the label of a tick fits between the edges.
+ * @param {Plot} plot @param {number} ms */
 function isInside(plot, ms) {
   const x = plot.valToPos(ms, "x");
   return x > 34 && x < plot.width - 34;
 }
 
+/** @param {number} ms @param {number} step_ms */
 function formatTick(ms, step_ms) {
   if (ms === null) return "";
   if (step_ms >= 86_400_000) return new Date(ms).toLocaleDateString("en-GB", { day: "numeric", month: "short" });
   return step_ms >= 60_000 ? clock(ms).slice(0, 5) : clock(ms) + (step_ms < 1000 ? ((ms % 1000) / 1000).toFixed(step_ms < 100 ? 3 : 1).slice(1) : "");
 }
 
-/** Labels without seconds need less room. Otherwise a phone gets no label for a range of a few minutes. */
+/** Labels without seconds need less room. Otherwise a phone gets no label for a range of a few minutes.
+ * @param {Plot} _plot @param {number} _axis @param {number} from_ms @param {number} to_ms @param {number} width */
 function tickSpace(_plot, _axis, from_ms, to_ms, width) {
   return width < 600 && (55 * (to_ms - from_ms)) / width > 30000 && to_ms - from_ms < 3600000 ? 55 : 90;
 }

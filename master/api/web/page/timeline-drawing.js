@@ -10,7 +10,8 @@ const LOAD_HEIGHT = 44;
 const SLOTS_HEIGHT = 300;
 const COLOURS = { done: "leading", running: "running", slow: "electing", failed: "bad", stopped: "following" };
 
-/** Returns the height of a slot and of the whole, and the `top` and `height` of each lane. */
+/** Returns the height of a slot and of the whole, and the `top` and `height` of each lane.
+ * @param {Api.Timeline} timeline */
 export function layOut({ lanes, markers }) {
   const slots = lanes.reduce((sum, lane) => sum + lane.slots, 0);
   const slot = Math.max(slots > 2 * SLOTS_HEIGHT ? 1 : 2, Math.min(20, Math.floor(SLOTS_HEIGHT / slots)));
@@ -23,19 +24,23 @@ export function layOut({ lanes, markers }) {
   return { slot, rows, height: Math.max(60, y) };
 }
 
+/** @param {Api.Bar} bar @param {string[]} slow */
 export function kindOf(bar, slow) {
   return slow.includes(bar.task_id) ? "slow" : bar.result;
 }
 
+/** @param {Api.Marker} marker @param {Api.Timeline} timeline */
 export function describeMarker({ kind, id }, { lanes }) {
   if (kind === "failover" || kind === "handover") return `${kind} to ${id}`;
   return `${agentName(lanes.find((lane) => lane.agent_id === id) ?? { agent_id: id })} ${kind}`;
 }
 
+/** @param {import("./timeline-chart.js").TimelineChart} chart */
 export function drawTimeline(chart) {
   const { plot, layout, value: { data, slow } } = chart;
   const { ctx, bbox } = plot;
   const width = bbox.width / devicePixelRatio;
+  /** @param {number} ms */
   const x = (ms) => plot.valToPos(ms, "x");
   const colours = Object.fromEntries(Object.entries(COLOURS).map(([result, name]) => [result, chart.colour(name)]));
   const pen = { ctx, x, width, colours, panel: chart.colour("panel") };
@@ -59,7 +64,8 @@ export function drawTimeline(chart) {
   ctx.restore();
 }
 
-/** Failed bars are hatched and running ones are pointed, so that colour is not the only signal. */
+/** Failed bars are hatched and running ones are pointed, so that colour is not the only signal.
+ * @param {Pen} pen @param {LaneRow} row @param {number} slot @param {string[]} slow */
 function drawBars({ ctx, x, width, colours, panel }, { lane, top }, slot, slow) {
   const height = slot > 4 ? slot - 2 : Math.max(1, slot - 0.5);
   for (const bar of lane.bars) {
@@ -85,7 +91,8 @@ function drawBars({ ctx, x, width, colours, panel }, { lane, top }, slot, slow) 
   }
 }
 
-/** Failures are marks below the load. */
+/** Failures are marks below the load.
+ * @param {Pen} pen @param {LaneRow} row @param {Api.Timeline} timeline @param {number} peak */
 function drawLoad({ ctx, x, colours }, { lane, top, height }, { from_ms, to_ms }, peak) {
   const step = (x(to_ms) - x(from_ms)) / lane.load.length;
   const base = top + height - 6;
@@ -98,6 +105,7 @@ function drawLoad({ ctx, x, colours }, { lane, top, height }, { from_ms, to_ms }
   });
 }
 
+/** @param {Pen} pen @param {Api.Timeline} data @param {Layout} layout @param {string} colour */
 function drawMarkers(pen, data, layout, colour) {
   const { ctx, x, width } = pen;
   let free = 0;
@@ -123,6 +131,7 @@ function drawMarkers(pen, data, layout, colour) {
   }
 }
 
+/** @param {Pen} pen @param {string} text @param {number} left @param {number} y @param {string} colour */
 function drawLabel({ ctx, panel }, text, left, y, colour) {
   ctx.fillStyle = panel;
   ctx.fillRect(left - 2, y - 11, ctx.measureText(text).width + 4, 15);

@@ -2,13 +2,15 @@
 
 import { agentName } from "./chart.js";
 import { h } from "./dom.js";
-import { clock, count, link, number, table } from "./components.js";
+import { link, table } from "./components.js";
+import { clock, count, number } from "./format.js";
 import { describeMarker, kindOf } from "./timeline-drawing.js";
 import "./timeline-chart.js";
 
 const BUTTONS = [["+", "+", "Zoom in"], ["−", "-", "Zoom out"], ["←", "ArrowLeft", "Earlier"], ["→", "ArrowRight", "Later"]];
 
-/** Returns the query of a timeline request for the range in the address. */
+/** Returns the query of a timeline request for the range in the address.
+ * @param {Query} query */
 export function timelineQuery({ from, to }) {
   const isValid = /^\d{1,15}$/.test(from) && /^\d{1,15}$/.test(to) && Number(from) < Number(to);
   return isValid ? { from_ms: from, to_ms: to } : {};
@@ -18,12 +20,15 @@ export function timelineQuery({ from, to }) {
  * `data` is the response of a timeline route, and `query` that of the address. `setQuery` gets the
  * new `from` and `to`. The range stays within `first_ms` and `last_ms`, which defaults to the present.
  * `slow` has the task ids of stragglers.
+ * @param {Api.Timeline} data @param {Query} query @param {Actions["search"]} setQuery @param {TimelineOptions} options
  */
 export function timeline(data, query, setQuery, { first_ms = 0, last_ms = null, slow = [] } = {}) {
   const isZoomed = "from_ms" in timelineQuery(query);
   if (data.count === 0 && !isZoomed) return h("p", { class: "empty" }, "Nothing has run in this time.");
+  /** @type {(key: string) => (event: ControlEvent) => void} */
   const press = (key) => (event) => event.target.closest(".timeline").querySelector("timeline-chart").press(key);
   const isLoad = data.lanes.some((lane) => lane.load.length > 0);
+  /** @type {Set<string>} */
   const results = new Set(data.lanes.flatMap((lane) => lane.bars.map((each) => kindOf(each, slow))));
   const legend = isLoad ? [["done", "running attempts"], ["failed", "failures"]] : ["done", "running", "slow", "failed", "stopped"].filter((each) => results.has(each)).map((each) => [each, each]);
   const summary = `${count(data.count, "attempt")} on ${count(data.agent_count, "agent")}`;

@@ -1,18 +1,21 @@
 // What a running task uses, beside what it asked for.
 
 import { h } from "./dom.js";
-import { number, panel, RESOURCES, usage } from "./components.js";
+import { panel, usage } from "./components.js";
+import { number, RESOURCES } from "./format.js";
 
 const MIB = 1024 * 1024;
 const SHOWN_S = 120;
 /** In cores. */
 const IDLE = 0.005;
 
-/** `samples`: the responses of its agent, oldest first. */
+/** `samples`: the responses of its agent, oldest first.
+ * @param {Api.TaskUsage[]} samples */
 export function taskUsage(samples) {
   const newest = samples.at(-1);
   if (!newest) return null;
   const cores = coresUsed(samples);
+  /** @type {Amounts} */
   const total = { ...newest.asked, mem: newest.mem_limit_bytes === null ? newest.asked.mem : milliMib(newest.mem_limit_bytes) };
   const used = { cpus: 1000 * (cores.at(-1)?.cores ?? 0), mem: milliMib(newest.mem_bytes), disk: milliMib(newest.disk_bytes ?? 0) };
   const facts = [
@@ -27,7 +30,8 @@ export function taskUsage(samples) {
     h("p", { class: "quiet" }, facts.filter(Boolean).join(", "), "."));
 }
 
-/** CPU time is a sum, so two samples make one value. */
+/** CPU time is a sum, so two samples make one value.
+ * @param {Api.TaskUsage[]} samples */
 function coresUsed(samples) {
   return samples.slice(1).map((sample, index) => {
     const before = samples[index];
@@ -35,9 +39,11 @@ function coresUsed(samples) {
   });
 }
 
+/** @param {ReturnType<typeof coresUsed>} cores */
 function trend(cores) {
   const most = Math.max(IDLE, ...cores.map((each) => each.cores));
   const end_s = cores.at(-1).at_s;
+  /** @param {{ at_s: number }} sample */
   const x = ({ at_s }) => 100 - (100 * (end_s - at_s)) / SHOWN_S;
   const shown = cores.filter((each) => x(each) >= 0);
   const line = shown.map((each) => `L${x(each).toFixed(2)} ${(30 - (28 * each.cores) / most).toFixed(2)}`).join("");
@@ -47,6 +53,7 @@ function trend(cores) {
     h("figcaption", { class: "quiet" }, `cores in the last 2 min, at most ${most.toFixed(2)}`));
 }
 
+/** @param {number} bytes */
 function milliMib(bytes) {
   return (1000 * bytes) / MIB;
 }
