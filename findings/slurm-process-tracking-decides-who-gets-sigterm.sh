@@ -10,6 +10,7 @@
 # Fails if it behaves in another way. Needs root, cgroups v1, and the Debian packages iproute2, munge, slurmctld,
 # slurmd and slurm-client. Slurm runs in a network namespace of its own.
 set -euo pipefail
+hash ip munged slurmctld slurmd sbatch # Fails with the names of missing programs.
 [ "${1:-}" = inside ] || exec unshare --net bash "$0" inside
 ip link set lo up
 ip address add 192.0.2.1/32 dev lo # With only 127.0.0.1, Slurm resolves no address.
@@ -26,7 +27,7 @@ is_idle() { [ "$(sinfo -ho %t 2>/dev/null)" = idle ]; }
 
 check() (
     directory=$(mktemp -d)
-    trap 'kill $(jobs -p); wait; rm -rf "$directory"; rmdir /sys/fs/cgroup/freezer/slurm_$host 2>/dev/null || :' EXIT
+    trap 'kill $(jobs -p) || :; wait; rm -rf "$directory"; rmdir /sys/fs/cgroup/freezer/slurm_$host 2>/dev/null || :' EXIT
     cd "$directory"
     mkdir state spool signalled
     (umask 077 && head -c 64 /dev/urandom >key)
