@@ -45,7 +45,7 @@ async def check_routes(address: str, identities: dict[str, OwnIdentity]) -> int:
     return refused
 
 
-@pytest.mark.long
+@pytest.mark.timeout(600)
 def test_every_route_refuses_a_caller_without_its_permission(tmp_path: Path) -> None:
     cluster = JoinedCluster(tmp_path)
     try:

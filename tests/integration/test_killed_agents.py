@@ -44,7 +44,7 @@ async def kill_on(cluster: ClusterFile, random: Random) -> None:
             start_one(cluster_in(cluster.directory), AGENT)
 
 
-@pytest.mark.long
+@pytest.mark.timeout(600)
 def test_every_task_runs_once_and_its_exit_code_is_reported(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     ledger = cluster.directory / "ledger"

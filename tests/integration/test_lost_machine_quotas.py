@@ -13,7 +13,7 @@ from tests.harness.faults.dead_machine import kill_tasks_under
 REPLACED_MAX_S = 27.0
 """Less than the time after which the agent is marked unreachable."""
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture
@@ -52,6 +52,7 @@ def count_starts(cluster: JoinedCluster, name: str) -> int:
     return len((cluster.directory / f"{name}.starts").read_text().splitlines())
 
 
+@pytest.mark.long
 def test_a_service_at_its_quota_limit_is_replaced(cluster: JoinedCluster) -> None:
     doomed = add_agent(cluster, cpus=2)
     cluster.run("role", "set", "bob", "--limit", "cpus:2", "--guarantee", "cpus:2")

@@ -10,7 +10,7 @@ import pytest
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 SUBMIT = """
 import trimast.jobs as jobs
 jobs.submit("echo {}", name="array", count=6, cpus=0.1, strategy="spread").wait()

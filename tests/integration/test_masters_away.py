@@ -16,7 +16,7 @@ from tests.harness.cluster.local_cluster import StartCluster
 from trimast.framework import SchedulerDriver, StatusUpdate, TaskState
 from trimast.local.lifecycle import cluster_in, kill_member, revive
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.timeout(600)
 
 AWAY_S = float(os.environ.get("MASTERS_AWAY_S", "3"))
 SEED = int(os.environ.get("SEED", "7"))

@@ -19,7 +19,7 @@ from trimast.cli.machines.startup import start
 from trimast.local.processes import identify_process
 from trimast.stores.result_store import Bucket
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 
 
 @pytest.fixture
@@ -157,6 +157,7 @@ def wait_for_backup(cluster: JoinedCluster, directory: Path) -> None:
     assert eventually(is_healthy)
 
 
+@pytest.mark.long
 def test_a_cluster_is_restored_from_a_bucket(
     cluster: JoinedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -202,6 +203,7 @@ def test_a_cluster_is_restored_from_a_bucket(
 
 
 @pytest.mark.long
+@pytest.mark.long
 def test_a_store_with_two_clusters_of_one_name_is_ambiguous(cluster: JoinedCluster) -> None:
     store = cluster.directory / "store"
     store.mkdir()
@@ -224,6 +226,7 @@ def test_a_store_with_two_clusters_of_one_name_is_ambiguous(cluster: JoinedClust
         assert all(f"file://{backup}" in error for backup in store.iterdir())
 
 
+@pytest.mark.long
 def test_a_rotation_is_followed_by_a_backup(cluster: JoinedCluster) -> None:
     cluster.set_up("init", "--cluster", "prod")
     directory = cluster.machines[0] / "master/backups"

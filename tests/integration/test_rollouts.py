@@ -19,7 +19,7 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, start_one
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.timeout(600)
 
 
 def begin(cluster: ClusterFile, *arguments: str) -> "subprocess.Popen[str]":
@@ -98,6 +98,7 @@ def test_one_instance_is_updated_and_drained_without_a_failed_request(
     assert finish(begin(cluster, "job", "wait", "--rollout", "web"))[0] == 0
 
 
+@pytest.mark.long
 def test_a_busy_service_grows(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     masters = cluster.master_addresses
@@ -123,6 +124,7 @@ def test_an_unschedulable_update_fails_at_its_deadline_despite_a_failover(
     assert "version 1 runs again" in errors
 
 
+@pytest.mark.long
 def test_a_user_rolls_back_and_lists_the_versions(
     start_cluster: StartCluster, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -20,7 +20,7 @@ from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedClus
 from tests.harness.conditions import eventually
 from trimast.local.processes import launchers_under
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 USES: Final = ("--secret", "PW", "--secret", "PW:file=pw", "--cpus", "0.1")
 DIGESTS: Final = 'printf %s "$PW" | $SUM; $SUM < "$TRIMAST_SECRETS/pw"'

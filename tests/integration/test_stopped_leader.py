@@ -14,7 +14,7 @@ from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.processes import send
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.timeout(600)
 
 FROZEN_S = 10.0
 
