@@ -4,22 +4,23 @@ PYTHON := python3
 BIN := .venv/bin
 PIP := $(BIN)/python -m pip
 # Installs $(1). uv needs a third of pip's time, but knows no settings of pip: whoever has an index of their own set
-# there gets all packages from it.
-install = if $(PIP) config list | grep -q '\.index-url' || ! $(BIN)/uv pip install -q --system-certs $(1); then \
-	$(PIP) install -q --no-compile --disable-pip-version-check $(1); fi
+# there gets all packages from it. Neither leaves a cache outside the clone.
+install = if $(PIP) config list | grep -q '\.index-url' || ! $(BIN)/uv pip install -q --system-certs --cache-dir .venv/cache $(1); then \
+	$(PIP) install -q --no-cache-dir --no-compile --disable-pip-version-check $(1); fi
 comma := ,
 SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 # Selects tests by name, and files by shard, such as 2/10.
 SELECTION = $(if $(ONLY),-k '$(ONLY)') $(if $(SHARD),--shard=$(SHARD))
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick mutants test types tests compiled-tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs dist lock pictures protos clean
+.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types rest-tier compiled-tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
 	@echo "make quick     test only the cores, without clusters"
-	@echo "make check     format, lint, types and unit tests"
-	@echo "make test      everything that CI runs, including real clusters"
+	@echo "make test      unit tests, simulations, and a real quorum whose leaders are killed; needs no root"
+	@echo "make check     the same, after formatting, lint and types"
+	@echo "make test-all  everything that CI runs; as root, it installs Debian packages"
 	@echo "make sim       simulate clusters under random faults (SEEDS=n; SEED=k replays one run)"
 	@echo "make docs      build the documentation site in build/site"
 	@echo "make dist      build the files of a release in dist/"
@@ -29,6 +30,9 @@ help-all: help
 	@echo
 	@echo "make release-check      every suite, in parts that can be resumed (needs root; ONLY=parts, AGAIN=1)"
 	@echo "make release-table      the results of release-check so far"
+	@echo "make test-rest          what test-all adds to test"
+	@echo "make web-lint           lint and types of the web UI (needs npm)"
+	@echo "make findings           reproduce the surprises of other software in findings/ (ONLY=name)"
 	@echo "make test-long          the slow tests (ONLY=name, SHARD=2/10)"
 	@echo "make test-unprivileged  the tests that depend on privileges, as an ordinary user"
 	@echo "make test-with-pauses   the tests, while random processes are paused as on a busy machine"
@@ -65,17 +69,22 @@ setup: .venv/ready
 			exit 1; \
 		fi
 	$(PYTHON) -m venv --clear .venv
-	$(PIP) install -q --no-compile --disable-pip-version-check uv
+	$(PIP) install -q --no-cache-dir --no-compile --disable-pip-version-check uv
 	@$(call install,-e .)
 	@touch $@
 
-# And the tools of developers.
-.venv/ready: .venv/installed
+# Enough for `make test`.
+.venv/pytest-ready: .venv/installed
+	@$(call install,-e '.[test]')
+	@touch $@
+
+# All tools of developers.
+.venv/ready: .venv/pytest-ready
 	@$(call install,-e '.[dev]')
 	@touch $@
 
 # What only tests need, and no program here imports.
-.venv/pymesos/ready: .venv/ready tests/conformance/pymesos/install.py
+.venv/pymesos/ready: .venv/installed tests/conformance/pymesos/install.py
 	$(BIN)/python -m tests.conformance.pymesos.install
 	@touch $@
 
@@ -107,7 +116,7 @@ TEST_PACKAGES := gcc libc6-dev strace podman runc busybox-static prometheus mmde
 # Installs the Debian packages $(2) if one of the programs $(1) is missing.
 install_tools = for tool in $(1); do command -v $$tool >/dev/null || missing=1; done; \
 	if [ -n "$$missing" ] && [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
-		apt-get update -q && apt-get install -qy --no-install-recommends $(2); \
+		tests/install_packages.sh $(2); \
 	elif [ -n "$$missing" ]; then \
 		echo "SKIPPED: tests that need one of these Debian packages, which root can install: $(2)."; \
 	fi
@@ -119,41 +128,50 @@ demo: .venv/installed
 
 # The pure directories: see ARCHITECTURE.md.
 CORES := agent/core master/leader master/registry master/views trimast/model
-CORE_TESTS := -m "not long and not heavy" $(addprefix tests/,$(CORES))
-quick: setup
+CORE_TESTS = $(CI_TIERS) -m "not heavy" $(addprefix tests/,$(CORES))
+quick: .venv/pytest-ready
 	$(BIN)/pytest -q -n 2 $(CORE_TESTS)
 
 mutants: setup
 	$(BIN)/python -m tests.mutants --source $(or $(SOURCE),$(CORES)) $(if $(COUNT),--count $(COUNT)) \
 		$(if $(SEED),--seed $(SEED)) -- $(CORE_TESTS)
 
-check: setup
+# tests/tiers.py assigns each test to a tier.
+CI_TIERS := --tier=short --tier=rest
+PYTEST_OPTIONS := -q -n 3 --no-loadscope-reorder
+
+# Installs nothing outside the clone, and needs no root.
+test: .venv/installed
+	@$(MAKE) --no-print-directory --silent --jobs=2 .venv/pytest-ready .venv/pymesos/ready
+	$(BIN)/pytest $(PYTEST_OPTIONS) --tier=short
+
+test-all: test
+	@$(MAKE) --no-print-directory test-rest
+
+check: lint types test
+
+# Types and tests run beside each other: many tests wait for processes, and leave a core to others.
+test-rest: lint test-tools web-lint .venv/pymesos/ready
+	@$(MAKE) --no-print-directory --jobs=2 types rest-tier
+
+lint: setup
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
-	$(BIN)/mypy .
-	$(BIN)/pytest -q -n 3 --ignore=tests/integration --ignore=tests/conformance --ignore=tests/simulation \
-		--ignore=tests/consistency/test_short_run.py -m "not long and not containers"
 
-test: setup .venv/pymesos/ready test-tools
-	$(BIN)/ruff format --check .
-	$(BIN)/ruff check .
-	@$(MAKE) --no-print-directory --jobs=2 types tests
-
-# Beside each other: many tests wait for processes, and leave a core to others.
-types:
+types: setup
 	$(BIN)/mypy .
 
 # The main run comes last, so that the output ends with its summary.
-tests: test-unprivileged
-	$(BIN)/pytest -q -n 3 --no-loadscope-reorder -m "not long and not containers"
+rest-tier: test-unprivileged
+	$(BIN)/pytest $(PYTEST_OPTIONS) --tier=rest
 
 # Otherwise, each of the workers would compile all modules at the same time. The main run reports errors.
 compiled-tests: setup
-	@$(BIN)/pytest -q --collect-only >/dev/null || true
+	@$(BIN)/pytest -q --collect-only --tier=rest >/dev/null || true
 
 # As root, run the tests that depend on privileges as an ordinary user, too.
 test-unprivileged: compiled-tests
-	$(BIN)/python -m tests.unprivileged -q -n 3 -m "not long and not containers"
+	$(BIN)/python -m tests.unprivileged -q $(CI_TIERS)
 
 long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready .venv/stores/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh,iproute2 prometheus-alertmanager victoria-metrics openssh-client)
@@ -170,26 +188,26 @@ TORCH_TESTS := tests/integration/test_torch.py tests/trimast/slurm/test_librarie
 # Shards may run at the same time, but must not install at the same time.
 test-long: setup
 	@flock --close Makefile $(MAKE) --no-print-directory long-tools
-	$(BIN)/pytest -q -n 2 --no-loadscope-reorder -m long $(SELECTION) \
+	$(BIN)/pytest -q -n 2 --no-loadscope-reorder --tier=long $(SELECTION) \
 		$(addprefix --ignore=,$(MESOS_TESTS) $(NOTEBOOK_TESTS) $(TORCH_TESTS))
 
 # With NOTEBOOK_PYTHON=..., a notebook with another Python.
 test-notebook: setup
 	@$(call install,-e '.[notebook]')
-	$(BIN)/pytest -q -s -m long $(NOTEBOOK_TESTS)
+	$(BIN)/pytest -q -s --tier=long $(NOTEBOOK_TESTS)
 
 # Not a part of test-long: PyTorch may take some gigabytes.
 test-torch: setup
 	$(PIP) install -q --disable-pip-version-check -e '.[torch]'
-	$(BIN)/pytest -q -m long $(TORCH_TESTS)
+	$(BIN)/pytest -q --tier=long $(TORCH_TESTS)
 
 # Finds tests that rely on timing, in minutes instead of in one run of fifty.
 test-with-pauses: setup .venv/pymesos/ready test-tools
-	$(BIN)/python -m tests.with_pauses -q -n 3 --no-loadscope-reorder -m "not long and not containers" --ignore=tests/simulation
+	$(BIN)/python -m tests.with_pauses $(PYTEST_OPTIONS) $(CI_TIERS) --ignore=tests/simulation
 
 # Images, the compose project, Pods and packages, each built and run.
 test-containers: setup test-tools .venv/helm
-	$(BIN)/pytest -q -m containers
+	$(BIN)/pytest -q --tier=containers
 
 # The Debian package on machines with systemd and their own disks: see docs/testing.md.
 test-machines: setup
@@ -205,7 +223,7 @@ test-kubernetes: setup
 
 # For machines that have cgroups v1 themselves. With Debian's kernel, in .venv/kernel.
 test-cgroups-v2: setup test-tools
-	@command -v qemu-system-x86_64 >/dev/null || apt-get install -qy --no-install-recommends qemu-system-x86
+	@command -v qemu-system-x86_64 >/dev/null || tests/install_packages.sh qemu-system-x86
 	$(BIN)/python -m tests.with_cgroups_v2
 
 # Each in an environment of its own, which micromamba creates.
@@ -214,7 +232,7 @@ test-pythons: setup test-tools
 
 # micromamba and packages of Debian 12 make a real Mesos, in .venv/mesos. Skipped where they are missing.
 test-mesos: setup
-	$(BIN)/pytest -q -s -m long $(MESOS_TESTS)
+	$(BIN)/pytest -q -s --tier=long $(MESOS_TESTS)
 
 # One process after the other, as an operator does it.
 test-upgrade: setup
@@ -290,7 +308,7 @@ web-lint: .venv/installed
 	@if [ "$$(id -u)" = 0 ]; then $(call install_tools,npm,npm); fi
 	@command -v npm >/dev/null || { echo "npm is missing. Install it as root (apt-get install npm), then run make again."; exit 1; }
 	@grep -sqxF '$(WEB_TOOLS)' .venv/web/versions || \
-		npm install --prefix .venv/web --save-exact --ignore-scripts --no-audit --no-fund --loglevel error $(WEB_TOOLS)
+		npm install --prefix .venv/web --cache .venv/cache/npm --save-exact --ignore-scripts --no-audit --no-fund --loglevel error $(WEB_TOOLS)
 	@echo '$(WEB_TOOLS)' >.venv/web/versions
 	@.venv/web/node_modules/.bin/biome lint --config-path tests/web_lint --error-on-warnings $(WEB_SCRIPTS)
 	$(BIN)/python -m tests.web_lint.api_types >.venv/web/api.d.ts

@@ -1,8 +1,8 @@
 """Settings for all tests.
 
 * hypothesis uses the same examples on every machine, however busy it is.
-* Of the three workers of `make test`, two begin with the tests that start clusters and mostly wait,
-  the third with those that mostly compute.
+* `--tier` selects tests by the rule in `tests/tiers.py`.
+* Workers begin with the tests that start clusters and mostly wait, beside those that compute.
 * Tests do not depend on how they were started: a shell may ignore signals for a background job.
 * Python keeps compiled files, even where the environment forbids it, as in many containers:
   processes start in 60% of the time.
@@ -35,6 +35,7 @@ from xdist.scheduler import LoadScopeScheduling
 from tests.harness.orphans import reap_orphans
 from tests.harness.shards import Shard
 from tests.harness.wheel import install_wheel
+from tests.tiers import Tier, can_contain, find_tier
 from trimast.auth.principal import ANYBODY, set_current_principal
 
 settings.register_profile(
@@ -45,10 +46,20 @@ settings.load_profile("trimast")
 # By default, rich draws each logged traceback with all its variables, which can take a second.
 ConsoleRenderer.get_active().exception_formatter = plain_traceback
 
-_OF_PROCESSES = ("tests/conformance/", "tests/incident/", "tests/integration/")
+_OF_PROCESSES = (
+    "tests/conformance/",
+    "tests/incident/",
+    "tests/integration/",
+    "tests/test_main_uses.py",
+)
 """Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
 _NEEDS_PRIVILEGES = re.compile(r"Skipped: (only root|needs root|needs cgroups)")
 _LONG_TIMEOUT_S = 600
+_LEFT_TO_TEST_ALL = """
+Left to `make test-all`: formatting, lint and types, most tests with real processes, the conformance
+of the Mesos API, containers, the web UI and the packages. As root, it installs Debian packages.
+`make test-rest` runs only what is left.
+"""
 
 
 def _parse_without_collection(*arguments: Any, parse: Any = ast.parse, **options: Any) -> Any:
@@ -124,6 +135,13 @@ def pytest_configure() -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--tier",
+        action="append",
+        choices=list(map(str, Tier)),
+        default=[],
+        help="run only the tests of this tier; may be repeated",
+    )
     parser.addoption("--shard", help="run a share of the files, such as 2/10")
     parser.addoption(
         "--root-runs-too",
@@ -132,12 +150,21 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+def _selected_tiers(config: pytest.Config) -> set[Tier]:
+    return set(map(Tier, config.getoption("--tier") or Tier))
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Return None to collect a path, since False would override `--ignore`."""
+    if not collection_path.match("test_*.py"):
+        return None
     shard = config.getoption("--shard")
-    is_test_file = collection_path.match("test_*.py")
-    if shard and is_test_file and not Shard.parse(shard).has_file(collection_path.name):
+    if shard and not Shard.parse(shard).has_file(collection_path.name):
         return True
-    return None  # False would override `--ignore`.
+    path = os.path.relpath(collection_path, config.rootpath)
+    if not any(can_contain(path, tier) for tier in _selected_tiers(config)):
+        return True
+    return None
 
 
 def pytest_report_teststatus(
@@ -151,8 +178,14 @@ def pytest_report_teststatus(
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    if os.geteuid() == 0 or terminalreporter.config.getoption("--root-runs-too"):
-        return
+    config = terminalreporter.config
+    if os.geteuid() != 0 and not config.getoption("--root-runs-too"):
+        _report_missing_privileges(terminalreporter)
+    if _selected_tiers(config) == {Tier.SHORT}:
+        terminalreporter.write_line(_LEFT_TO_TEST_ALL)
+
+
+def _report_missing_privileges(terminalreporter: pytest.TerminalReporter) -> None:
     reasons = [
         found[1]
         for report in terminalreporter.getreports("skipped")
@@ -199,8 +232,15 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(pytest.mark.timeout(_LONG_TIMEOUT_S))
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The largest scopes begin first, so that no worker is left with one of them at the end."""
+def _find_item_tier(item: pytest.Item) -> Tier:
+    path = item.nodeid.partition("::")[0]
+    return find_tier(path, {mark.name for mark in item.iter_markers()})
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    tiers = _selected_tiers(config)
+    items[:] = [item for item in items if _find_item_tier(item) in tiers]
+    # The largest scopes begin first, so that no worker is left with one of them at the end.
     first = (*_OF_PROCESSES, "tests/simulation/")
     items.sort(key=lambda item: not item.nodeid.startswith(first))
     items.sort(key=lambda item: not item.nodeid.startswith(_OF_PROCESSES))

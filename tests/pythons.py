@@ -13,6 +13,7 @@ from typing import Final
 
 from tests.harness.foreground import run_to_completion
 from tests.harness.wheel import copy_sources
+from tests.tiers import CI_TIERS
 
 ROOT: Final = Path(__file__).parent.parent
 VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14", "3.15")
@@ -40,8 +41,8 @@ def _try(version: str) -> int:
             print(f"{version}  installation: FAILED", flush=True)
             return 1
         demo = _run(programs / "trimast", "demo")
-        quick = ("-m", "not long and not containers")
-        tests = _run(programs / "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", *quick, *TESTS)
+        tiers = [f"--tier={tier}" for tier in CI_TIERS]
+        tests = _run(programs / "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", *tiers, *TESTS)
     print(f"{version}  demo: {_verdict(demo)}  tests: {_verdict(tests)}", flush=True)
     return int(bool(demo or tests))
 

@@ -18,7 +18,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).parent.parent
 KERNEL: Final = Path(sys.prefix, "kernel")
-TESTS: Final = ("tests/agent/launcher", "-m", "not long and not containers and not cgroups_v1")
+TESTS: Final = ("tests/agent/launcher", "--tier=rest", "-m", "not cgroups_v1")
 MODULES: Final = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 QEMU: Final = "qemu-system-x86_64"
 _RESULT: Final = "exit code of the tests:"

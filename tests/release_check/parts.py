@@ -53,6 +53,7 @@ def list_parts() -> list[Part]:
     soak_minutes["consistency"] = CONSISTENCY_MINUTES
     return [
         Part("test", "test"),
+        Part("rest", "test-rest"),
         Part("docs", "docs"),
         Part("upgrade", "test-upgrade", {"FROM": LAST_RELEASE}),
         Part("fuzz-api", "fuzz-api"),

@@ -14,10 +14,10 @@ from tests.soak import soak
 
 def test_every_suite_of_the_makefile_has_a_part() -> None:
     suites = set(re.findall(r"^(test[\w-]*):", (ROOT / "Makefile").read_text(), re.MULTILINE))
-    steps_of_test = {"tests", "test-tools", "test-unprivileged"}
+    steps = {"test-tools", "test-unprivileged"}
     targets = {part.target for part in list_parts()}
-    # That target repeats `make test`, to find faults of the tests themselves.
-    assert suites - steps_of_test - targets == {"test-with-pauses"}
+    # These targets repeat the tests of `make test` and `make test-rest`.
+    assert suites - steps - targets == {"test-all", "test-with-pauses"}
 
 
 def test_the_makefile_uses_the_variables_of_the_parts(tmp_path: Path) -> None:

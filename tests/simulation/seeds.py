@@ -1,4 +1,4 @@
-"""Splits the seeds or cases of a test: `make test` runs some, `make test-long` the others."""
+"""Splits the seeds or cases of a test: CI runs some, `make test-long` the others."""
 
 import os
 from collections.abc import Container, Iterable, Iterator

@@ -17,7 +17,7 @@ PARSER: Final = "http-parser==0.9.0"
 
 
 def pip(*arguments: str) -> None:
-    quiet = ("-q", "--disable-pip-version-check", "--no-deps")
+    quiet = ("-q", "--disable-pip-version-check", "--no-deps", "--no-cache-dir")
     subprocess.run(
         [sys.executable, "-m", "pip", *arguments[:1], *quiet, *arguments[1:]], check=True
     )

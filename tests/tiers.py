@@ -1,0 +1,72 @@
+"""The rule that assigns each test to one tier, and so to one target of the Makefile.
+
+`pytest --tier short --tier rest` selects what CI runs.
+"""
+
+from collections.abc import Container
+from enum import StrEnum
+from typing import Final
+
+
+class Tier(StrEnum):
+    SHORT = "short"
+    """`make test`: needs no root, no system package, and only the extra `test`."""
+    REST = "rest"
+    """`make test-rest`: all else that CI runs."""
+    LONG = "long"
+    """`make test-long`, before a release."""
+    CONTAINERS = "containers"
+    """`make test-containers`, before a release."""
+
+
+CI_TIERS: Final = (Tier.SHORT, Tier.REST)
+
+REST_PATHS: Final = (
+    # These start clusters of processes.
+    "tests/conformance/",
+    "tests/consistency/",
+    "tests/fuzz/",
+    "tests/incident/",
+    "tests/integration/",
+    "tests/trimast/local/",
+    # These start a master, an agent, a launcher or uv for each test, or change the system as root.
+    "tests/agent/environments/",
+    "tests/agent/launcher/",
+    "tests/agent/mesos/test_nested_calls.py",
+    "tests/agent/runtime/",
+    "tests/agent/server/test_exec_routes.py",
+    "tests/agent/server/test_stall_monitor.py",
+    "tests/agent/test_assembly.py",
+    "tests/agent/test_main.py",
+    "tests/master/test_main.py",
+    "tests/trimast/cli/machines/test_service_account.py",
+    "tests/trimast/jobs/environments/",
+    # These check the packages, the source and the tools of developers.
+    "tests/deploy/",
+    "tests/mutants/",
+    "tests/protos/",
+    "tests/release_check/",
+    "tests/test_guarantees.py",
+    "tests/test_tidy.py",
+)
+"""The files and directories that `make test` leaves out, relative to the root of the checkout."""
+
+
+def find_tier(path: str, marks: Container[str]) -> Tier:
+    """Return the tier of a test with these marks, in the file with this relative path."""
+    if "containers" in marks:
+        return Tier.CONTAINERS
+    if "long" in marks:
+        return Tier.LONG
+    if path.startswith(REST_PATHS):
+        return Tier.REST
+    return Tier.SHORT
+
+
+def can_contain(path: str, tier: Tier) -> bool:
+    """Return whether a file can have a test of this tier, without importing the file.
+
+    A mark can only take a test out of CI. So each run of CI imports only its own files, which
+    saves time, and the short one does without the packages that the other files import.
+    """
+    return tier not in CI_TIERS or find_tier(path, marks=()) is tier
