@@ -12,8 +12,7 @@ import pytest
 
 from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.exec_commands import begin, output, start
-from tests.harness.launcher.kept_rig import KeptRig, kept_rig
-from tests.harness.launcher.rig import Plain, Rig, await_that, is_alive, isolation_of
+from tests.harness.launcher.rig import Plain, Rig, await_that, is_alive, isolation_of, kept_rig
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.exec import context_of
 
@@ -135,7 +134,7 @@ def test_a_command_that_cannot_run_reports_the_reason(held: Rig) -> None:
 
 
 @pytest.fixture
-def kept(tmp_path: Path) -> Iterator[KeptRig]:
+def kept(tmp_path: Path) -> Iterator[Rig]:
     """A launcher as agents start it, and a sandbox of `nobody`."""
     if not IS_ROOT:
         pytest.skip("only root can run tasks as others")
@@ -146,7 +145,7 @@ def kept(tmp_path: Path) -> Iterator[KeptRig]:
 @pytest.mark.parametrize("is_replaced", [False, True], ids=["same launcher", "next launcher"])
 @pytest.mark.parametrize("waiters", ["pid", "terminal", "pid terminal"])
 def test_a_command_is_not_like_the_process_that_only_waits_for_the_task(
-    kept: KeptRig, waiters: str, is_replaced: bool
+    kept: Rig, waiters: str, is_replaced: bool
 ) -> None:
     restrictions = {"namespaces": ["pid"] if "pid" in waiters else [], "no_new_privs": True}
     more: Plain = {"terminal": {"socket": str(kept.boxes / "tty")}} if "terminal" in waiters else {}
@@ -160,7 +159,7 @@ def test_a_command_is_not_like_the_process_that_only_waits_for_the_task(
     assert (namespace != os.readlink("/proc/self/ns/pid")) == ("pid" in waiters)
 
 
-def test_a_command_gets_no_rights_that_the_task_has_gained_since_its_start(kept: KeptRig) -> None:
+def test_a_command_gets_no_rights_that_the_task_has_gained_since_its_start(kept: Rig) -> None:
     """A task of root that takes another user stands for one that has run a setuid program."""
     pid = start(kept, "exec setpriv --reuid 1 sleep 600")["pid"]
     await_that(lambda: Path(f"/proc/{pid}/comm").read_text() == "sleep\n")
@@ -197,7 +196,7 @@ needs_user_namespaces = pytest.mark.skipif(
 @needs_user_namespaces
 @pytest.mark.parametrize("is_replaced", [False, True], ids=["same launcher", "next launcher"])
 def test_a_command_sees_what_the_task_has_mounted_but_only_with_its_rights(
-    kept: KeptRig, is_replaced: bool
+    kept: Rig, is_replaced: bool
 ) -> None:
     """/var/tmp stands for the sandbox, which the task replaces by a link to a closed place."""
     (kept.boxes / "closed").mkdir(0o700)
@@ -214,14 +213,14 @@ def test_a_command_sees_what_the_task_has_mounted_but_only_with_its_rights(
 
 
 @needs_user_namespaces
-def test_a_command_joins_nested_user_namespaces(kept: KeptRig) -> None:
+def test_a_command_joins_nested_user_namespaces(kept: Rig) -> None:
     inner = "exec unshare --user --map-user=1000 sleep 600"
     start_in_own_mounts(kept, "", f"mount -t tmpfs own /var && : > /var/x && {inner}", user=NOBODY)
     assert output(kept, "id -u; ls", directory="/var") == "1000\nx\n"
 
 
 @needs_user_namespaces
-def test_root_runs_no_command_among_the_mounts_of_another_user(kept: KeptRig) -> None:
+def test_root_runs_no_command_among_the_mounts_of_another_user(kept: Rig) -> None:
     start_in_own_mounts(kept, "setpriv --reuid=65534", "true")
     news = begin(kept, "true")
     assert news["phase"] == "failed"

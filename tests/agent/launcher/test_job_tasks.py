@@ -10,9 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness.launcher.cgroup_root import cgroup_root, find_cgroup_files
-from tests.harness.launcher.kept_rig import KeptRig, kept_rig
 from tests.harness.launcher.reports import output, report
-from tests.harness.launcher.rig import BOUNDS, Rig, await_that, is_alive
+from tests.harness.launcher.rig import BOUNDS, Rig, await_that, is_alive, kept_rig
 
 UNTIL_GO = "until test -e go; do sleep 0.01; done"
 
@@ -37,7 +36,7 @@ def rig(tmp_path: Path) -> Iterator[Rig]:
 
 
 @pytest.fixture(params=[False, True], ids=["without_cgroups", "with_cgroups"])
-def kept(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[KeptRig]:
+def kept(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Rig]:
     yield from kept_rig(tmp_path, cgroup_root(tmp_path) if request.param else "")
 
 
@@ -79,7 +78,7 @@ def test_only_the_task_has_its_rss_limit_and_oom_score(rig: Rig, more: dict[str,
     assert (output(rig, "job"), output(rig, "other")) == ("65536 1000", f"unlimited {own_score}")
 
 
-def test_a_child_has_the_grace_period_although_its_shell_has_died(kept: KeptRig) -> None:
+def test_a_child_has_the_grace_period_although_its_shell_has_died(kept: Rig) -> None:
     child = f"trap '{UNTIL_GO}; echo saved; exit' USR2; echo up; while :; do sleep 0.01; done"
     kept.start("job", f"sh -c {shlex.quote(child)}; true")
     await_that(lambda: output(kept, "job") == "up")
@@ -91,7 +90,7 @@ def test_a_child_has_the_grace_period_although_its_shell_has_died(kept: KeptRig)
     assert output(kept, "job") == "up\nsaved"
 
 
-def test_sigkill_ends_the_grace_period_of_a_child(kept: KeptRig) -> None:
+def test_sigkill_ends_the_grace_period_of_a_child(kept: Rig) -> None:
     kept.start("job", "sh -c \"trap '' TERM; echo up; sleep 600\"; true")
     shell_pid = report(kept, "job", "running")["pid"]
     await_that(lambda: output(kept, "job") == "up")
@@ -104,7 +103,7 @@ def test_sigkill_ends_the_grace_period_of_a_child(kept: KeptRig) -> None:
     assert report(kept, "job")["signal"] == signal.SIGTERM
 
 
-def test_an_exit_with_0_during_a_shutdown_is_no_success(kept: KeptRig) -> None:
+def test_an_exit_with_0_during_a_shutdown_is_no_success(kept: Rig) -> None:
     kept.start("job", "trap 'exit 0' TERM; echo up; while :; do sleep 0.01; done")
     pid = report(kept, "job", "running")["pid"]
     await_that(lambda: output(kept, "job") == "up")

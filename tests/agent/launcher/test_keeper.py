@@ -10,8 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.launcher.cgroup_root import cgroup_root
-from tests.harness.launcher.kept_rig import KeptRig, kept_rig
-from tests.harness.launcher.rig import await_that, is_alive, isolation_of, launch_id
+from tests.harness.launcher.rig import Rig, await_that, is_alive, isolation_of, kept_rig, launch_id
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.journal import starting_record
 from trimast.agent.launcher.journal_format import frame, read_frames
@@ -24,12 +23,12 @@ UNTIL_GO = "until test -e go; do sleep 0.01; done; "
 
 
 @pytest.fixture(params=[False, True], ids=["without_cgroups", "with_cgroups"])
-def kept(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[KeptRig]:
+def kept(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Rig]:
     yield from kept_rig(tmp_path, cgroup_root(tmp_path) if request.param else "")
 
 
 @pytest.fixture
-def held_and_kept(tmp_path: Path) -> Iterator[KeptRig]:
+def held_and_kept(tmp_path: Path) -> Iterator[Rig]:
     """With cgroups if the machine has them."""
     yield from kept_rig(tmp_path, cgroup_root(tmp_path))
 
@@ -39,7 +38,7 @@ def held_and_kept(tmp_path: Path) -> Iterator[KeptRig]:
     [("exit 0", 0, None), ("exit 7", 7, None), ("kill -9 $$", None, 9)],
 )
 def test_the_next_launcher_reports_how_a_task_has_exited(
-    kept: KeptRig, line: str, exit_code: int | None, by_signal: int | None
+    kept: Rig, line: str, exit_code: int | None, by_signal: int | None
 ) -> None:
     kept.start("t", UNTIL_GO + line)
     running = kept.next()
@@ -53,7 +52,7 @@ def test_the_next_launcher_reports_how_a_task_has_exited(
     await_that(lambda: list((kept.directory / ORPHANS).iterdir()) == [])
 
 
-def test_the_exit_of_a_task_without_a_launcher_is_reported(kept: KeptRig) -> None:
+def test_the_exit_of_a_task_without_a_launcher_is_reported(kept: Rig) -> None:
     kept.start("t", UNTIL_GO + "exit 7")
     pid = kept.next()["pid"]
     kept.kill_launcher()
@@ -68,7 +67,7 @@ def test_the_exit_of_a_task_without_a_launcher_is_reported(kept: KeptRig) -> Non
     assert kept.watch("t") == ended
 
 
-def forget_last_record(kept: KeptRig) -> None:
+def forget_last_record(kept: Rig) -> None:
     """Like a launcher that was killed before it could write its last record."""
     journal = kept.directory / "journal"
     data = journal.read_bytes()
@@ -76,7 +75,7 @@ def forget_last_record(kept: KeptRig) -> None:
     journal.write_bytes(b"".join(map(frame, frames[:-1])))
 
 
-def test_a_task_whose_pid_was_not_recorded_is_found_by_its_cgroup(held_and_kept: KeptRig) -> None:
+def test_a_task_whose_pid_was_not_recorded_is_found_by_its_cgroup(held_and_kept: Rig) -> None:
     kept = held_and_kept
     if isolation_of(kept) == PROCESS:
         return  # With changes to its process, a task is recorded before its program runs.
@@ -92,7 +91,7 @@ def test_a_task_whose_pid_was_not_recorded_is_found_by_its_cgroup(held_and_kept:
 
 
 def test_a_task_is_found_by_the_name_of_its_cgroup_after_that_was_removed(
-    held_and_kept: KeptRig,
+    held_and_kept: Rig,
 ) -> None:
     """Otherwise it would seem never to have run, and would run twice."""
     kept = held_and_kept
@@ -114,7 +113,7 @@ def test_a_task_is_found_by_the_name_of_its_cgroup_after_that_was_removed(
 
 
 def test_a_task_that_exited_before_its_pid_was_recorded_has_an_exit_status(
-    held_and_kept: KeptRig,
+    held_and_kept: Rig,
 ) -> None:
     kept = held_and_kept
     if isolation_of(kept) == PROCESS:
@@ -132,7 +131,7 @@ def test_a_task_that_exited_before_its_pid_was_recorded_has_an_exit_status(
     assert (ended["phase"], ended["exit_code"]) == ("ended", 7)
 
 
-def test_a_task_that_was_not_started_yet_is_unknown_and_can_start(held_and_kept: KeptRig) -> None:
+def test_a_task_that_was_not_started_yet_is_unknown_and_can_start(held_and_kept: Rig) -> None:
     """The agent may then start it after all."""
     kept = held_and_kept
     if isolation_of(kept) == PROCESS:
@@ -151,7 +150,7 @@ def test_a_task_that_was_not_started_yet_is_unknown_and_can_start(held_and_kept:
     (kept.boxes / "go").touch()
 
 
-def test_without_a_keeper_the_exit_status_is_unknown(kept: KeptRig) -> None:
+def test_without_a_keeper_the_exit_status_is_unknown(kept: Rig) -> None:
     kept.start("t", UNTIL_GO + "exit 7")
     kept.next()
     kept.process.kill()
@@ -164,7 +163,7 @@ def test_without_a_keeper_the_exit_status_is_unknown(kept: KeptRig) -> None:
     assert kept.next()["phase"] == "vanished"
 
 
-def test_the_keeper_exits_with_the_last_task(kept: KeptRig) -> None:
+def test_the_keeper_exits_with_the_last_task(kept: Rig) -> None:
     kept.start("t", UNTIL_GO)
     kept.next()
     former = kept.process
@@ -175,7 +174,7 @@ def test_the_keeper_exits_with_the_last_task(kept: KeptRig) -> None:
     assert former.wait(10) == 0
 
 
-def test_the_keeper_reaps_daemons_of_tasks(kept: KeptRig) -> None:
+def test_the_keeper_reaps_daemons_of_tasks(kept: Rig) -> None:
     kept.start("t", "(setsid sleep 0.01 & echo $! > daemon); " + UNTIL_GO)
     kept.next()
     path = kept.boxes / "daemon"
@@ -185,14 +184,14 @@ def test_the_keeper_reaps_daemons_of_tasks(kept: KeptRig) -> None:
     (kept.boxes / "go").touch()
 
 
-def test_a_second_keeper_exits_with_its_launcher(kept: KeptRig) -> None:
+def test_a_second_keeper_exits_with_its_launcher(kept: Rig) -> None:
     assert kept.run() == 0
     second = kept.processes.pop()
     second.communicate(timeout=10)
     assert second.returncode == 0
 
 
-def test_the_keeper_is_small_and_the_parent_of_the_launcher(kept: KeptRig) -> None:
+def test_the_keeper_is_small_and_the_parent_of_the_launcher(kept: Rig) -> None:
     stat = stat_of(kept.launcher)
     assert stat is not None
     assert int(stat[PARENT]) == kept.process.pid
@@ -205,7 +204,7 @@ IN_ANOTHER_TIME = ["unshare", "--time", "--boottime", "1000", "--fork", "--kill-
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a time namespace")
-def test_a_task_is_recognised_in_another_time_namespace(kept: KeptRig) -> None:
+def test_a_task_is_recognised_in_another_time_namespace(kept: Rig) -> None:
     kept.start("t", UNTIL_GO)
     running = kept.next()
     kept.kill_launcher()

@@ -3,10 +3,11 @@
 import json
 import os
 import resource
+import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from glob import glob
 from pathlib import Path
@@ -67,7 +68,12 @@ def report_fields(report: messages.Report) -> Plain:
 
 
 class Rig:
-    """A launcher in a directory with a long name, and a connection to it."""
+    """A launcher in a directory with a long name, and a connection to it.
+
+    Attributes:
+        processes: The processes that the rig has started, which are launchers or their keepers.
+        launcher: The pid of the launcher that sent the latest greeting.
+    """
 
     def __init__(
         self,
@@ -87,6 +93,7 @@ class Rig:
         self.connection: socket.socket | None = None
         self.told: list[Plain] = []
         self.has_cgroups = False
+        self.launcher = 0
         self.run()
 
     @property
@@ -127,7 +134,13 @@ class Rig:
         self.say(type="Hello", version=1)
         greeting = self.next()
         self.has_cgroups = greeting["isolation"] != PROCESS
+        self.launcher = greeting["pid"]
         return greeting
+
+    def begin(self) -> None:
+        """Start another launcher, and connect to it."""
+        self.run()
+        self.connect()
 
     def say(self, **message: Any) -> None:
         self.say_all([message])
@@ -186,6 +199,12 @@ class Rig:
         self.process.kill()
         self.process.wait()
 
+    def kill_launcher(self) -> None:
+        """Kill the launcher, but not its keeper."""
+        assert self.launcher, "the rig has not connected yet"
+        os.kill(self.launcher, signal.SIGKILL)
+        await_that(lambda: not is_alive(self.launcher))
+
     def close(self) -> None:
         if self.connection is not None:
             self.connection.close()
@@ -198,6 +217,20 @@ class Rig:
             process.communicate()
         if self.connection is not None:
             self.connection.close()
+
+
+def kept_rig(tmp_path: Path, root: str) -> Iterator[Rig]:
+    """Yield a rig whose launchers run below keepers, and check that every keeper exits with 0."""
+    rig = Rig(tmp_path, root=root, module="trimast.agent.launcher.keeper")
+    rig.connect()
+    yield rig
+    rig.connect()
+    rig.say(type="Shutdown")
+    for process in rig.processes:
+        assert process.wait(10) == 0
+        process.communicate()
+    assert rig.connection is not None
+    rig.connection.close()
 
 
 def await_that(is_true: Callable[[], bool]) -> None:
