@@ -7,8 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import Service
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.effects import LeaderEffect, Propose
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.scheduler import JobScheduler
@@ -18,7 +17,7 @@ from trimast.master.registry.command import Command
 from trimast.model.ids import AgentId, JobName
 
 
-class SteppedCluster(Service):
+class SteppedCluster(JobCluster):
     """Skips long waits: a test sets the clock, and runs only the step that it examines."""
 
     @property

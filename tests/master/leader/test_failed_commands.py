@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import Service
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.service_addresses import WEB
 from trimast.master.leader.effects import propose
 from trimast.master.leader.events import CommandDecided
@@ -22,7 +21,7 @@ from trimast.model.refusal import RefusalReason
 from trimast.model.task_lifecycle import TaskState
 
 
-class BuggyCluster(Service):
+class BuggyCluster(JobCluster):
     """A cluster in which some kinds of commands raise if they concern the job `web`."""
 
     broken: tuple[type[Command], ...] = ()

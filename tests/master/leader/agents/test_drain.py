@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import HEALTHY_MS, JobCluster, an_agent
 from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -13,7 +13,6 @@ from tests.harness.leader.led_cluster import (
     a_report,
     orders_in,
 )
-from tests.harness.leader.service import HEALTHY_MS, Service
 from trimast.master.leader.agents import drain
 from trimast.master.leader.effects import Propose
 from trimast.master.leader.events import AgentDisconnected, CommandRequested
@@ -39,8 +38,8 @@ def drain_within(cluster: LedCluster, ms: int) -> None:
     cluster.feed(CommandRequested(1, DrainAgent(AGENT, Drain(deadline_ms))))
 
 
-def a_service_beside_an_empty_agent() -> Service:
-    cluster = Service()
+def a_service_beside_an_empty_agent() -> JobCluster:
+    cluster = JobCluster()
     cluster.connect(AGENT, an_agent(cpus=4))
     cluster.deploy(count=2)
     cluster.settle()
@@ -109,7 +108,7 @@ def test_a_cancelled_service_is_not_moved() -> None:
 
 def test_one_check_moves_a_limited_number_of_services(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(drain, "MOVED_MAX", 1)
-    cluster = Service()
+    cluster = JobCluster()
     cluster.connect(AGENT)
     for name in ("web", "api"):
         cluster.deploy(name=name, count=1)

@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import Service
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.effects import LeaderEffect, Propose
 from trimast.master.leader.jobs.autoscaling import INTERVAL_MS, SETTLE_MS, STABLE_MS, scale_services
 from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
@@ -25,7 +24,7 @@ WEB = JobName("web")
 AGENT = an_agent(cpus=60, mem_mib=9_000)
 
 
-class LoadedService(Service):
+class LoadedService(JobCluster):
     """Its instances share a load in CPUs. Each can use one CPU, and reports only after 20 s."""
 
     load = 0.0
@@ -112,7 +111,7 @@ def test_invalid_settings_are_refused(fields: dict[str, object], message: str) -
         job_from_fields({"command": "x", "service": True, **fields})
 
 
-class SampledService(Service):
+class SampledService(JobCluster):
     """Ten instances with one CPU each, whose samples and examinations the test controls."""
 
     def begin(self, history: ScalingHistory, target: float = 0.5) -> None:

@@ -8,8 +8,7 @@ from random import Random
 import pytest
 
 from tests.harness.leader.invariants import list_rollouts
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import Service
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.simulation.seeds import with_long
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
@@ -34,7 +33,7 @@ class ServiceWithClients:
         self._random = random
         self._drained: list[AgentId] = []
         self._known: deque[set[str]] = deque(maxlen=HEALTHY_MS // STEP_MS - 1)
-        self._cluster = Service()
+        self._cluster = JobCluster()
         self._cluster.surge = surge
         for agent_id in AGENTS:
             self._cluster.connect(agent_id, an_agent(cpus=1))

@@ -3,8 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import HEALTHY_MS, Service
+from tests.harness.leader.job_cluster import HEALTHY_MS, JobCluster, an_agent
 from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.records import ImagePin, StopReason
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, SubmitJob
@@ -19,7 +18,7 @@ LOCAL_ID = "1" * 64
 NEW = "sha256:" + "2" * 64
 
 
-class Pulling(Service):
+class Pulling(JobCluster):
     """A cluster whose agents find the digest `pushed` under every tag."""
 
     def __init__(self) -> None:

@@ -5,8 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import HEALTHY_MS, Service
+from tests.harness.leader.job_cluster import HEALTHY_MS, JobCluster, an_agent
 from tests.harness.programs.containers import ROOT
 from trimast.master.api.jobs.parser import check_launchable
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction
@@ -21,8 +20,8 @@ WEB = JobName("web")
 AGENT = AgentInfo("host", 5051, resources_from_text("cpus:4;mem:999;ports:[80-80,31000-31009]"))
 
 
-def deploy(**fields: Any) -> Service:
-    cluster = Service()
+def deploy(**fields: Any) -> JobCluster:
+    cluster = JobCluster()
     cluster.surge = "auto"
     for name in ("a1", "a2"):
         cluster.connect(name, AGENT)

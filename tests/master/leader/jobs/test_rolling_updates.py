@@ -6,8 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import JobCluster, an_agent
-from tests.harness.leader.service import HEALTHY_MS, Service
+from tests.harness.leader.job_cluster import HEALTHY_MS, JobCluster, an_agent
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.jobs.replacements import find_replaceable
 from trimast.master.leader.jobs.rolling_updates import advance_rolling_updates
@@ -27,8 +26,8 @@ WEB = JobName("web")
 A1 = AgentId("a1")
 
 
-def a_service() -> Service:
-    cluster = Service()
+def a_service() -> JobCluster:
+    cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
     cluster.deploy()
     cluster.settle()
@@ -132,7 +131,7 @@ def test_an_update_goes_on_under_the_next_leader() -> None:
 
 
 def test_a_start_that_an_update_has_overtaken_gives_back_what_it_was_promised() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
     cluster.deploy(count=0, cpus=1)
     cluster.decide(ScaleJob(WEB, 1))
@@ -200,7 +199,7 @@ def test_a_version_without_room_stops_nothing(larger: dict[str, Any]) -> None:
 
 
 def test_a_new_instance_may_need_the_place_of_the_old_one() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=4))
     cluster.deploy(count=2, cpus=2)
     cluster.settle()
@@ -220,7 +219,7 @@ def test_workers_that_exit_normally_are_updated_like_others() -> None:
 
 
 def test_an_agent_that_fails_the_old_version_may_run_the_new_one() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
     cluster.connect("small", an_agent(cpus=0.1))
     cluster.deploy("bad", cpus=1, count=1)
@@ -231,7 +230,7 @@ def test_an_agent_that_fails_the_old_version_may_run_the_new_one() -> None:
 
 
 def test_an_unhealthy_instance_is_replaced_first() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
     cluster.deploy(health={"command": "x"})
     for number in range(5):
@@ -242,7 +241,7 @@ def test_an_unhealthy_instance_is_replaced_first() -> None:
     assert cluster.killed == {"web.3.0"}
 
 
-def restarted(cluster: Service) -> int:
+def restarted(cluster: JobCluster) -> int:
     """The number of running instances that were restarted once."""
     return sum(task_id.endswith(".1") for task_id in cluster.all_running)
 

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
-from tests.harness.leader.service import Service
 from tests.harness.registry.access_commands import FOUND
 from tests.harness.registry.users import Cluster
 from tests.simulation.seeds import seeds_from, with_long
@@ -151,7 +150,7 @@ def draw_command(random: Random, user: str) -> Command:
 
 def count_rightful_deliveries(random: Random) -> int:
     """Check that only programs of entitled users get a value, and return how many did."""
-    cluster = Service()
+    cluster = JobCluster()
     agent = an_agent(cpus=20, mem_mib=50_000)
     agent_id = cluster.connect("a1", agent)
     cluster.decide(FOUND)

@@ -6,9 +6,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.job_cluster import HEALTHY_MS, JobCluster, an_agent
 from tests.harness.leader.led_cluster import WALL_OFFSET_MS
-from tests.harness.leader.service import HEALTHY_MS, Service
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.jobs.rolling_updates import advance_rolling_updates
 from trimast.master.leader.jobs.surges import NO_ROOM_MS, advance_surges
@@ -27,7 +26,7 @@ from trimast.model.task_lifecycle import TaskState
 WEB, A1, A2 = JobName("web"), AgentId("a1"), AgentId("a2")
 
 
-class SurgingService(Service):
+class SurgingService(JobCluster):
     surge = "auto"
 
     def serve(self, ms: int, *, fails: str = "") -> list[str]:

@@ -5,8 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import Service
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.jobs.replacements import can_move
 from trimast.master.registry.agents import DrainAgent, RemoveAgent
 from trimast.master.registry.jobs.submission import JobAction, ScaleJob
@@ -30,9 +29,9 @@ NAMED: dict[str, Any] = {"count": 1, "volumes": ["db:data"]}
 ON_HOST: dict[str, Any] = {"count": 1, "image": "db", "volumes": ["/srv/db:/data"]}
 
 
-def deploy(fields: dict[str, Any]) -> Service:
+def deploy(fields: dict[str, Any]) -> JobCluster:
     """Return a cluster in which the service fills HOME, and two other agents are idle."""
-    cluster = Service()
+    cluster = JobCluster()
     cluster.surge = "auto"
     cluster.connect(HOME, an_agent(cpus=1))
     cluster.deploy(**fields)
@@ -42,21 +41,21 @@ def deploy(fields: dict[str, Any]) -> Service:
     return cluster
 
 
-def lose_home(cluster: Service) -> None:
+def lose_home(cluster: JobCluster) -> None:
     cluster.disconnect(HOME)
     while cluster.registry.agents[HOME].is_reachable or WEB not in cluster.registry.jobs.waiting:
         cluster.wait(10_000)
 
 
-def agents_of_starts(cluster: Service) -> list[AgentId]:
+def agents_of_starts(cluster: JobCluster) -> list[AgentId]:
     return [run.task.agent_id for run in cluster.started if run.task.name == "web.0"]
 
 
-def explain(cluster: Service, name: str = WEB) -> str:
+def explain(cluster: JobCluster, name: str = WEB) -> str:
     return "\n".join(explanation(cluster.leader.state, cluster.job(name)))
 
 
-def a_deletion(cluster: Service) -> DeleteVolume:
+def a_deletion(cluster: JobCluster) -> DeleteVolume:
     [volume] = cluster.registry.job_volumes.values()
     return DeleteVolume(volume.key, volume.agent_id, volume.held.fence)
 
@@ -144,7 +143,7 @@ def test_each_instance_has_its_own_volume_within_the_quota() -> None:
 
 
 def test_an_agent_of_an_earlier_release_gets_no_named_volume() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     cluster.connect(HOME)
     cluster.leader.state.agents.link_of[HOME].keeps_job_volumes = False
     cluster.deploy(**NAMED)
@@ -196,7 +195,7 @@ def test_an_instance_restarts_on_time_while_another_waits_for_its_machine() -> N
 
 
 def test_an_update_stops_only_the_instances_whose_larger_volumes_fit_together() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     cluster.connect(
         HOME,
         replace(

@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import Service
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.service_addresses import WEB
 from trimast.master.registry.jobs import attempt_numbers
 from trimast.master.registry.jobs.records import StopReason
@@ -13,20 +12,20 @@ from trimast.model.jobs.info import InstanceId
 
 
 @pytest.fixture
-def cluster() -> Service:
-    service = Service()
+def cluster() -> JobCluster:
+    service = JobCluster()
     service.connect("a1", an_agent(cpus=8))
     service.deploy(count=2)
     service.settle()
     return service
 
 
-def attempts_of(cluster: Service, number: int) -> list[int]:
+def attempts_of(cluster: JobCluster, number: int) -> list[int]:
     started = (InstanceId.parse(run.task.task_id) for run in cluster.started)
     return [task.attempt for task in started if task.job == WEB and task.number == number]
 
 
-def test_scaling_down_and_up_continues_the_numbers(cluster: Service) -> None:
+def test_scaling_down_and_up_continues_the_numbers(cluster: JobCluster) -> None:
     restart = StopInstances(WEB, (1,), StopReason.RESTARTED)
     for command in (restart, restart, ScaleJob(WEB, 1), ScaleJob(WEB, 2)):
         cluster.decide(command)
@@ -34,7 +33,7 @@ def test_scaling_down_and_up_continues_the_numbers(cluster: Service) -> None:
     assert attempts_of(cluster, 1) == [0, 1, 2, 3]
 
 
-def test_scaling_does_not_reuse_the_id_of_a_lost_task(cluster: Service) -> None:
+def test_scaling_does_not_reuse_the_id_of_a_lost_task(cluster: JobCluster) -> None:
     cluster.decide(ScaleJob(WEB, 1))
     cluster.decide(StopInstances(WEB, (1,), StopReason.LOST))
     cluster.decide(ScaleJob(WEB, 2))
@@ -44,7 +43,7 @@ def test_scaling_does_not_reuse_the_id_of_a_lost_task(cluster: Service) -> None:
 
 @pytest.mark.parametrize("later_jobs", [0, 4])
 def test_a_forgotten_service_continues_its_numbers(
-    cluster: Service, later_jobs: int, monkeypatch: pytest.MonkeyPatch
+    cluster: JobCluster, later_jobs: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(attempt_numbers, "NAMES_MAX", 3)
     cluster.order(WEB, JobAction.CANCEL)

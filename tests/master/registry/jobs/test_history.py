@@ -2,8 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.service import Service
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.service_addresses import WEB
 from trimast.master.registry.jobs.history import VERSIONS_MAX, find_rollback_target
 from trimast.master.registry.jobs.records import size_of
@@ -14,7 +13,7 @@ from trimast.model.task_lifecycle import TaskState
 
 
 def test_each_version_has_its_own_failures() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     agent_id = cluster.connect("a1", an_agent())
     for program in ("v1", "bad", "v3"):
         cluster.deploy(program, count=1, update={"min_healthy_time": "1s"})
@@ -31,7 +30,7 @@ def test_each_version_has_its_own_failures() -> None:
 
 
 def test_the_history_is_bounded_and_keeps_the_last_good_version() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     for number in range(2 * VERSIONS_MAX):
         cluster.deploy(f"v{number}", count=0)
     job = cluster.job(WEB)
@@ -41,7 +40,7 @@ def test_the_history_is_bounded_and_keeps_the_last_good_version() -> None:
 
 
 def test_a_rollback_needs_permission_and_keeps_a_simultaneous_scale() -> None:
-    cluster = Service()
+    cluster = JobCluster()
     cluster.deploy("v1", count=1)
     rollback = SubmitJob(cluster.job(WEB).info, keeps_count=True)
     cluster.deploy("v2", count=1)
