@@ -8,7 +8,7 @@ import pytest
 from tests.harness.cluster import local_cluster
 from tests.harness.cluster.disasters import lose, restore, trimast
 from tests.harness.cluster.local_cluster import StartCluster
-from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.long_task import TaskHolder, all_started, driver_for
 from trimast.local.lifecycle import revive
 from trimast.local.processes import is_alive
 from trimast.local.startup import StartFailed
@@ -23,7 +23,7 @@ def test_tasks_outlive_masters_that_have_lost_everything(
     backup = tmp_path / "registry.backup"
 
     async def story() -> None:
-        holder = WatchedHolder(2, cluster.directory / "long.ledger")
+        holder = TaskHolder(2, cluster.directory / "long.ledger")
         async with asyncio.timeout(120), driver_for(holder, cluster):
             processes = await all_started(holder)
             tasks = [process for started in processes.values() for process in started]

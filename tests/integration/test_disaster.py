@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness.cluster.disasters import lose, recover, restore, trimast
 from tests.harness.cluster.local_cluster import StartCluster
-from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.long_task import TaskHolder, all_started, driver_for
 from trimast.local.cluster_file import save
 from trimast.local.lifecycle import cluster_in, revive
 from trimast.local.processes import ProcessIdentity, is_alive
@@ -27,8 +27,8 @@ def test_a_cluster_continues_from_a_backup(start_cluster: StartCluster, tmp_path
     backup = tmp_path / "registry.backup"
 
     async def story() -> None:
-        holder = WatchedHolder(3, cluster.directory / "before.ledger")
-        late = WatchedHolder(2, cluster.directory / "after.ledger")
+        holder = TaskHolder(3, cluster.directory / "before.ledger")
+        late = TaskHolder(2, cluster.directory / "after.ledger")
         async with asyncio.timeout(90):
             async with driver_for(holder, cluster):
                 processes = await all_started(holder)
@@ -67,7 +67,7 @@ def test_a_survivor_continues_alone(start_cluster: StartCluster, tmp_path: Path)
     data_dir = cluster.directory / "m1"
 
     async def story() -> None:
-        holder = WatchedHolder(2, cluster.directory / "long.ledger")
+        holder = TaskHolder(2, cluster.directory / "long.ledger")
         async with asyncio.timeout(90), driver_for(holder, cluster):
             processes = await all_started(holder)
             lose(cluster, ["m2", "m3"])

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.cluster.disasters import lose, recover, trimast
 from tests.harness.cluster.local_cluster import StartCluster
-from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.long_task import TaskHolder, all_started, driver_for
 from tests.harness.cluster.membership_changes import (
     change,
     members_by,
@@ -35,7 +35,7 @@ def test_one_master_becomes_three_then_five_then_three(start_cluster: StartClust
     directory = started.directory
 
     async def story() -> None:
-        holder = WatchedHolder(4, directory / "long.ledger")
+        holder = TaskHolder(4, directory / "long.ledger")
         async with asyncio.timeout(120), driver_for(holder, started):
             processes = await all_started(holder)
             cluster = with_more(started, "m2", "m3", "m4", "m5")
@@ -77,7 +77,7 @@ def test_a_replaced_master_does_no_harm_when_it_returns(
     directory = started.directory
 
     async def story() -> None:
-        holder = WatchedHolder(2, directory / "long.ledger")
+        holder = TaskHolder(2, directory / "long.ledger")
         async with asyncio.timeout(90), driver_for(holder, started):
             processes = await all_started(holder)
             cluster = with_more(started, "m4")
@@ -132,7 +132,7 @@ def test_masters_can_be_added_to_a_recovered_survivor(
     directory = started.directory
 
     async def story() -> None:
-        holder = WatchedHolder(2, directory / "long.ledger")
+        holder = TaskHolder(2, directory / "long.ledger")
         async with asyncio.timeout(120), driver_for(holder, started):
             processes = await all_started(holder)
             lose(started, ["m2", "m3"])

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
-from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.long_task import TaskHolder, all_started, driver_for
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.processes import send
@@ -43,7 +43,7 @@ def test_a_leader_that_was_frozen_does_not_lead_afterwards(start_cluster: StartC
     cluster = start_cluster(masters=3, agents=2)
 
     async def story() -> None:
-        holder = WatchedHolder(4, cluster.directory / "long.ledger")
+        holder = TaskHolder(4, cluster.directory / "long.ledger")
         async with asyncio.timeout(60), driver_for(holder, cluster):
             processes = await all_started(holder)
             old = await leader_of(cluster, 10)

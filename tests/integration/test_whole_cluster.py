@@ -6,7 +6,7 @@ import asyncio
 import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
-from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.long_task import TaskHolder, all_started, driver_for
 from trimast.cli.connection import Masters
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in, kill_member, revive
@@ -29,7 +29,7 @@ async def registry_of_leader(cluster: ClusterFile) -> Rows:
 
 def test_killed_agents_find_their_tasks_again(quorum: ClusterFile) -> None:
     async def story() -> None:
-        holder = WatchedHolder(6, quorum.directory / "long.ledger")
+        holder = TaskHolder(6, quorum.directory / "long.ledger")
         async with asyncio.timeout(60), driver_for(holder, quorum):
             processes = await all_started(holder)
             before = await registry_of_leader(quorum)
@@ -47,7 +47,7 @@ def test_down_also_stops_the_tasks_of_killed_agents(start_cluster: StartCluster)
     cluster = start_cluster(masters=1, agents=2)
 
     async def story() -> None:
-        holder = WatchedHolder(4, cluster.directory / "long.ledger")
+        holder = TaskHolder(4, cluster.directory / "long.ledger")
         async with asyncio.timeout(60), driver_for(holder, cluster) as driver:
             processes = await all_started(holder)
             kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
@@ -68,7 +68,7 @@ def test_a_cluster_continues_after_all_masters_were_killed(
     cluster = start_cluster(masters=3, agents=2)
 
     async def story() -> None:
-        holder = WatchedHolder(6, cluster.directory / "long.ledger")
+        holder = TaskHolder(6, cluster.directory / "long.ledger")
         async with asyncio.timeout(60), driver_for(holder, cluster):
             processes = await all_started(holder)
             before = await registry_of_leader(cluster)

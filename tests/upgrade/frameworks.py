@@ -20,7 +20,7 @@ SHORT_TASKS_LAST_S = 10.0
 async def launch_until_told(directory: Path) -> None:
     cluster = cluster_in(directory)
     ledger = directory / "short.ledger"
-    holder = long_task.WatchedHolder(LONG_TASKS, directory / "long.ledger")
+    holder = long_task.TaskHolder(LONG_TASKS, directory / "long.ledger")
     writer = ledger_tasks.Writer(ledger, Random(1), lasts_s=SHORT_TASKS_LAST_S)
     async with (
         long_task.driver_for(holder, cluster),

@@ -47,13 +47,19 @@ class TaskHolder(Scheduler):
     Attributes:
         ended: Terminal states reported by the masters, by task.
         running: Tasks reported as running.
+        offers_seen: The ids of all offers.
+        updates: All status updates.
+        again: Set when the framework has resubscribed.
     """
 
     def __init__(self, count: int, ledger: Path) -> None:
         self.names = [f"long-{number}" for number in range(count)]
         self.ended: dict[str, str] = {}
         self.running: set[str] = set()
-        self._ledger = ledger
+        self.ledger = ledger
+        self.offers_seen: list[str] = []
+        self.updates: list[StatusUpdate] = []
+        self.again = asyncio.Event()
         self._waiting = list(self.names)
         self._all_running = asyncio.Event()
 
@@ -61,6 +67,7 @@ class TaskHolder(Scheduler):
         await self._all_running.wait()
 
     def offers(self, driver: SchedulerDriver, offers: Sequence[Offer]) -> None:
+        self.offers_seen += [offer.offer_id for offer in offers]
         # Spread tasks evenly, so that every agent has tasks to lose.
         share = math.ceil(len(self._waiting) / len(offers))
         for offer in offers:
@@ -73,7 +80,7 @@ class TaskHolder(Scheduler):
                     mem_mib=8,
                     environment={
                         "TASK_NAME": self._waiting[0],
-                        "TASK_LEDGER": str(self._ledger),
+                        "TASK_LEDGER": str(self.ledger),
                     },
                 )
                 if not left.covers(task.resources):
@@ -87,7 +94,12 @@ class TaskHolder(Scheduler):
             else:
                 driver.decline(offer, refuse_ms=refuse_ms)
 
+    def resubscribed(self, driver: SchedulerDriver) -> None:
+        super().resubscribed(driver)
+        self.again.set()
+
     def status_update(self, driver: SchedulerDriver, update: StatusUpdate) -> None:
+        self.updates.append(update)
         if update.state in NEVER_RAN and not self._all_running.is_set():
             self._waiting.append(update.task_id)
             driver.revive()
@@ -97,29 +109,6 @@ class TaskHolder(Scheduler):
             self.running.add(update.task_id)
             if len(self.running) == len(self.names):
                 self._all_running.set()
-
-
-class WatchedHolder(TaskHolder):
-    """A `TaskHolder` that also counts subscriptions, offers and updates."""
-
-    def __init__(self, count: int, ledger: Path) -> None:
-        super().__init__(count, ledger)
-        self.ledger = ledger
-        self.offers_seen: list[str] = []
-        self.updates: list[StatusUpdate] = []
-        self.again = asyncio.Event()
-
-    def offers(self, driver: SchedulerDriver, offers: Sequence[Offer]) -> None:
-        self.offers_seen += [offer.offer_id for offer in offers]
-        super().offers(driver, offers)
-
-    def resubscribed(self, driver: SchedulerDriver) -> None:
-        super().resubscribed(driver)
-        self.again.set()
-
-    def status_update(self, driver: SchedulerDriver, update: StatusUpdate) -> None:
-        self.updates.append(update)
-        super().status_update(driver, update)
 
     def processes(self) -> dict[str, list[ProcessIdentity]]:
         return read_ledger(self.ledger)
@@ -131,12 +120,12 @@ class WatchedHolder(TaskHolder):
         assert self.ended == {}
 
 
-async def all_started(holder: WatchedHolder) -> dict[str, list[ProcessIdentity]]:
+async def all_started(holder: TaskHolder) -> dict[str, list[ProcessIdentity]]:
     await holder.all_running()
     while len(holder.processes()) < len(holder.names):  # noqa: ASYNC110 - tasks write that file
         await asyncio.sleep(0.02)
     return holder.processes()
 
 
-def driver_for(holder: WatchedHolder, cluster: ClusterFile) -> SchedulerDriver:
+def driver_for(holder: TaskHolder, cluster: ClusterFile) -> SchedulerDriver:
     return SchedulerDriver(holder, "long", cluster.master_addresses)
