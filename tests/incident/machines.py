@@ -8,13 +8,13 @@ import os
 import shlex
 import shutil
 import subprocess
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import psutil
 import pytest
 
+from tests.harness.clients.command import CommandResult
 from tests.harness.faults.clocks import Clocks, needs_clocks
 
 NETWORK: Final = "10.45.0"
@@ -108,13 +108,6 @@ class Network:
         self._namespaces.close()
 
 
-@dataclass(frozen=True, slots=True)
-class Result:
-    code: int
-    out: str
-    err: str
-
-
 class Machine:
     """A machine whose /var/lib, with root's home, is a disk of 1 GiB that survives power loss."""
 
@@ -153,7 +146,7 @@ class Machine:
     def set_clock(self, ahead_s: int) -> None:
         self._network.clocks.set(self.name, ahead_s)
 
-    def run(self, command: str, *, code: int | None = 0) -> Result:
+    def run(self, command: str, *, code: int | None = 0) -> CommandResult:
         """Run a shell command as root, add it to the transcript, and check its exit code."""
         result = self.try_to_run(command)
         say(f"{self.name}# {command}\n{result.out}{result.err}")
@@ -166,7 +159,7 @@ class Machine:
         assert result.code == 0, f"{command}: {result}"
         return result.out
 
-    def try_to_run(self, command: str) -> Result:
+    def try_to_run(self, command: str) -> CommandResult:
         assert self._namespaces is not None, f"{self.name} has no power"
         enter = ["nsenter", "--target", str(self._namespaces.pid), "--net", "--mount", "--uts"]
         done = subprocess.run(
@@ -184,7 +177,7 @@ class Machine:
             timeout=COMMAND_TIMEOUT_S,
             check=False,
         )
-        return Result(done.returncode, done.stdout, done.stderr)
+        return CommandResult(done.returncode, done.stdout, done.stderr)
 
     def save_logs(self) -> None:
         """Copy the logs of this machine to the directory of the test, which outlives the disk."""

@@ -1,12 +1,10 @@
 """Data directories of a small cluster, as its masters leave them, and a way to run commands."""
 
-import json
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from click.testing import CliRunner
 
+from tests.harness.clients.command import CommandResult
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
 from trimast.master.recovery.__main__ import cli
 from trimast.master.registry.agents import AdmitAgent
@@ -37,17 +35,6 @@ THREE = Configuration(
     1,
     0,
 )
-
-
-@dataclass(frozen=True, slots=True)
-class CommandResult:
-    code: int
-    out: str
-    err: str
-
-    @property
-    def document(self) -> Any:
-        return json.loads(self.out)
 
 
 def run(*arguments: object, stdin: str | None = None) -> CommandResult:

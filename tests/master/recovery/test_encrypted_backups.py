@@ -16,8 +16,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
+from tests.harness.clients.command import CommandResult
 from tests.harness.leader.job_cluster import JobCluster
-from tests.harness.master.stored_cluster import THREE, CommandResult, run
+from tests.harness.master.stored_cluster import THREE, run
 from trimast.auth.authority import Authority, Seal, sealed_authority
 from trimast.auth.certificates import key_digest
 from trimast.auth.own_identity import OwnIdentity
