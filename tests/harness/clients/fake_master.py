@@ -6,6 +6,7 @@ from typing import Any, Self
 
 import grpc.aio
 
+from tests.harness.clients.cluster_of_fakes import FakeClusterService
 from tests.harness.clients.fake_api import FakeApi
 from trimast.mesos.codecs.offers import offer_to_proto
 from trimast.mesos.codecs.statuses import status_to_proto
@@ -112,7 +113,7 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
     Attributes:
         leads: Its response to `GetLeader`, and whether it accepts subscriptions.
         peers: Further masters in its responses.
-        torn_down: Frameworks for which `Cluster.Teardown` was called.
+        cluster: Its `Cluster` service.
         is_full: Refuse the next subscription, like a master that has reached its limit.
         ends_with: Error for each subscription, after which another epoch begins.
     """
@@ -124,7 +125,6 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         self.is_full = False
         self.ends_with: tuple[grpc.StatusCode, str] | None = None
         self.peers: list[FakeMaster] = []
-        self.torn_down: list[str] = []
         self.address = ""
         self.http = ""
         self.api = FakeApi(name, self._find_leader)
@@ -140,7 +140,7 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
                 framework_id=request.query.get("framework_id"),
             ),
         }
-        self.cluster = FakeCluster(self)
+        self.cluster = FakeClusterService(self._describe_leader)
         self._streams: asyncio.Queue[FakeStream] = asyncio.Queue()
 
     async def __aenter__(self) -> Self:
@@ -178,6 +178,24 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
                 {"id": m.name, "grpc": m.address, "http": m.http, "error": ""} for m in everyone
             ],
         }
+
+    def _describe_leader(self) -> cluster_pb2.GetLeaderReply:
+        everyone = [self, *self.peers]
+        leader = next((master for master in everyone if master.leads), None)
+        return cluster_pb2.GetLeaderReply(
+            master_id=self.name,
+            leading=self.leads,
+            leader_id=leader.name if leader else "",
+            leader_grpc=leader.address if leader else "",
+            leader_http=leader.http if leader else "",
+            term=3,
+            epoch=self.epoch,
+            commit_index=7,
+            applied_index=7,
+            masters=[
+                cluster_pb2.MasterAddress(id=m.name, grpc=m.address, http=m.http) for m in everyone
+            ],
+        )
 
     def _find_leader(self) -> tuple[str, str] | None:
         return next(((m.name, m.http) for m in (self, *self.peers) if m.leads), None)
@@ -220,68 +238,6 @@ def _filter(rows: list[dict[str, Any]], **wanted: str | None) -> list[dict[str, 
     return [
         row for row in rows if all(not text or row[key] == text for key, text in wanted.items())
     ]
-
-
-class FakeCluster(cluster_pb2_grpc.ClusterServicer):
-    """A cluster service that responds with the rows of a test.
-
-    Attributes:
-        responses_to_lose: Number of teardowns that are carried out without a response.
-    """
-
-    def __init__(self, master: FakeMaster) -> None:
-        self.is_short_of_space: bool | None = None
-        self._master = master
-        self.backup: list[cluster_pb2.BackupReply] = []
-        self.is_backup_hung = False
-        self.responses_to_lose = 0
-
-    async def GetLeader(  # noqa: N802
-        self, _request: cluster_pb2.GetLeaderRequest, _context: Any
-    ) -> cluster_pb2.GetLeaderReply:
-        everyone = [self._master, *self._master.peers]
-        leader = next((master for master in everyone if master.leads), None)
-        return cluster_pb2.GetLeaderReply(
-            master_id=self._master.name,
-            leading=self._master.leads,
-            leader_id=leader.name if leader else "",
-            leader_grpc=leader.address if leader else "",
-            leader_http=leader.http if leader else "",
-            term=3,
-            epoch=self._master.epoch,
-            commit_index=7,
-            applied_index=7,
-            masters=[
-                cluster_pb2.MasterAddress(id=m.name, grpc=m.address, http=m.http) for m in everyone
-            ],
-            short_of_space=self.is_short_of_space,
-        )
-
-    async def WatchLeader(self, _request: Any, context: Any) -> cluster_pb2.WatchLeaderReply:  # noqa: N802
-        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "this fake cannot be watched")
-        raise AssertionError("aborted")
-
-    async def Teardown(  # noqa: N802
-        self, request: cluster_pb2.TeardownRequest, context: Any
-    ) -> cluster_pb2.TeardownReply:
-        if request.framework_id == "unknown":
-            await context.abort(grpc.StatusCode.NOT_FOUND, "framework 'unknown' is not known")
-        self._master.torn_down.append(request.framework_id)
-        await self._lose_response(context)
-        return cluster_pb2.TeardownReply()
-
-    async def _lose_response(self, context: Any) -> None:
-        if self.responses_to_lose:
-            self.responses_to_lose -= 1
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "Socket closed")
-
-    async def Backup(  # noqa: N802
-        self, _request: cluster_pb2.BackupRequest, _context: Any
-    ) -> AsyncIterator[cluster_pb2.BackupReply]:
-        if self.is_backup_hung:
-            await asyncio.Event().wait()
-        for part in self.backup:
-            yield part
 
 
 def an_offer(name: str) -> Offer:

@@ -151,7 +151,7 @@ def test_a_stopped_framework_is_torn_down_on_its_stream() -> None:
             driver.stop()
             await stream.next(Call.TEARDOWN)
             await running
-            assert master.torn_down == []
+            assert master.cluster.torn_down == []
 
     run(story())
 
@@ -167,7 +167,7 @@ def test_a_framework_that_stops_for_a_failover_is_not_torn_down() -> None:
                 driver.stop(failover=True)
             await stream.closed.wait()
             assert (await stream.next_of_all()).type == Call.ACKNOWLEDGE
-            assert master.torn_down == []
+            assert master.cluster.torn_down == []
 
     run(story())
 

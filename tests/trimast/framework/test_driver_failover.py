@@ -213,7 +213,7 @@ def test_a_framework_that_lost_its_leader_is_torn_down_by_the_next_one() -> None
                 stream.end()
                 await scheduler.hears("disconnected")
                 driver.stop()
-            assert two.torn_down == [FRAMEWORK]
+            assert two.cluster.torn_down == [FRAMEWORK]
 
     run(story())
 
