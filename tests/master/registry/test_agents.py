@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, TWO_CORES, a_task
 from tests.harness.registry.access_commands import AGENT as S7
 from tests.harness.registry.access_commands import FOR_AGENTS, SMALL
-from tests.harness.registry.story import a_story_with_a_task
-from tests.harness.registry.users import Cluster
+from tests.harness.registry.story import Story, a_story_with_a_task
+from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, RevokeIdentity
 from trimast.master.registry.outcome import Applied
@@ -29,114 +29,114 @@ HUGE = Resources.of({"cpus": 100_000_000, "mem": 1_024_000, "gpus": 8_000}, {"po
 GREEDY = replace(HONEST, hostname="db-1", resources=HUGE, attributes=(SECURE,))
 
 
-def a_cluster(trusted: AgentTraits | None = None) -> Cluster:
+def a_cluster(trusted: AgentTraits | None = None) -> Story:
     """With an agent that has its certificate, and has not registered yet."""
-    cluster = Cluster()
-    cluster.decide(CreateToken(replace(FOR_AGENTS, trusted=trusted)))
-    assert isinstance(cluster.decide(EnrollIdentity(FOR_AGENTS.digest, S7)), Applied)
-    return cluster
+    story = a_story_with_users()
+    story.decide(CreateToken(replace(FOR_AGENTS, trusted=trusted)))
+    assert isinstance(story.decide(EnrollIdentity(FOR_AGENTS.digest, S7)), Applied)
+    return story
 
 
-def admitted(cluster: Cluster, info: AgentInfo, agent_id: AgentId = ID) -> AgentInfo:
+def admitted(story: Story, info: AgentInfo, agent_id: AgentId = ID) -> AgentInfo:
     """What the masters believe."""
-    assert isinstance(cluster.decide(AdmitAgent(agent_id, info)), Applied)
-    return cluster.state.agents[agent_id].info
+    assert isinstance(story.decide(AdmitAgent(agent_id, info)), Applied)
+    return story.state.agents[agent_id].info
 
 
 def test_an_agent_is_trusted_with_what_it_first_registers_with() -> None:
-    cluster = a_cluster()
-    assert admitted(cluster, HONEST) == HONEST
-    assert admitted(cluster, GREEDY) == HONEST
-    agent = cluster.state.agents[ID]
+    story = a_cluster()
+    assert admitted(story, HONEST) == HONEST
+    assert admitted(story, GREEDY) == HONEST
+    agent = story.state.agents[ID]
     assert agent.claimed_info == GREEDY
     assert agent.distrusted == (
         "hostname db-1, cpus:100000, gpus:8, ports:[1-9], zone:secure, no rack:r1"
     )
-    assert admitted(cluster, HONEST) == HONEST
-    assert cluster.state.agents[ID].claimed is None
+    assert admitted(story, HONEST) == HONEST
+    assert story.state.agents[ID].claimed is None
 
 
 def test_less_is_believed_and_may_grow_back() -> None:
-    cluster = a_cluster()
-    admitted(cluster, HONEST)
+    story = a_cluster()
+    admitted(story, HONEST)
     less = replace(HONEST, resources=Resources.of({"cpus": 1_000}))
-    assert admitted(cluster, less) == less
-    assert admitted(cluster, HONEST) == HONEST
+    assert admitted(story, less) == less
+    assert admitted(story, HONEST) == HONEST
 
 
 def test_what_is_trusted_outlives_the_record_of_the_agent() -> None:
-    cluster = a_cluster()
-    admitted(cluster, HONEST)
-    cluster.decide(MarkAgentUnreachable(ID))
-    cluster.decide(RemoveAgent(ID))
-    assert ID not in cluster.state.agents
-    assert admitted(cluster, GREEDY) == HONEST
+    story = a_cluster()
+    admitted(story, HONEST)
+    story.decide(MarkAgentUnreachable(ID))
+    story.decide(RemoveAgent(ID))
+    assert ID not in story.state.agents
+    assert admitted(story, GREEDY) == HONEST
 
 
 def test_a_token_limits_its_agents_from_the_start() -> None:
-    cluster = a_cluster(trusted=SMALL)
-    assert admitted(cluster, GREEDY) == replace(
+    story = a_cluster(trusted=SMALL)
+    assert admitted(story, GREEDY) == replace(
         GREEDY, resources=SMALL.resources, attributes=SMALL.attributes
     )
 
 
 def test_what_a_token_does_not_say_is_taken_from_the_first_registration() -> None:
-    cluster = a_cluster(trusted=AgentTraits(attributes=(SECURE,)))
-    assert admitted(cluster, HONEST) == replace(HONEST, attributes=(SECURE,))
-    assert admitted(cluster, GREEDY).resources == TWO_CORES
+    story = a_cluster(trusted=AgentTraits(attributes=(SECURE,)))
+    assert admitted(story, HONEST) == replace(HONEST, attributes=(SECURE,))
+    assert admitted(story, GREEDY).resources == TWO_CORES
 
 
 def test_an_operator_allows_growth_at_once() -> None:
-    cluster = a_cluster()
-    admitted(cluster, HONEST)
-    admitted(cluster, GREEDY)
-    assert isinstance(cluster.decide(TrustAgent(ID, GREEDY.traits)), Applied)
-    assert cluster.state.agents[ID].info == GREEDY
-    assert cluster.state.agents[ID].claimed is None
-    assert admitted(cluster, GREEDY) == GREEDY
+    story = a_cluster()
+    admitted(story, HONEST)
+    admitted(story, GREEDY)
+    assert isinstance(story.decide(TrustAgent(ID, GREEDY.traits)), Applied)
+    assert story.state.agents[ID].info == GREEDY
+    assert story.state.agents[ID].claimed is None
+    assert admitted(story, GREEDY) == GREEDY
 
 
 def test_an_operator_can_say_it_before_the_agent_registers() -> None:
-    cluster = a_cluster()
-    assert isinstance(cluster.decide(TrustAgent(ID, SMALL)), Applied)
-    assert admitted(cluster, HONEST).resources == SMALL.resources
+    story = a_cluster()
+    assert isinstance(story.decide(TrustAgent(ID, SMALL)), Applied)
+    assert admitted(story, HONEST).resources == SMALL.resources
 
 
 def test_trust_is_not_taken_away_below_what_tasks_use() -> None:
-    cluster = a_cluster()
-    admitted(cluster, HONEST)
-    cluster.decide(LaunchTask(FRAMEWORK, a_task(resources=TWO_CORES, agent_id=ID)))
-    outcome = cluster.decide(TrustAgent(ID, replace(HONEST.traits, resources=SMALL.resources)))
+    story = a_cluster()
+    admitted(story, HONEST)
+    story.decide(LaunchTask(FRAMEWORK, a_task(resources=TWO_CORES, agent_id=ID)))
+    outcome = story.decide(TrustAgent(ID, replace(HONEST.traits, resources=SMALL.resources)))
     assert isinstance(outcome, Refused)
     assert "its tasks use cpus:2" in outcome.detail
-    assert cluster.state.agents[ID].info == HONEST
+    assert story.state.agents[ID].info == HONEST
 
 
 def test_agents_without_a_certificate_are_believed() -> None:
-    cluster = a_cluster()
+    story = a_cluster()
     other = AgentId("S8")
-    assert admitted(cluster, HONEST, other) == HONEST
-    assert admitted(cluster, GREEDY, other) == GREEDY
-    assert isinstance(cluster.decide(TrustAgent(other, SMALL)), Refused)
+    assert admitted(story, HONEST, other) == HONEST
+    assert admitted(story, GREEDY, other) == GREEDY
+    assert isinstance(story.decide(TrustAgent(other, SMALL)), Refused)
 
 
 def test_a_revoked_agent_begins_anew() -> None:
-    cluster = a_cluster()
-    admitted(cluster, HONEST)
-    cluster.decide(RevokeIdentity(IdentityKind.AGENT, S7.name))
-    cluster.decide(EnrollIdentity(FOR_AGENTS.digest, replace(S7, keys=(b"new key",))))
-    assert admitted(cluster, GREEDY) == HONEST, "its record is still there"
+    story = a_cluster()
+    admitted(story, HONEST)
+    story.decide(RevokeIdentity(IdentityKind.AGENT, S7.name))
+    story.decide(EnrollIdentity(FOR_AGENTS.digest, replace(S7, keys=(b"new key",))))
+    assert admitted(story, GREEDY) == HONEST, "its record is still there"
 
 
 @pytest.mark.parametrize(("mem", "is_noticed"), [(1_030_000, False), (2_000_000, True)])
 def test_a_little_more_memory_is_neither_offered_nor_worth_a_warning(
     mem: int, is_noticed: bool
 ) -> None:
-    cluster = a_cluster()
-    admitted(cluster, HONEST)
+    story = a_cluster()
+    admitted(story, HONEST)
     more = replace(HONEST, resources=Resources.of({"cpus": 2_000, "mem": mem}))
-    assert admitted(cluster, more) == HONEST
-    assert bool(cluster.state.agents[ID].distrusted) is is_noticed
+    assert admitted(story, more) == HONEST
+    assert bool(story.state.agents[ID].distrusted) is is_noticed
 
 
 def test_only_the_oldest_unreachable_agents_without_work_or_data_are_forgotten(
@@ -156,18 +156,18 @@ def test_only_the_oldest_unreachable_agents_without_work_or_data_are_forgotten(
     assert "old" not in state.used
 
 
-def register_as(cluster: Cluster, machine_name: str, info: AgentInfo = HONEST) -> AgentRecord:
-    cluster.decide(AdmitAgent(ID, info, Incarnation("first", machine_name=machine_name)))
-    return cluster.state.agents[ID]
+def register_as(story: Story, machine_name: str, info: AgentInfo = HONEST) -> AgentRecord:
+    story.decide(AdmitAgent(ID, info, Incarnation("first", machine_name=machine_name)))
+    return story.state.agents[ID]
 
 
 def test_only_an_operator_changes_the_name_of_an_agent() -> None:
-    cluster = a_cluster()
-    cluster.state.rules_version = 2
-    assert register_as(cluster, "node1").name == "node1"
-    assert register_as(cluster, "node2").name == "node1"
-    cluster.decide(TrustAgent(ID, HONEST.traits))
-    assert cluster.state.agents[ID].name == "node2"
+    story = a_cluster()
+    story.state.rules_version = 2
+    assert register_as(story, "node1").name == "node1"
+    assert register_as(story, "node2").name == "node1"
+    story.decide(TrustAgent(ID, HONEST.traits))
+    assert story.state.agents[ID].name == "node2"
 
 
 @pytest.mark.parametrize(
@@ -183,16 +183,16 @@ def test_only_an_operator_changes_the_name_of_an_agent() -> None:
 def test_the_host_name_is_a_constraint(
     rules_version: int, attributes: str, constraint: str, is_met: bool
 ) -> None:
-    cluster = a_cluster()
-    cluster.state.rules_version = rules_version
+    story = a_cluster()
+    story.state.rules_version = rules_version
     info = replace(HONEST, attributes=attributes_from_text(attributes))
     job = job_from_fields({"name": "job", "command": ["true"], "constraints": [constraint]})
-    assert register_as(cluster, "node1", info).satisfies(job) is is_met
+    assert register_as(story, "node1", info).satisfies(job) is is_met
 
 
 def test_an_unreachable_agent_is_not_expected_to_connect() -> None:
-    cluster = a_cluster()
-    admitted(cluster, HONEST)
-    before = cluster.state.count_reachable_agents()
-    cluster.decide(MarkAgentUnreachable(ID))
-    assert cluster.state.count_reachable_agents() == before - 1
+    story = a_cluster()
+    admitted(story, HONEST)
+    before = story.state.count_reachable_agents()
+    story.decide(MarkAgentUnreachable(ID))
+    assert story.state.count_reachable_agents() == before - 1

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.registry.access_commands import ADDRESSES, ALICE, FOR_AGENTS, FOR_ALICE
-from tests.harness.registry.users import Cluster
+from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
 from trimast.master.registry.outcome import APPLIED
 from trimast.model.access import Grant, IdentityRecord, Level
@@ -13,9 +13,9 @@ from trimast.model.refusal import Refused
 
 
 def test_the_number_of_tokens_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = Cluster()
-    monkeypatch.setattr("trimast.master.registry.auth.TOKENS_MAX", len(cluster.state.access.tokens))
-    assert isinstance(cluster.decide(CreateToken(FOR_AGENTS)), Refused)
+    story = a_story_with_users()
+    monkeypatch.setattr("trimast.master.registry.auth.TOKENS_MAX", len(story.state.access.tokens))
+    assert isinstance(story.decide(CreateToken(FOR_AGENTS)), Refused)
 
 
 @pytest.mark.parametrize(
@@ -31,30 +31,33 @@ def test_the_number_of_tokens_is_limited(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_a_token_enrolls_only_permitted_names(
     kind: IdentityKind, token_name: str, name: str, is_enrolled: bool
 ) -> None:
-    cluster = Cluster()
-    cluster.state.access.retired_masters = ("m2",)
-    cluster.decide(CreateToken(replace(FOR_AGENTS, kind=kind, name=token_name)))
+    story = a_story_with_users()
+    story.state.access.retired_masters = ("m2",)
+    story.decide(CreateToken(replace(FOR_AGENTS, kind=kind, name=token_name)))
     enroll = EnrollIdentity(FOR_AGENTS.digest, IdentityRecord(kind, name, (b"key",)))
-    assert (cluster.decide(enroll) == APPLIED) is is_enrolled
+    assert (story.decide(enroll) == APPLIED) is is_enrolled
 
 
 def test_only_a_master_changes_its_addresses_without_a_token() -> None:
     enroll = EnrollIdentity(b"", replace(ALICE, addresses=ADDRESSES))
-    assert isinstance(Cluster().decide(enroll), Refused)
+    assert isinstance(a_story_with_users().decide(enroll), Refused)
 
 
 def test_a_revocation_concerns_only_one_kind_of_identity() -> None:
-    cluster = Cluster()
-    assert isinstance(cluster.decide(RevokeIdentity(IdentityKind.AGENT, "carl")), Refused)
+    story = a_story_with_users()
+    assert isinstance(story.decide(RevokeIdentity(IdentityKind.AGENT, "carl")), Refused)
     revoke = RevokeIdentity(IdentityKind.USER, "bob")
-    cluster.decide(CreateToken(replace(FOR_AGENTS, name="bob")))
-    assert isinstance(cluster.decide(revoke), Refused)
-    cluster.decide(CreateToken(replace(FOR_ALICE, name="bob")))
-    assert cluster.decide(revoke) == APPLIED
+    story.decide(CreateToken(replace(FOR_AGENTS, name="bob")))
+    assert isinstance(story.decide(revoke), Refused)
+    story.decide(CreateToken(replace(FOR_ALICE, name="bob")))
+    assert story.decide(revoke) == APPLIED
 
 
 def test_the_last_administrator_may_get_another_grant_of_that_level() -> None:
-    assert Cluster().decide(GrantAccess("alice", Grant(Level.ADMIN, priority_max=5))) == APPLIED
+    assert (
+        a_story_with_users().decide(GrantAccess("alice", Grant(Level.ADMIN, priority_max=5)))
+        == APPLIED
+    )
 
 
 def test_a_token_for_an_expiring_login_needs_version_2() -> None:

@@ -3,25 +3,25 @@
 from msgspec.structs import replace
 
 from tests.harness.registry.access_commands import FOR_AGENTS, FOR_ALICE
-from tests.harness.registry.users import Cluster
+from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.auth_state import AccessState
 from trimast.model.access import IdentityRecord
 from trimast.model.identity import IdentityKind
 
 
 def test_only_an_enrolled_agent_has_a_key() -> None:
-    access = Cluster().state.access
+    access = a_story_with_users().state.access
     assert access.key_of_agent("a1") == ""
     access.put_identity(IdentityRecord(IdentityKind.AGENT, "a1", (b"\xab",)))
     assert access.key_of_agent("a1") == "ab"
 
 
 def test_a_user_without_permissions_is_limited() -> None:
-    assert Cluster().state.access.is_limited("stranger", is_enrolled=True)
+    assert a_story_with_users().state.access.is_limited("stranger", is_enrolled=True)
 
 
 def test_the_surviving_master_is_not_revoked() -> None:
-    access = Cluster().state.access
+    access = a_story_with_users().state.access
     access.put_identity(IdentityRecord(IdentityKind.MASTER, "m2", (b"key of m2",)))
     access.revoke_other_masters("m2")
     assert access.master_ids == ["m2"]

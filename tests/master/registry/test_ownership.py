@@ -9,7 +9,7 @@ from tests.harness.leader.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_task,
 )
-from tests.harness.registry.users import JOB, SERVICE, Cluster
+from tests.harness.registry.users import JOB, SERVICE, a_story_with_users
 from trimast.master.registry.auth import GrantAccess, RevokeIdentity
 from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks import RemoveFramework
@@ -43,62 +43,64 @@ def is_allowed(outcome: Outcome) -> bool:
 
 @pytest.mark.parametrize("command", OF_OTHERS, ids=str)
 def test_the_work_of_another_client_is_not_changed(command: Command) -> None:
-    cluster = Cluster()
-    before = repr(cluster.state)
-    outcome = cluster.decide(command, "dora")
+    story = a_story_with_users()
+    before = repr(story.state)
+    outcome = story.decide(command, "dora")
     assert isinstance(outcome, Refused)
     assert outcome.reason is RefusalReason.NOT_ALLOWED
     assert outcome.detail.startswith("dora has the permission control only for its own work")
-    assert repr(cluster.state) == before
+    assert repr(story.state) == before
 
 
 @pytest.mark.parametrize("command", OF_OTHERS[:4] + OF_OTHERS[5:], ids=str)
 def test_owners_operators_and_the_leader_change_it(command: Command) -> None:
-    assert is_allowed(Cluster().decide(command, "carl"))
-    assert is_allowed(Cluster().decide(command, "olga"))
-    assert is_allowed(Cluster().decide(command))
+    assert is_allowed(a_story_with_users().decide(command, "carl"))
+    assert is_allowed(a_story_with_users().decide(command, "olga"))
+    assert is_allowed(a_story_with_users().decide(command))
 
 
 def test_users_of_the_machine_and_clients_with_a_password_are_not_in_the_registry() -> None:
     for name in ("root", "dora"):
-        outcome = Cluster().decide(ControlJob(JOB, JobAction.CANCEL), name, is_enrolled=False)
+        outcome = a_story_with_users().decide(
+            ControlJob(JOB, JobAction.CANCEL), name, is_enrolled=False
+        )
         assert isinstance(outcome, Applied)
 
 
 def test_a_cluster_without_an_authority_has_no_permissions() -> None:
-    cluster = Cluster(has_authority=False)
-    assert isinstance(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "dora"), Applied)
+    story = a_story_with_users(has_authority=False)
+    assert isinstance(story.decide(ControlJob(JOB, JobAction.CANCEL), "dora"), Applied)
 
 
 def test_of_two_clients_with_the_same_new_name_the_second_is_refused() -> None:
-    cluster = Cluster()
+    story = a_story_with_users()
     job = replace(SERVICE, name=JobName("new"))
-    assert isinstance(cluster.decide(SubmitJob(job), "carl"), Applied)
-    assert not is_allowed(cluster.decide(SubmitJob(replace(job, count=3)), "dora"))
-    assert not is_allowed(cluster.decide(SubmitJob(job), "dora"))
-    assert cluster.state.jobs.records[job.name].info == job
+    assert isinstance(story.decide(SubmitJob(job), "carl"), Applied)
+    assert not is_allowed(story.decide(SubmitJob(replace(job, count=3)), "dora"))
+    assert not is_allowed(story.decide(SubmitJob(job), "dora"))
+    assert story.state.jobs.records[job.name].info == job
 
 
 def test_a_launch_of_an_earlier_job_does_not_belong_to_the_owner_of_its_name() -> None:
-    cluster = Cluster()
-    index = cluster.state.jobs.records[JOB].index
+    story = a_story_with_users()
+    index = story.state.jobs.records[JOB].index
     launches = a_cluster_with_agent_and_framework()
     launches.running_task(a_task(TaskId("deploy.0.0")))
     [task] = launches.registry.tasks.values()
     task = replace(task, framework_id=JOBS, fence=index + 1, job_instance=InstanceId(JOB, 0, 0))
-    assert cluster.state.owner_of(task) == "carl"
-    assert cluster.state.owner_of(replace(task, fence=index - 1)) == ""
+    assert story.state.owner_of(task) == "carl"
+    assert story.state.owner_of(replace(task, fence=index - 1)) == ""
 
 
 def test_permissions_may_have_been_revoked_since_the_leader_was_asked() -> None:
-    cluster = Cluster()
-    cluster.decide(GrantAccess("olga", Grant(Level.DEVELOPER, ("team/*",))))
-    assert not is_allowed(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "olga"))
+    story = a_story_with_users()
+    story.decide(GrantAccess("olga", Grant(Level.DEVELOPER, ("team/*",))))
+    assert not is_allowed(story.decide(ControlJob(JOB, JobAction.CANCEL), "olga"))
     new = SubmitJob(replace(SERVICE, name=JobName("new")))
-    assert not is_allowed(cluster.decide(new, "olga"))
-    cluster.decide(RevokeIdentity(IdentityKind.USER, "carl"))
-    cluster.decide(GrantAccess("carl", None))
-    assert not is_allowed(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl"))
+    assert not is_allowed(story.decide(new, "olga"))
+    story.decide(RevokeIdentity(IdentityKind.USER, "carl"))
+    story.decide(GrantAccess("carl", None))
+    assert not is_allowed(story.decide(ControlJob(JOB, JobAction.CANCEL), "carl"))
 
 
 LIMITED = Grant(Level.DEVELOPER, ("team/*",), ("nobody",))
@@ -106,24 +108,24 @@ LIMITED = Grant(Level.DEVELOPER, ("team/*",), ("nobody",))
 
 @pytest.mark.parametrize("order", [JobAction.RESTART, JobAction.RETRY, JobAction.RELEASE])
 def test_instances_are_started_again_by_the_present_permissions(order: JobAction) -> None:
-    cluster = Cluster()
-    cluster.decide(GrantAccess("carl", LIMITED))
-    outcome = cluster.decide(ControlJob(JOB, order), "carl")
+    story = a_story_with_users()
+    story.decide(GrantAccess("carl", LIMITED))
+    outcome = story.decide(ControlJob(JOB, order), "carl")
     assert isinstance(outcome, Refused)
     assert outcome.detail == "carl: role '*' is not among the allowed ones: team/*"
-    assert not is_allowed(cluster.decide(StopInstances(JOB, (0,), StopReason.MOVED), "carl"))
-    assert isinstance(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl"), Applied)
+    assert not is_allowed(story.decide(StopInstances(JOB, (0,), StopReason.MOVED), "carl"))
+    assert isinstance(story.decide(ControlJob(JOB, JobAction.CANCEL), "carl"), Applied)
 
 
 @pytest.mark.parametrize("grant", [LIMITED, None])
 def test_a_schedule_is_held_when_its_owner_may_not_run_it_any_more(grant: Grant | None) -> None:
-    cluster = Cluster()
+    story = a_story_with_users()
     fields = {"name": "tick", "command": "x", "cron": "* * * * *"}
-    cluster.decide(SubmitJob(job_from_fields(fields)), "carl")
+    story.decide(SubmitJob(job_from_fields(fields)), "carl")
     tick = JobName("tick")
-    cluster.decide(RunCronJob(tick, 60_000))
-    assert len(cluster.state.jobs.records) == 3
-    cluster.decide(GrantAccess("carl", grant))
-    cluster.decide(RunCronJob(tick, 120_000))
-    assert len(cluster.state.jobs.records) == 3
-    assert cluster.state.jobs.records[tick].held.startswith("carl")
+    story.decide(RunCronJob(tick, 60_000))
+    assert len(story.state.jobs.records) == 3
+    story.decide(GrantAccess("carl", grant))
+    story.decide(RunCronJob(tick, 120_000))
+    assert len(story.state.jobs.records) == 3
+    assert story.state.jobs.records[tick].held.startswith("carl")

@@ -7,10 +7,12 @@ from tests.harness.leader.led_cluster import AGENT, FRAMEWORK, a_task
 from tests.harness.registry.operations import (
     OPERATION,
     RESERVE,
-    Registry,
+    convert,
     info_with,
+    registry_with_agent,
     registry_with_operation,
 )
+from tests.harness.registry.story import Story
 from trimast.framework.operations import create_volume, destroy_volumes, reserve, tracked, unreserve
 from trimast.master.registry import reservations
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
@@ -30,11 +32,11 @@ VOLUME = create_volume("db", "files", "data", disk_mib=64)
 DESTROY = destroy_volumes(VOLUME.resources)
 
 
-def registry_with_volume() -> Registry:
-    """Created by command 4."""
-    registry = Registry()
-    registry.convert(reserve("db", disk_mib=64))
-    registry.convert(VOLUME)
+def registry_with_volume() -> Story:
+    """Return a registry with a volume that command 5 has created."""
+    registry = registry_with_agent()
+    convert(registry, reserve("db", disk_mib=64))
+    convert(registry, VOLUME)
     return registry
 
 
@@ -47,21 +49,21 @@ def test_reservations_and_volumes_are_part_of_the_agent() -> None:
     assert str(registry.state.total_on(AGENT)) == (
         "cpus:4;disk:36;disk(db)[files,data]:64;mem:1000"
     )
-    record = VolumeRecord(HeldVolume("db", "files", 4))
+    record = VolumeRecord(HeldVolume("db", "files", 5))
     assert registry.state.volumes == {AGENT: (record,)}
 
 
 def test_a_destroyed_volume_is_kept_until_its_agent_has_deleted_it() -> None:
     registry = registry_with_volume()
-    registry.convert(DESTROY)
-    doomed = VolumeRecord(HeldVolume("db", "files", 4), is_doomed=True)
+    convert(registry, DESTROY)
+    doomed = VolumeRecord(HeldVolume("db", "files", 5), is_doomed=True)
     assert registry.state.volumes == {AGENT: (doomed,)}
-    registry.convert(VOLUME)
-    again = VolumeRecord(HeldVolume("db", "files", 6))
+    convert(registry, VOLUME)
+    again = VolumeRecord(HeldVolume("db", "files", 7))
     assert registry.state.volumes == {AGENT: (doomed, again)}
     wrong = RemoveDestroyedVolumes(AGENT, (again.volume,))
-    assert reason(registry.do(wrong)) is RefusalReason.NOTHING_TO_DO
-    registry.do(RemoveDestroyedVolumes(AGENT, (doomed.volume,)))
+    assert reason(registry.decide(wrong)) is RefusalReason.NOTHING_TO_DO
+    registry.decide(RemoveDestroyedVolumes(AGENT, (doomed.volume,)))
     assert registry.state.volumes == {AGENT: (again,)}
 
 
@@ -80,48 +82,48 @@ def test_invalid_operations_change_nothing() -> None:
         ),
     }
     for name, (operation, why) in refused.items():
-        assert reason(registry.convert(operation)) is why, name
-    registry.convert(reserve("db", disk_mib=2))
+        assert reason(convert(registry, operation)) is why, name
+    convert(registry, reserve("db", disk_mib=2))
     same = create_volume("db", "files", "elsewhere", disk_mib=1)
-    assert reason(registry.convert(same)) is RefusalReason.INVALID
-    registry.convert(unreserve(reserve("db", disk_mib=2).resources))
+    assert reason(convert(registry, same)) is RefusalReason.INVALID
+    convert(registry, unreserve(reserve("db", disk_mib=2).resources))
     assert registry.state.total_on(AGENT) == before
 
 
 def test_a_volume_that_is_used_is_not_destroyed_and_not_used_twice() -> None:
     registry = registry_with_volume()
     wants = Resources.of({"cpus": 100}) + VOLUME.resources
-    registry.do(LaunchTask(FRAMEWORK, a_task(resources=wants)))
-    assert reason(registry.convert(DESTROY)) is RefusalReason.NOT_ENOUGH_RESOURCES
+    registry.decide(LaunchTask(FRAMEWORK, a_task(resources=wants)))
+    assert reason(convert(registry, DESTROY)) is RefusalReason.NOT_ENOUGH_RESOURCES
     twice = LaunchTask(FRAMEWORK, a_task(TaskId("t2"), resources=wants))
-    assert reason(registry.do(twice)) is RefusalReason.NOT_ENOUGH_RESOURCES
+    assert reason(registry.decide(twice)) is RefusalReason.NOT_ENOUGH_RESOURCES
 
 
 def test_a_launch_cannot_use_part_of_a_volume() -> None:
     registry = registry_with_volume()
     part = create_volume("db", "files", "data", disk_mib=1).resources
     launch = LaunchTask(FRAMEWORK, a_task(resources=part))
-    assert reason(registry.do(launch)) is RefusalReason.INVALID
+    assert reason(registry.decide(launch)) is RefusalReason.INVALID
 
 
 def test_an_agent_with_less_than_is_reserved_is_not_admitted() -> None:
     registry = registry_with_volume()
     less = AdmitAgent(AGENT, info_with(Resources.of({"cpus": 4000, "disk": 63_000})))
-    assert reason(registry.do(less)) is RefusalReason.NOT_ENOUGH_RESOURCES
+    assert reason(registry.decide(less)) is RefusalReason.NOT_ENOUGH_RESOURCES
     more = AdmitAgent(AGENT, info_with(Resources.of({"cpus": 1000, "disk": 64_000})))
-    assert reason(registry.do(more)) is None
+    assert reason(registry.decide(more)) is None
 
 
 def test_operations_need_a_reachable_agent() -> None:
-    registry = Registry()
-    registry.do(MarkAgentUnreachable(AGENT))
-    assert reason(registry.convert(reserve("db", cpus=1))) is RefusalReason.AGENT_GONE
+    registry = registry_with_agent()
+    registry.decide(MarkAgentUnreachable(AGENT))
+    assert reason(convert(registry, reserve("db", cpus=1))) is RefusalReason.AGENT_GONE
 
 
 def test_reservations_survive_a_snapshot() -> None:
     registry = registry_with_volume()
-    registry.convert(DESTROY)
-    registry.convert(reserve("db", cpus=1, principal="me"))
+    convert(registry, DESTROY)
+    convert(registry, reserve("db", cpus=1, principal="me"))
     reading = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(registry.state)):
         reading.take(chunk)
@@ -148,16 +150,16 @@ undone = operations.map(
 
 @given(st.lists(operations | undone, max_size=30))
 def test_operations_never_change_the_total_of_an_agent(steps: list[Operation]) -> None:
-    registry = Registry()  # Checks the sums after each step.
+    registry = registry_with_agent()  # Checks the sums after each step.
     for step in steps:
-        registry.convert(step)
+        convert(registry, step)
     kept = [r.volume for r in registry.state.volumes.get(AGENT, ()) if not r.is_doomed]
     assert len({(v.role, v.persistence_id) for v in kept}) == len(kept)
     assert len(kept) == str(registry.state.total_on(AGENT)).count("[")
 
 
-def refusal_of(registry: Registry, operation: Operation) -> str:
-    refused = registry.convert(operation)
+def refusal_of(registry: Story, operation: Operation) -> str:
+    refused = convert(registry, operation)
     assert isinstance(refused, Refused)
     assert refused.reason is RefusalReason.INVALID
     return refused.detail
@@ -165,16 +167,16 @@ def refusal_of(registry: Registry, operation: Operation) -> str:
 
 def test_an_operation_with_an_id_is_kept_with_a_unique_uuid() -> None:
     registry = registry_with_operation()
-    registry.convert(tracked(RESERVE, "op-2"))
+    convert(registry, tracked(RESERVE, "op-2"))
     first, second = registry.state.operations[FRAMEWORK].values()
-    assert (first.operation, first.fence) == (RESERVE, 3)
+    assert (first.operation, first.fence) == (RESERVE, 4)
     assert len(first.uuid) == len(second.uuid) == 16
     assert first.uuid != second.uuid
 
 
 def test_an_operation_without_an_id_is_not_kept() -> None:
-    registry = Registry()
-    registry.convert(reserve("db", cpus=1))
+    registry = registry_with_agent()
+    convert(registry, reserve("db", cpus=1))
     assert registry.state.operations == {}
 
 
@@ -190,12 +192,15 @@ def test_an_acknowledged_operation_id_can_be_reused() -> None:
     [record] = registry.state.operations[FRAMEWORK].values()
     known = AcknowledgeOperation(FRAMEWORK, OPERATION, record.uuid)
     wrong = replace(known, uuid=b"-" * 16)
-    for refused in (registry.do(wrong), registry.do(replace(known, operation_id=OperationId("x")))):
+    for refused in (
+        registry.decide(wrong),
+        registry.decide(replace(known, operation_id=OperationId("x"))),
+    ):
         assert isinstance(refused, Refused)
-    assert registry.do(known) == APPLIED
+    assert registry.decide(known) == APPLIED
     assert registry.state.operations == {}
-    assert isinstance(registry.do(known), Refused)
-    assert registry.convert(RESERVE) == APPLIED
+    assert isinstance(registry.decide(known), Refused)
+    assert convert(registry, RESERVE) == APPLIED
     [again] = registry.state.operations[FRAMEWORK].values()
     assert again.uuid != record.uuid
 
@@ -208,7 +213,7 @@ def test_unacknowledged_operations_are_limited(monkeypatch: pytest.MonkeyPatch) 
 
 def test_operations_of_a_removed_framework_are_forgotten() -> None:
     registry = registry_with_operation()
-    registry.do(RemoveFramework(FRAMEWORK, None))
+    registry.decide(RemoveFramework(FRAMEWORK, None))
     assert registry.state.operations == {}
 
 

@@ -194,7 +194,7 @@ def test_operations_count_until_they_are_acknowledged_or_their_framework_is_remo
         assert state.bytes_taken_by(FRAMEWORK) > RECORD_BYTES
         record = state.operation(FRAMEWORK, OPERATION)
         assert record is not None
-        registry.do(
+        registry.decide(
             RemoveFramework(FRAMEWORK, None)
             if is_removed
             else AcknowledgeOperation(FRAMEWORK, OPERATION, record.uuid)

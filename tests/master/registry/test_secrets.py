@@ -3,7 +3,7 @@
 import pytest
 
 from tests.harness.registry.job_story import job_info
-from tests.harness.registry.users import Cluster
+from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.records import SecretKey
@@ -32,7 +32,7 @@ from trimast.model.refusal import Refused
 def test_the_secrets_of_others_need_full_access(
     key: SecretKey, user: str, has_authority: bool, is_allowed: bool
 ) -> None:
-    state = Cluster(has_authority=has_authority).state
+    state = a_story_with_users(has_authority=has_authority).state
     assert (validate_secret_access(state, user, key) is None) is is_allowed
 
 
@@ -41,9 +41,9 @@ def test_secrets_can_only_be_replaced_at_a_limit(
     monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     monkeypatch.setattr(f"trimast.master.registry.secrets.{limit}", 1)
-    cluster = Cluster()
+    story = a_story_with_users()
     commands = [SetSecret(SecretKey(name, user="carl"), b"x", is_text=True) for name in "aba"]
-    assert [cluster.decide(command, "carl") == APPLIED for command in commands] == [
+    assert [story.decide(command, "carl") == APPLIED for command in commands] == [
         True,
         False,
         True,
@@ -51,14 +51,14 @@ def test_secrets_can_only_be_replaced_at_a_limit(
 
 
 def test_a_binary_secret_serves_as_a_file_until_it_is_deleted() -> None:
-    cluster = Cluster()
+    story = a_story_with_users()
     key = SecretKey("a", user="carl")
-    cluster.decide(SetSecret(key, b"x", is_text=False), "carl")
+    story.decide(SetSecret(key, b"x", is_text=False), "carl")
     for count in (1, 2):
         submit = SubmitJob(job_info(count=count, secrets=["a:file=key"]))
-        assert cluster.decide(submit, "carl") == APPLIED
-    assert cluster.decide(DeleteSecret(key), "carl") == APPLIED
-    assert isinstance(cluster.decide(DeleteSecret(key), "carl"), Refused)
+        assert story.decide(submit, "carl") == APPLIED
+    assert story.decide(DeleteSecret(key), "carl") == APPLIED
+    assert isinstance(story.decide(DeleteSecret(key), "carl"), Refused)
 
 
 @pytest.mark.parametrize(
@@ -75,4 +75,4 @@ def test_a_missing_secret_names_its_possible_owners(owner: str, role: str, begin
 
 def test_a_viewer_may_not_set_a_secret() -> None:
     command = SetSecret(SecretKey("a", user="vera"), b"x", is_text=True)
-    assert isinstance(Cluster().decide(command, "vera"), Refused)
+    assert isinstance(a_story_with_users().decide(command, "vera"), Refused)

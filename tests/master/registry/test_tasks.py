@@ -4,7 +4,7 @@ import pytest
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, TASK, a_report, a_task
 from tests.harness.registry.story import a_story_with_a_task
-from tests.harness.registry.users import Cluster
+from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from trimast.master.registry.frameworks import RemoveFramework, RetireTasks
 from trimast.master.registry.records import KillRequest
@@ -27,17 +27,17 @@ def test_a_task_that_fails_during_a_kill_stays_failed_until_it_is_retired() -> N
 
 
 def test_a_task_of_a_removed_framework_keeps_its_owner_and_grace_period() -> None:
-    cluster = Cluster()
-    cluster.decide(AdmitAgent(AGENT, AGENT_INFO))
-    cluster.decide(LaunchTask(FRAMEWORK, a_task()))
+    story = a_story_with_users()
+    story.decide(AdmitAgent(AGENT, AGENT_INFO))
+    story.decide(LaunchTask(FRAMEWORK, a_task()))
     for command in (
         RequestKill(FRAMEWORK, TASK, 50),
         RemoveFramework(FRAMEWORK, None),
         RetireTasks(FRAMEWORK, (TASK,)),
     ):
-        cluster.decide(command)
-        [task] = cluster.state.tasks.values()
-        assert cluster.state.owner_of(task) == "carl"
+        story.decide(command)
+        [task] = story.state.tasks.values()
+        assert story.state.owner_of(task) == "carl"
         assert task.kill == KillRequest(50)
 
 

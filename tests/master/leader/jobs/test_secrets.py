@@ -8,7 +8,8 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.registry.access_commands import FOUND
-from tests.harness.registry.users import Cluster
+from tests.harness.registry.story import Story
+from tests.harness.registry.users import a_story_with_users
 from tests.simulation.seeds import seeds_from, with_long
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.leader.agents.run_orders import run_task
@@ -35,7 +36,7 @@ def a_job(**fields: Any) -> SubmitJob:
     return SubmitJob(job_from_fields(defaults | fields))
 
 
-def error_of(cluster: Cluster, command: Command, by: str) -> str:
+def error_of(cluster: Story, command: Command, by: str) -> str:
     outcome = cluster.decide(command, by)
     return outcome.detail if isinstance(outcome, Refused) else ""
 
@@ -65,7 +66,7 @@ def test_an_invalid_use_is_refused_without_quoting_a_value(given: list[str]) -> 
 
 
 def test_only_its_owner_uses_or_changes_a_secret() -> None:
-    cluster = Cluster()
+    cluster = a_story_with_users()
     assert "trimast secret set PW" in error_of(cluster, a_job(), "carl")
     assert not error_of(cluster, SetSecret(OF_CARL, b"1", is_text=False), "carl")
     assert "is binary" in error_of(cluster, a_job(), "carl")
@@ -80,7 +81,7 @@ def test_only_its_owner_uses_or_changes_a_secret() -> None:
 
 
 def test_the_secret_of_a_role_is_for_those_who_were_granted_that_role() -> None:
-    cluster = Cluster()
+    cluster = a_story_with_users()
     cluster.decide(MEMBER)
     assert not error_of(cluster, SetSecret(OF_ROLE, b"1", is_text=True), "carl")
     for other in ("dora", "olga"):

@@ -2,22 +2,15 @@
 
 from msgspec.structs import replace
 
-from tests.harness.registry.users import Cluster
-from trimast.master.registry.apply import apply
-from trimast.master.registry.command import Entry
+from tests.harness.registry.story import Story
+from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from trimast.master.registry.jobs.records import JobRecord, JobState, size_of_info
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
-from trimast.master.server.registry_codec import (
-    SnapshotDecoder,
-    command_from_bytes,
-    command_to_bytes,
-    snapshot_chunks,
-)
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
@@ -31,97 +24,100 @@ def a_job(name: str, mib: int = 0, **more: object) -> JobInfo:
     return job_from_fields({"name": name, "command": "x", "labels": {"a": "x" * mib * MIB}, **more})
 
 
-class Told(Cluster):
-    def submit(self, job: JobInfo, budget: JobBudget, by: str = "dora") -> str:
-        """Why it was refused; "" if it was not."""
-        return self.refusal_of(SubmitJob(job), budget, by)
+def submit(story: Story, job: JobInfo, budget: JobBudget, by: str = "dora") -> str:
+    return refusal_of(story, SubmitJob(job), budget, by)
 
-    def refusal_of(self, command: SubmitJob | RunCronJob, budget: JobBudget, by: str = "") -> str:
-        self._index += 1
-        entry = Entry(0, 300_000, command, by, is_enrolled=bool(by), budget=budget)
-        assert command_from_bytes(command_to_bytes(entry)) == entry
-        outcome: Outcome = apply(self.state, self._index, entry)
-        if not isinstance(outcome, Refused):
-            return ""
-        assert outcome.reason is RefusalReason.OVERLOADED
-        return outcome.detail
+
+def refusal_of(
+    story: Story, command: SubmitJob | RunCronJob, budget: JobBudget, by: str = ""
+) -> str:
+    """Apply a command, and return why it was refused, or "" if it was not."""
+    outcome = story.decide(command, by, at_ms=300_000, budget=budget)
+    if not isinstance(outcome, Refused):
+        return ""
+    assert outcome.reason is RefusalReason.OVERLOADED
+    return outcome.detail
 
 
 def test_open_jobs_are_counted_for_each_client() -> None:
-    told, budget = Told(), replace(AMPLE, user_jobs=2)
-    assert [told.submit(a_job(name), budget) for name in "abc"] == [
+    story = a_story_with_users(is_strict=True)
+    budget = replace(AMPLE, user_jobs=2)
+    assert [submit(story, a_job(name), budget) for name in "abc"] == [
         "",
         "",
         "dora has reached the limit of open jobs (2)",
     ]
-    assert told.submit(a_job("c"), budget, by="olga") == ""
-    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
-    assert told.submit(a_job("d"), budget) == ""
+    assert submit(story, a_job("c"), budget, by="olga") == ""
+    story.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
+    assert submit(story, a_job("d"), budget) == ""
 
 
 def test_all_clients_together_have_a_limit() -> None:
-    told = Told()  # It has one job already.
-    told.submit(a_job("a"), AMPLE)
-    why = told.submit(a_job("b"), replace(AMPLE, jobs=2))
+    story = a_story_with_users(is_strict=True)  # It has one job already.
+    submit(story, a_job("a"), AMPLE)
+    why = submit(story, a_job("b"), replace(AMPLE, jobs=2))
     assert why == "the cluster has reached the limit of open jobs (2)"
-    why = told.submit(a_job("b", mib=3), replace(AMPLE, bytes=2 * MIB))
+    why = submit(story, a_job("b", mib=3), replace(AMPLE, bytes=2 * MIB))
     assert why.endswith("this one 3.0 MiB, and 2.0 MiB are allowed")
 
 
 def test_finished_jobs_make_room_for_new_ones() -> None:
-    told, budget = Told(), replace(AMPLE, user_bytes=5 * MIB)
-    assert [told.submit(a_job(name, mib=2), budget) for name in "ab"] == ["", ""]
-    why = told.submit(a_job("c", mib=2), budget)
+    story = a_story_with_users(is_strict=True)
+    budget = replace(AMPLE, user_bytes=5 * MIB)
+    assert [submit(story, a_job(name, mib=2), budget) for name in "ab"] == ["", ""]
+    why = submit(story, a_job("c", mib=2), budget)
     assert why == "the open jobs of dora take 4.0 MiB, this one 2.0 MiB, and 5.0 MiB are allowed"
-    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
-    assert told.submit(a_job("c", mib=2), budget) == ""
-    jobs = told.state.jobs
+    story.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
+    assert submit(story, a_job("c", mib=2), budget) == ""
+    jobs = story.state.jobs
     assert list(jobs.past) == ["a"]
     assert size_of_info(jobs.past[JobName("a")].info) < 1_000
     assert jobs.bytes_of["dora"] < 5 * MIB
 
 
 def test_a_job_that_the_new_one_waits_for_stays() -> None:
-    told, budget = Told(), replace(AMPLE, user_bytes=3 * MIB)
-    told.submit(a_job("a", mib=2), budget)
-    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
-    assert told.submit(a_job("b", mib=2, after=["a"]), budget) == ""
-    assert list(told.state.jobs.records)[1:] == ["a", "b"]
+    story = a_story_with_users(is_strict=True)
+    budget = replace(AMPLE, user_bytes=3 * MIB)
+    submit(story, a_job("a", mib=2), budget)
+    story.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
+    assert submit(story, a_job("b", mib=2, after=["a"]), budget) == ""
+    assert list(story.state.jobs.records)[1:] == ["a", "b"]
 
 
 def test_versions_of_a_service_count() -> None:
-    told, budget = Told(), replace(AMPLE, user_jobs=1, user_bytes=3 * MIB)
-    assert told.submit(a_job("a", mib=1, service=True), budget) == ""
-    assert told.submit(a_job("a", mib=1, service=True, user="x"), budget) == ""
-    assert "take 2.0 MiB" in told.submit(a_job("a", mib=2, service=True), budget)
+    story = a_story_with_users(is_strict=True)
+    budget = replace(AMPLE, user_jobs=1, user_bytes=3 * MIB)
+    assert submit(story, a_job("a", mib=1, service=True), budget) == ""
+    assert submit(story, a_job("a", mib=1, service=True, user="x"), budget) == ""
+    assert "take 2.0 MiB" in submit(story, a_job("a", mib=2, service=True), budget)
 
 
 def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
-    told = Told()
+    story = a_story_with_users(is_strict=True)
     name = JobName("tick")
-    told.submit(a_job("tick", cron="* * * * *"), AMPLE)
-    told.refusal_of(RunCronJob(name, 360_000), replace(AMPLE, user_jobs=1))
-    schedule = told.state.jobs.records[name].schedule
+    submit(story, a_job("tick", cron="* * * * *"), AMPLE)
+    refusal_of(story, RunCronJob(name, 360_000), replace(AMPLE, user_jobs=1))
+    schedule = story.state.jobs.records[name].schedule
     assert schedule is not None
     assert (schedule.runs, schedule.skipped_ms) == ((), 360_000)
     assert schedule.skip_reason == "dora has reached the limit of open jobs (1)"
-    told.refusal_of(RunCronJob(name, 420_000), AMPLE)
-    [run] = told.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
-    assert told.state.jobs.state_of(told.state.jobs.records[run]) is JobState.WAITING
+    refusal_of(story, RunCronJob(name, 420_000), AMPLE)
+    [run] = story.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
+    assert story.state.jobs.state_of(story.state.jobs.records[run]) is JobState.WAITING
 
 
 def test_a_snapshot_keeps_the_accounts() -> None:
-    told = Told()
+    story = a_story_with_users(is_strict=True)
     for name in "ab":
-        told.submit(a_job(name, mib=1), AMPLE)
-    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
+        submit(story, a_job(name, mib=1), AMPLE)
+    story.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
     reading = SnapshotDecoder()
-    for chunk in snapshot_chunks(capture(told.state)):
+    for chunk in snapshot_chunks(capture(story.state)):
         reading.take(chunk)
-    assert reading.state == told.state
+    assert reading.state == story.state
     assert reading.state.jobs.open_of == {"carl": 1, "dora": 1}
-    told.decide(ControlJob(JobName("a"), JobAction.FORGET), "dora")
-    assert told.state.jobs.bytes_of["dora"] == size_of_info(a_job("b", mib=1))
+    story.decide(ControlJob(JobName("a"), JobAction.FORGET), "dora")
+    assert story.state.jobs.bytes_of["dora"] == size_of_info(a_job("b", mib=1))
 
 
 def test_a_job_may_fill_the_budget_exactly_and_evicts_no_more_than_it_needs() -> None:

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.harness.registry.job_story import A1, job_info
-from tests.harness.registry.users import JOB, Cluster
+from tests.harness.registry.story import Story
+from tests.harness.registry.users import JOB, a_story_with_users
 from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, EndReason
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
@@ -21,18 +22,18 @@ def few_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("trimast.master.registry.jobs.state.PAST_JOBS_MAX", 4)
 
 
-def finish_jobs(cluster: Cluster, client: str, number: int) -> None:
+def finish_jobs(story: Story, client: str, number: int) -> None:
     for each in range(number):
         name = JobName(f"{client}-{each}")
-        cluster.decide(SubmitJob(job_from_fields({"name": name, "command": "x"})), client)
-        cluster.decide(ControlJob(name, JobAction.CANCEL), client)
+        story.decide(SubmitJob(job_from_fields({"name": name, "command": "x"})), client)
+        story.decide(ControlJob(name, JobAction.CANCEL), client)
 
 
-def kept_after_many_others() -> Cluster:
-    cluster = Cluster()
-    cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl")
-    finish_jobs(cluster, "dora", 9)
-    return cluster
+def kept_after_many_others() -> Story:
+    story = a_story_with_users()
+    story.decide(ControlJob(JOB, JobAction.CANCEL), "carl")
+    finish_jobs(story, "dora", 9)
+    return story
 
 
 def test_the_client_with_the_most_finished_jobs_loses_its_oldest() -> None:
@@ -42,38 +43,38 @@ def test_the_client_with_the_most_finished_jobs_loses_its_oldest() -> None:
 
 
 def test_results_are_kept_alike_after_a_snapshot() -> None:
-    cluster = Cluster()
+    story = a_story_with_users()
     for client in ("dora", "carl", "olga", "dora", "carl"):
-        finish_jobs(cluster, client, 4)
+        finish_jobs(story, client, 4)
         reading = SnapshotDecoder()
-        for chunk in snapshot_chunks(capture(cluster.state)):
+        for chunk in snapshot_chunks(capture(story.state)):
             reading.take(chunk)
-        restored = Cluster()
-        restored.state, restored._index = reading.state, cluster._index
-        for each in (cluster, restored):
+        restored = a_story_with_users()
+        restored.state, restored.index = reading.state, story.index
+        for each in (story, restored):
             finish_jobs(each, "vera", 3)
             finish_jobs(each, "olga", 3)
-        assert restored.state == cluster.state
-        assert list(restored.state.jobs.past) == list(cluster.state.jobs.past)
+        assert restored.state == story.state
+        assert list(restored.state.jobs.past) == list(story.state.jobs.past)
 
 
 def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for() -> None:
-    cluster = Cluster()
-    finish_jobs(cluster, "carl", 4)
+    story = a_story_with_users()
+    finish_jobs(story, "carl", 4)
     name = JobName("next")
     info = job_from_fields({"name": name, "command": "x", "after": ["carl-0:any"]})
-    cluster.decide(SubmitJob(info), "carl")
-    assert cluster.state.jobs.records[name].met == ("carl-0",)
-    cluster.decide(ControlJob(name, JobAction.CANCEL), "carl")
-    cluster.state.jobs.retire(name)
-    assert cluster.state.jobs.past[name].met == ()
+    story.decide(SubmitJob(info), "carl")
+    assert story.state.jobs.records[name].met == ("carl-0",)
+    story.decide(ControlJob(name, JobAction.CANCEL), "carl")
+    story.state.jobs.retire(name)
+    assert story.state.jobs.past[name].met == ()
 
 
 def test_a_dependency_on_an_evicted_job_without_success_is_refused_with_that_reason() -> None:
-    cluster = kept_after_many_others()
+    story = kept_after_many_others()
     info = job_from_fields({"name": "next", "command": "x", "after": ["dora-6"]})
     detail = "after: dora-6 did not succeed; submit it again first"
-    assert cluster.decide(SubmitJob(info), "dora") == Refused(RefusalReason.INVALID, detail)
+    assert story.decide(SubmitJob(info), "dora") == Refused(RefusalReason.INVALID, detail)
 
 
 @pytest.mark.parametrize(

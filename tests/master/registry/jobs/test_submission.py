@@ -16,7 +16,7 @@ from tests.harness.registry.job_story import (
     story,
 )
 from tests.harness.registry.story import Story
-from tests.harness.registry.users import Cluster
+from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.command import validate_start
 from trimast.master.registry.jobs.records import Instance, JobRecord, StableVersion, StopReason
@@ -92,7 +92,7 @@ def test_an_open_instance_has_no_result_to_lose() -> None:
 
 
 def test_a_dependent_is_revived_when_all_its_dependencies_are_retried() -> None:
-    cluster = Cluster()
+    cluster = a_story_with_users()
     names = [JobName("a"), JobName("b")]
     for name in names:
         cluster.decide(SubmitJob(job_info(name=name)), "carl")
