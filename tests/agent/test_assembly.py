@@ -6,13 +6,14 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.harness.agent.fake_master import FakeMaster, run_task
+from tests.harness.agent.fake_master import CLUSTER_UUID, FakeMaster, run_task
 from tests.harness.agent.whole_agent import tell
 from trimast.agent.assembly import RunningAgent
 from trimast.agent.core.events import StopRequested
+from trimast.link.orders import LINK_VERSION
+from trimast.model.agent_link import AgentRejected, Ping
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
-from trimast.protos.trimast.v1 import agent_link_pb2
 
 
 def states_of(master: FakeMaster, task_id: str) -> list[TaskState]:
@@ -29,6 +30,44 @@ def test_a_task_runs_and_every_step_is_reported_in_order(tmp_path: Path) -> None
         assert {report.fence for report in master.reports} == {1}
 
     tell(tmp_path, story)
+
+
+@pytest.mark.parametrize(
+    ("link_version", "hello_field", "report_field"),
+    [
+        pytest.param(0, "info", "reports", id="1.0"),
+        pytest.param(2, "description", "updates", id="1.1"),
+    ],
+)
+def test_a_master_of_an_earlier_release_runs_and_kills_a_task(
+    tmp_path: Path, link_version: int, hello_field: str, report_field: str
+) -> None:
+    async def story(master: FakeMaster, _agent: RunningAgent) -> None:
+        master.run("t", "exec sleep 60")
+        await master.until_reported("t", TaskState.RUNNING)
+        master.kill("t")
+        await master.until_reported("t", TaskState.KILLED)
+        hello_fields = {field.name for field, _ in master.said[0].hello.ListFields()}
+        assert hello_fields & {"info", "description"} == {hello_field}
+        report_fields = [field for field in ("reports", "updates") if master.of_kind(field)]
+        assert report_fields == [report_field]
+
+    tell(tmp_path, story, FakeMaster(link_version=link_version, cluster_uuid=""))
+
+
+def test_an_agent_follows_the_upgrade_of_its_master_from_release_1_0(tmp_path: Path) -> None:
+    async def story(master: FakeMaster, _agent: RunningAgent) -> None:
+        master.run("t", "exec sleep 60")
+        await master.until_reported("t", TaskState.RUNNING)
+        master.close_link()
+        master.link_version = LINK_VERSION
+        master.cluster_uuid = CLUSTER_UUID
+        await master.until_welcomed(links=2)
+        master.kill("t")
+        await master.until_reported("t", TaskState.KILLED)
+        assert master.of_kind("updates")
+
+    tell(tmp_path, story, FakeMaster(link_version=0, cluster_uuid=""))
 
 
 def test_a_task_that_ignores_term_is_killed_after_its_grace(tmp_path: Path) -> None:
@@ -102,7 +141,7 @@ def test_an_unresponsive_master_is_replaced_by_another(tmp_path: Path) -> None:
 
 def test_a_ping_is_answered(tmp_path: Path) -> None:
     async def story(master: FakeMaster, _agent: RunningAgent) -> None:
-        master.order(ping=agent_link_pb2.Ping())
+        master.order(Ping())
         await master.until(lambda: bool(master.of_kind("pong")))
 
     tell(tmp_path, story)
@@ -137,7 +176,7 @@ def test_an_agent_asked_to_stop_its_tasks_reports_their_exits(tmp_path: Path) ->
 
 def test_a_rejected_agent_exits_with_an_error(tmp_path: Path) -> None:
     master = FakeMaster()
-    master.rejection = agent_link_pb2.AgentRejected(reason="removed", is_permanent=True)
+    master.rejection = AgentRejected(reason="removed", is_permanent=True)
 
     async def story(_master: FakeMaster, agent: RunningAgent) -> None:
         assert await asyncio.wait_for(agent.ended, 20) == 1
@@ -166,7 +205,7 @@ def test_its_http_pages_are_served(tmp_path: Path) -> None:
 def test_many_tasks_can_run_at_once_and_all_are_reported(tmp_path: Path, tasks: int) -> None:
     async def story(master: FakeMaster, _agent: RunningAgent) -> None:
         orders = [run_task(f"t{n}", "true", n + 1, shell=False) for n in range(tasks)]
-        master.order(run=agent_link_pb2.RunTasks(tasks=orders))
+        master.order(*orders)
         await master.until(lambda: sum(r.state.is_terminal for r in master.reports) == tasks)
         for n in range(tasks):
             wanted = [TaskState.STARTING, TaskState.RUNNING, TaskState.FINISHED]

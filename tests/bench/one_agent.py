@@ -25,16 +25,18 @@ from tests.bench.processes import cpu_s
 from tests.bench.spread import Median
 from tests.harness.agent.fake_master import AGENT_ID, FakeMaster
 from trimast.agent.launcher.wire import SOCKET_NAME
-from trimast.mesos.codecs.resources import resources_to_proto
+from trimast.model.agent_link import RunTask
+from trimast.model.command import CommandInfo
+from trimast.model.ids import TaskId
+from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources
-from trimast.protos.mesos.v1 import mesos_pb2
-from trimast.protos.trimast.v1 import agent_link_pb2
+from trimast.model.task import TaskInfo
 
 AT_ONCE: Final = 50
 """Tasks in one order of the master."""
 UNDER_WAY_MAX: Final = 200
 WARM_COUNT: Final = 500
-_RESOURCES: Final = resources_to_proto(Resources.of({"cpus": 10, "mem": 1_000}))
+_RESOURCES: Final = Resources.of({"cpus": 10, "mem": 1_000})
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,20 +45,20 @@ class Round:
     cpu_ms_per_task: float
 
 
-def _order(number: int) -> agent_link_pb2.RunTask:
-    """Return an instance of an array, as a master of release 1.0 sends it."""
+def _order(number: int) -> RunTask:
+    """Return an instance of an array."""
     variables = {"TRIMAST_JOB": "true", "TRIMAST_TASK_NUMBER": str(number), "TRIMAST_ATTEMPT": "0"}
-    command = mesos_pb2.CommandInfo(shell=False, value="/bin/true", arguments=["/bin/true"])
-    for name, value in variables.items():
-        command.environment.variables.add(name=name, value=value)
-    task = mesos_pb2.TaskInfo(
+    command = CommandInfo(
+        "/bin/true", shell=False, arguments=("/bin/true",), environment=tuple(variables.items())
+    )
+    task = TaskInfo(
         name=f"true.{number}",
-        task_id=mesos_pb2.TaskID(value=f"true.{number}.0"),
-        agent_id=mesos_pb2.AgentID(value=AGENT_ID),
+        task_id=TaskId(f"true.{number}.0"),
+        agent_id=AGENT_ID,
         resources=_RESOURCES,
         command=command,
     )
-    return agent_link_pb2.RunTask(framework_id="jobs", task=task, fence=number + 1)
+    return RunTask(JOBS, task, fence=number + 1, user="")
 
 
 class Feeder(FakeMaster):
@@ -72,7 +74,7 @@ class Feeder(FakeMaster):
         while self._ended < last:
             while self._sent < last and self._sent - self._ended < UNDER_WAY_MAX:
                 numbers = range(self._sent, min(self._sent + AT_ONCE, last))
-                self.order(run=agent_link_pb2.RunTasks(tasks=map(_order, numbers)))
+                self.order(*map(_order, numbers))
                 self._sent = numbers.stop
             await self.until(lambda: bool(self.reports))
             self._ended += sum(report.state.is_terminal for report in self.reports)

@@ -10,12 +10,13 @@ from tests.harness.agent.fake_master import FakeMaster, run_task
 from tests.harness.agent.whole_agent import AgentProcess
 from tests.harness.cluster.lone_processes import running_master
 from trimast.cli.__main__ import cli
+from trimast.model.agent_link import RunTask
+from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
+from trimast.model.command import CommandInfo
 from trimast.model.ids import ID_CHARS_MAX
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
-from trimast.protos.mesos.v1 import mesos_pb2
-from trimast.protos.trimast.v1 import agent_link_pb2
 
 AGENT_WITH_A_BUG = """
 import trimast.agent.core.tasks.launch as launching
@@ -58,27 +59,23 @@ def tell(
     asyncio.run(main())
 
 
-def instance(number: int, **more: str) -> agent_link_pb2.RunTask:
-    run = run_task(f"job.{number}.1", "sleep 60", 7, framework_id=JOBS)
-    for name, value in more.items():
-        run.task.command.environment.variables.add(name=name, value=value)
-    return run
+def instance(number: int, **variables: str) -> RunTask:
+    environment = tuple(variables.items())
+    return run_task(f"job.{number}.1", "sleep 60", 7, framework_id=JOBS, environment=environment)
 
 
 def test_one_unreadable_instance_of_a_job_is_refused_and_the_others_run(tmp_path: Path) -> None:
     async def story(master: FakeMaster, agent: AgentProcess) -> None:
         master.run("before", "sleep 60")
         await master.until_reported("before", TaskState.RUNNING)
-        order = agent_link_pb2.RunTasks(
-            tasks=[instance(0), instance(1, ITEM="x" * 131_100), instance(2)]
-        )
-        master.order(run=order)
+        orders = [instance(0), instance(1, ITEM="x" * 131_100), instance(2)]
+        master.order(*orders)
         refused = await master.until_reported("job.1.1", TaskState.ERROR)
         assert refused.reason is StatusReason.TASK_INVALID
-        assert refused.message.startswith("refused: Task's command has ")
+        assert refused.message.startswith("refused: command: has a variable 'ITEM' ")
         for name in ("job.0.1", "job.2.1"):
             await master.until_reported(name, TaskState.RUNNING)
-        master.order(run=order)  # As a new leader does.
+        master.order(*orders)  # As a new leader does.
         master.run("after", "true", fence=8)
         await master.until_reported("after", TaskState.FINISHED)
         assert sum(report.task_id == "job.1.1" for report in master.reports) == 1
@@ -90,26 +87,23 @@ def test_one_unreadable_instance_of_a_job_is_refused_and_the_others_run(tmp_path
 
 def test_a_task_that_cannot_be_started_fails_alone(tmp_path: Path) -> None:
     face = "\N{GRINNING FACE}"
-    too_long = run_task("too-long", "true", 8)
-    too_long.task.task_id.value = face * ID_CHARS_MAX
-    too_large = run_task("too-large", "true", 9)
-    for number in range(30):  # Linux limits all variables together, too.
-        too_large.task.command.environment.variables.add(name=f"V{number}", value="x" * 120_000)
+    too_long = run_task(face * ID_CHARS_MAX, "true", 8)
+    # Linux limits all variables together, too.
+    environment = tuple((f"V{number}", "x" * 120_000) for number in range(30))
+    too_large = run_task("too-large", "true", 9, environment=environment)
     nobody = run_task("nobody", "true", 10, user=f"no{face}")
-    checked = run_task("checked", "sleep 60", 11)
-    check = checked.task.health_check
-    check.type, check.consecutive_failures = mesos_pb2.HealthCheck.COMMAND, 1
-    check.delay_seconds = check.grace_period_seconds = 0
-    check.command.value, check.command.shell = f"./{face * 2_000}", False
+    probe = Probe(ProbeKind.COMMAND, CommandInfo(f"./{face * 2_000}", shell=False))
+    health_check = HealthCheck(Check(probe, delay_ms=0), failures_max=1, grace_ms=0)
+    checked = run_task("checked", "sleep 60", 11, health_check=health_check)
 
     async def story(master: FakeMaster, agent: AgentProcess) -> None:
         master.run("before", "sleep 60")
         await master.until_reported("before", TaskState.RUNNING)
         launchers = [process.pid for process in agent.launchers()]
         tasks = {"File name too long": too_long, "Argument list": too_large, "user": nobody}
-        master.order(run=agent_link_pb2.RunTasks(tasks=[checked, *tasks.values()]))
+        master.order(*tasks.values(), checked)
         for text, run in tasks.items():
-            failed = await master.until_reported(run.task.task_id.value, TaskState.FAILED)
+            failed = await master.until_reported(run.task.task_id, TaskState.FAILED)
             assert text in failed.message
         killed = await master.until_reported("checked", TaskState.KILLED)
         assert killed.healthy is False
@@ -126,13 +120,13 @@ def test_an_agent_with_a_bug_gives_up_one_task_and_starts_again(tmp_path: Path) 
         master.run("before", "while :; do sleep 0.1; done")
         running = await master.until_reported("before", TaskState.RUNNING)
         names = ("good", "poison", "better")
-        order = agent_link_pb2.RunTasks(tasks=[run_task(name, "true", 7) for name in names])
+        orders = [run_task(name, "true", 7) for name in names]
         for links in (2, 3):  # After the second failure, the agent knows the task.
-            master.order(run=order)
+            master.order(*orders)
             await master.until_welcomed(links)
         given_up = await master.until_reported("poison", TaskState.ERROR)
         assert "a bug in the agent; see core_failed in the agent's log" in given_up.message
-        master.order(run=order)
+        master.order(*orders)
         for name in ("good", "better"):
             await master.until_reported(name, TaskState.FINISHED)
         master.kill("before")

@@ -4,7 +4,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.agent.fake_master import run_task
 from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MASTER, RUNNING
 from tests.harness.recorded_bytes import assert_as_recorded
 from trimast.agent.core.events import KillTasks, RunTasks, UnreadableOrder
@@ -42,6 +41,23 @@ from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 def message(epoch: int = 3, **what: Any) -> agent_link_pb2.MasterMessage:
     return agent_link_pb2.MasterMessage(epoch=epoch, **what)
+
+
+def run_task(
+    task_id: str, command: str, fence: int, *, framework_id: str = "f", **more: Any
+) -> agent_link_pb2.RunTask:
+    """Return an order as a master of release 1.0 sends it."""
+    return agent_link_pb2.RunTask(
+        framework_id=framework_id,
+        fence=fence,
+        task=mesos_pb2.TaskInfo(
+            name=task_id,
+            task_id=mesos_pb2.TaskID(value=task_id),
+            agent_id=mesos_pb2.AgentID(value=AGENT),
+            resources=resources_to_proto(Resources.of({"cpus": 100})),
+            command=mesos_pb2.CommandInfo(value=command, **more),
+        ),
+    )
 
 
 def kill(framework_id: str = "f", task_id: str = "t", **more: Any) -> agent_link_pb2.KillTasks:

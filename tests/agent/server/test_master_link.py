@@ -11,13 +11,13 @@ import pytest
 from google.protobuf.message import DecodeError
 from structlog.testing import capture_logs
 
-from tests.harness.agent.fake_master import FakeMaster
+from tests.harness.agent.fake_master import CLUSTER_UUID, FakeMaster
 from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, RUNNING, STARTING
 from trimast.agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
 from trimast.agent.server import master_link, standby_streams
 from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.agent.server.standby_notice import StandbyNotice
-from trimast.model.agent_link import Hello, LinkId, Ping, Pong, StatusReports, Welcome
+from trimast.model.agent_link import Hello, LinkId, Ping, Pong, ReportsTaken, StatusReports, Welcome
 from trimast.net.leader_finder import LeaderFinder
 from trimast.protos.trimast.v1 import agent_link_pb2
 
@@ -28,7 +28,13 @@ class Agent:
     def __init__(self, master: FakeMaster, *others: str) -> None:
         finder = LeaderFinder([master.address, *others], random=Random(1))
         notice = StandbyNotice(lambda: Hello(LinkId(0), AGENT, INFO, b"", 0), lambda: None)
-        self.link = MasterLink(finder, random=Random(1), submit=self._on_event, notice=notice)
+        self.link = MasterLink(
+            finder,
+            random=Random(1),
+            submit=self._on_event,
+            notice=notice,
+            cluster_uuid=lambda: master.cluster_uuid,
+        )
         self.events: list[LinkEvent] = []
         self.changed = asyncio.Event()
         self.is_refusing = False
@@ -86,7 +92,9 @@ def test_the_agent_connects_to_the_leader() -> None:
         assert opened == LinkOpened(LinkId(1))
         assert isinstance(received, OrderReceived)
         assert isinstance(received.order, Welcome)
-        expected = Welcome(AGENT, received.order.master_id, 10_000, False)
+        expected = Welcome(
+            AGENT, received.order.master_id, 10_000, False, cluster_uuid=CLUSTER_UUID
+        )
         assert received == OrderReceived(LinkId(1), 1, expected)
 
     tell(story)
@@ -148,7 +156,7 @@ def test_reports_of_one_iteration_share_a_message() -> None:
         assert [message.WhichOneof("what") for message in master.said] == [
             "hello",
             "pong",
-            "reports",
+            "updates",
         ]
         assert master.reports == [STARTING, RUNNING, FINISHED]
 
@@ -161,7 +169,7 @@ def test_many_reports_are_split_into_messages_in_order() -> None:
         agent.link.send(StatusReports(LinkId(1), (STARTING, RUNNING) * 1_000))
         await master.until(lambda: len(master.reports) == 2_000)
         assert master.reports == [STARTING, RUNNING] * 1_000
-        assert len(master.of_kind("reports")) == 4
+        assert len(master.of_kind("updates")) == 4
 
     tell(story, takes_reports=False)
 
@@ -218,9 +226,9 @@ def test_a_message_without_an_epoch_closes_the_link() -> None:
 def test_unreadable_orders_leave_the_link_open() -> None:
     async def story(master: FakeMaster, agent: Agent) -> None:
         await agent.until_welcome(1)
-        master.order()
-        master.order(run=agent_link_pb2.RunTasks(tasks=[agent_link_pb2.RunTask()]))
-        master.order(ping=agent_link_pb2.Ping())
+        master.send(agent_link_pb2.MasterMessage(epoch=master.epoch))
+        master.run("t", "true", fence=0)
+        master.order(Ping())
         await agent.until(lambda e: isinstance(e, OrderReceived) and e.order == Ping())
         orders = [event.order for event in agent.events if isinstance(event, OrderReceived)]
         assert [type(order) for order in orders] == [
@@ -249,8 +257,8 @@ def test_a_message_that_is_no_protobuf_leaves_the_link_open(
 
     async def story(master: FakeMaster, agent: Agent) -> None:
         await agent.until_welcome(1)
-        master.order(taken=agent_link_pb2.ReportsTaken())
-        master.order(ping=agent_link_pb2.Ping())
+        master.order(ReportsTaken(()))
+        master.order(Ping())
         await agent.until(lambda e: isinstance(e, OrderReceived) and e.order == Ping())
         assert isinstance(agent.events[-2], OrderReceived)
         assert isinstance(agent.events[-2].order, UnreadableOrder)
@@ -283,7 +291,7 @@ def test_a_closed_link_has_no_more_events_and_messages() -> None:
         await agent.until_welcome(1)
         agent.link.close(LinkId(1), "enough")
         seen = len(agent.events)
-        master.order(ping=agent_link_pb2.Ping())
+        master.order(Ping())
         agent.link.send(Pong(LinkId(1)))
         agent.link.open(epoch_min=0)
         await agent.until_welcome(2)

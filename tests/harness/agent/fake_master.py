@@ -1,18 +1,33 @@
 """A master in this process, with a stream to one agent and a record of its messages."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, Self
 
 import grpc.aio
 
-from trimast.link.compat.mesos_messages import status_report_from_proto
-from trimast.mesos.codecs.resources import resources_to_proto
+from trimast.link.orders import LINK_VERSION
+from trimast.master.server.agent_service import event_from_message, messages_from_orders
+from trimast.model.agent_link import (
+    AgentRejected,
+    Hello,
+    KillTask,
+    LinkId,
+    Order,
+    ReportsTaken,
+    RunTask,
+    StatusReports,
+    Welcome,
+)
+from trimast.model.checks import HealthCheck
+from trimast.model.command import CommandInfo
+from trimast.model.container import ContainerInfo
+from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
+from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import new_grpc_server, start_grpc_server
-from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.trimast.v1 import (
     agent_link_pb2,
     agent_link_pb2_grpc,
@@ -20,16 +35,22 @@ from trimast.protos.trimast.v1 import (
     cluster_pb2_grpc,
 )
 
-AGENT_ID = "agent-1"
+AGENT_ID = AgentId("agent-1")
+CLUSTER_UUID = "0123456789abcdef0123456789abcdef"
 WAIT_MAX_S = 60.0
 
+_FRAMEWORK_ID = FrameworkId("f")
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
     """A master that sends the orders of a test, and records the agent's messages.
 
-    It announces no version of the link, so agents treat it as a master of release 1.0.
+    It encodes and decodes with the functions of the real master.
+
+    Args:
+        link_version: The version of the link that it announces. Release 1.0 announces none, or 0.
+        cluster_uuid: The id of its cluster, which is "" before release 1.2.
 
     Attributes:
         takes_reports: Acknowledge each report at once.
@@ -37,14 +58,24 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         reports: All reports, also repeated ones.
     """
 
-    def __init__(self, *, epoch: int = 1, takes_reports: bool = True, name: str = "m-1") -> None:
+    def __init__(
+        self,
+        *,
+        epoch: int = 1,
+        takes_reports: bool = True,
+        name: str = "m-1",
+        link_version: int = LINK_VERSION,
+        cluster_uuid: str = CLUSTER_UUID,
+    ) -> None:
         self.epoch = epoch
         self.name = name
+        self.link_version = link_version
+        self.cluster_uuid = cluster_uuid
         self.is_leading = bool(epoch)
         self.takes_reports = takes_reports
         self.send_inventory = False
         self.link_timeout_ms = 10_000
-        self.rejection: agent_link_pb2.AgentRejected | None = None
+        self.rejection: AgentRejected | None = None
         self.said: list[agent_link_pb2.AgentMessage] = []
         self.reports: list[StatusUpdate] = []
         self.links = 0
@@ -78,7 +109,12 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         context: _Context,
     ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
         master = cluster_pb2.GetLeaderReply(master_id=self.name, leading=self.is_leading)
-        greeting = agent_link_pb2.Greeting(master=master, is_invitation=self.is_leading)
+        greeting = agent_link_pb2.Greeting(
+            master=master,
+            is_invitation=self.is_leading,
+            link_version=self.link_version,
+            cluster_uuid=self.cluster_uuid,
+        )
         yield agent_link_pb2.MasterMessage(epoch=self.epoch, greeting=greeting)
         if not greeting.is_invitation:
             await self.until(lambda: self.is_leading)
@@ -99,9 +135,11 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         async with self._changed:
             self._changed.notify_all()
 
-    def order(self, **what: Any) -> None:
-        """Send an order over the present link, for example `run=...`."""
-        self.send(agent_link_pb2.MasterMessage(epoch=self.epoch, **what))
+    def order(self, *orders: Order) -> None:
+        """Send orders over the present link, in as few messages as a real master does."""
+        link_version = self.link_version or 1
+        for message in messages_from_orders(orders, epoch=self.epoch, link_version=link_version):
+            self.send(message)
 
     def send(self, message: agent_link_pb2.MasterMessage) -> None:
         self._outbox.put_nowait(message)
@@ -110,11 +148,10 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         self._outbox.put_nowait(None)
 
     def run(self, task_id: str, command: str, *, fence: int = 1, **more: Any) -> None:
-        self.order(run=agent_link_pb2.RunTasks(tasks=[run_task(task_id, command, fence, **more)]))
+        self.order(run_task(task_id, command, fence, **more))
 
     def kill(self, task_id: str, grace_ms: int | None = None) -> None:
-        kill = agent_link_pb2.KillTask(framework_id="f", task_id=task_id, grace_ms=grace_ms)
-        self.order(kill=agent_link_pb2.KillTasks(tasks=[kill]))
+        self.order(KillTask(_FRAMEWORK_ID, TaskId(task_id), grace_ms))
 
     async def until(self, is_true: Callable[[], bool]) -> None:
         """Wait until messages of the agent make this true."""
@@ -149,24 +186,32 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
                 self._changed.notify_all()
 
     def _respond(self, message: agent_link_pb2.AgentMessage) -> None:
-        if message.HasField("hello"):
-            if self.rejection is not None:
-                self.order(rejected=self.rejection)
-                return
-            self.order(
-                welcome=agent_link_pb2.Welcome(
-                    agent_id=message.hello.agent_id or AGENT_ID,
-                    master_id="m-1",
-                    link_timeout_ms=self.link_timeout_ms,
-                    send_inventory=self.send_inventory,
-                )
-            )
-        if message.HasField("reports"):
-            reports = [status_report_from_proto(report) for report in message.reports.reports]
-            self.reports += reports
-            if self.takes_reports:
-                uuids = [report.uuid for report in reports]
-                self.order(taken=agent_link_pb2.ReportsTaken(uuids=uuids))
+        if message.HasField("standby"):  # The agent has sent this before its invitation.
+            return
+        event = event_from_message(LinkId(self.links), message)
+        if isinstance(event, Hello):
+            self._on_hello(event)
+        elif isinstance(event, StatusReports):
+            self._on_reports(event.reports)
+
+    def _on_hello(self, hello: Hello) -> None:
+        if self.rejection is not None:
+            self.order(self.rejection)
+            return
+        welcome = Welcome(
+            agent_id=hello.agent_id or AGENT_ID,
+            master_id=MasterId(self.name),
+            link_timeout_ms=self.link_timeout_ms,
+            send_inventory=self.send_inventory,
+            cluster_uuid=self.cluster_uuid,
+        )
+        self.order(welcome)
+
+    def _on_reports(self, reports: Sequence[StatusUpdate]) -> None:
+        self.reports += reports
+        if self.takes_reports:
+            uuids = tuple(report.uuid for report in reports)
+            self.order(ReportsTaken(uuids))
 
 
 class _GetLeader(cluster_pb2_grpc.ClusterServicer):
@@ -187,19 +232,18 @@ def run_task(
     command: str,
     fence: int = 1,
     *,
-    framework_id: str = "f",
-    container: mesos_pb2.ContainerInfo | None = None,
-    **more: Any,
-) -> agent_link_pb2.RunTask:
-    return agent_link_pb2.RunTask(
-        framework_id=framework_id,
-        fence=fence,
-        task=mesos_pb2.TaskInfo(
-            name=task_id,
-            task_id=mesos_pb2.TaskID(value=task_id),
-            agent_id=mesos_pb2.AgentID(value=AGENT_ID),
-            resources=resources_to_proto(Resources.of({"cpus": 100})),
-            command=mesos_pb2.CommandInfo(value=command, **more),
-            container=container,
-        ),
+    framework_id: FrameworkId = _FRAMEWORK_ID,
+    container: ContainerInfo | None = None,
+    health_check: HealthCheck | None = None,
+    **command_fields: Any,
+) -> RunTask:
+    task = TaskInfo(
+        task_id=TaskId(task_id),
+        name=task_id,
+        agent_id=AGENT_ID,
+        resources=Resources.of({"cpus": 100}),
+        command=CommandInfo(command, **command_fields),
+        container=container,
+        health_check=health_check,
     )
+    return RunTask(framework_id, task, fence, user="")

@@ -14,8 +14,8 @@ from tests.harness.agent.fake_master import FakeMaster
 from tests.harness.agent.whole_agent import tell
 from trimast.agent.assembly import RunningAgent
 from trimast.mesos.recordio import RecordReader, to_record
+from trimast.model.container import ContainerInfo
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
-from trimast.protos.mesos.v1 import mesos_pb2
 
 JSON = "application/json"
 PROTOBUF = "application/x-protobuf"
@@ -104,16 +104,13 @@ HEARTBEAT = {"type": "CONTROL", "control": {"type": "HEARTBEAT", "heartbeat": {}
 Story = Callable[[Caller], Awaitable[None]]
 
 
-TERMINAL_OF_TASK = mesos_pb2.ContainerInfo(
-    type=mesos_pb2.ContainerInfo.MESOS,
-    tty_info=mesos_pb2.TTYInfo(window_size=mesos_pb2.TTYInfo.WindowSize(rows=7, columns=70)),
-)
+TERMINAL_OF_TASK = ContainerInfo(terminal=(7, 70))
 
 
 def beside_a_task(
     story: Story,
     command: str = "exec sleep 60",
-    container: mesos_pb2.ContainerInfo | None = None,
+    container: ContainerInfo | None = None,
     **settings: Any,
 ) -> None:
     """Run a test against an agent that has a running task.
