@@ -36,7 +36,6 @@ from tests.harness.orphans import reap_orphans
 from tests.harness.shards import Shard
 from tests.harness.wheel import install_wheel
 from tests.tiers import Tier, can_contain, find_tier
-from trimast.auth.principal import ANYBODY, set_current_principal
 
 settings.register_profile(
     "trimast", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -109,12 +108,6 @@ def installed_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="session", autouse=True)
 def no_logins(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["TRIMAST_CLUSTERS"] = str(tmp_path_factory.mktemp("logins"))
-
-
-@pytest.fixture(scope="session", autouse=True)
-def full_access() -> None:
-    """Tests call handlers without the middleware that authenticates their clients."""
-    set_current_principal(ANYBODY)
 
 
 def pytest_configure() -> None:

@@ -23,6 +23,7 @@ from tests.harness.agent.one_agent import (
     uuid,
 )
 from tests.harness.agent.one_executor import EXECUTOR, WHO, agent_with_executor, run_by
+from tests.harness.callers import authenticate_as
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import ProcessExited
@@ -45,6 +46,7 @@ from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.usage import TaskUsage
 from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.auth.principal import ANYBODY
 from trimast.mesos.calls import Steps
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.command import CommandInfo
@@ -89,6 +91,7 @@ def ask(
         nested_calls=NestedCalls(nested, parents, Terminals(place), is_allowed=True),
     )
     app = new_application()
+    authenticate_as(app, ANYBODY)
     api.mount(app)
 
     async def main() -> tuple[int, str, Any]:

@@ -6,6 +6,7 @@ from tests.harness.agent.one_agent import AGENT, KEY
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.sandbox.files import PathLookup, SandboxPath
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.auth.principal import ANYBODY, acting_for
 
 RUNS = "slaves/agent-1/frameworks/f/executors/t/runs"
 
@@ -72,5 +73,6 @@ def test_all_sandboxes_are_listed_by_their_paths(tmp_path: Path) -> None:
     runs = [str(boxes.create(AGENT, KEY, fence)) for fence in (9, 7)]
     places = PathLookup(boxes, tmp_path)
     latest = "/frameworks/f/executors/t/runs/latest"
-    assert places.places() == {runs[0]: runs[0], runs[1]: runs[1], latest: runs[0]}
+    with acting_for(ANYBODY):
+        assert places.places() == {runs[0]: runs[0], runs[1]: runs[1], latest: runs[0]}
     assert places.find(latest) == SandboxPath(Path(runs[0]), "")

@@ -120,9 +120,8 @@ def test_reading_files_of_others_and_refusals_are_in_the_access_log(tmp_path: Pa
     levels = {"ann": Level.DEVELOPER, "bob": Level.DEVELOPER, "op": Level.OPERATOR}
     clients = [Principal(IdentityKind.USER, name, Grant(level)) for name, level in levels.items()]
     for client in (*clients, unrestricted("a user of this machine")):
-        with acting_for(client):
-            log.begin_call("10.0.0.7")
-            get_file(boxes, "/jobs/job/files?pattern=stdout")
+        log.begin_call("10.0.0.7")
+        get_file(boxes, "/jobs/job/files?pattern=stdout", caller=client)
     refused, read = map(json.loads, log.file.lines())
     assert (refused["by"], "refused" in refused) == ("bob", True)
     assert (read["by"], read["action"]) == ("op", "read stdout in the sandboxes of job job")

@@ -6,6 +6,7 @@ from tests.harness.agent.one_agent import agent_with_running_task, new_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import StopRequested
 from trimast.agent.server.routes import add_health_routes, add_isolation_route, own_state
+from trimast.auth.principal import ANYBODY, acting_for
 
 
 def health(agent: Agent, path: str = "/health") -> tuple[int, Any]:
@@ -56,7 +57,8 @@ def test_people_can_see_how_tasks_are_limited() -> None:
 
 def test_the_state_has_all_fields() -> None:
     state = agent_with_running_task().state
-    shown = whole(own_state(state, ("a:1", "b:2"), {"kind": "process"}))
+    with acting_for(ANYBODY):
+        shown = whole(own_state(state, ("a:1", "b:2"), {"kind": "process"}))
     assert shown == {
         "boot_id": "boot-1",
         "leader": "m-1",

@@ -10,7 +10,9 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 from yarl import URL
 
+from tests.harness.callers import authenticate_as
 from trimast.agent.runtime.usage import TaskUsage
+from trimast.auth.principal import ANYBODY
 from trimast.mesos.json_pieces import json_pieces
 from trimast.mesos.renderer import Renderer
 from trimast.net.http_server import HttpServer, new_application
@@ -22,6 +24,7 @@ Get = Callable[[str], "aiohttp.client._RequestContextManager"]
 async def showing(add: Callable[[web.Application], None]) -> AsyncIterator[Get]:
     """Yield a function that requests a path, exactly as it is written."""
     app = new_application()
+    authenticate_as(app, ANYBODY)
     add(app)
     server = HttpServer(app, host="127.0.0.1", port=0)
     await server.start()

@@ -10,12 +10,14 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from tests.harness.agent.one_agent import AGENT, KEY
+from tests.harness.callers import authenticate_as
 from trimast.agent.sandbox.file_routes import FilesApi
 from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.log_rotation import _record_dropped
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.compat.output_route import add_legacy_output_route
+from trimast.auth.principal import ANYBODY
 from trimast.net.http_peer import HttpPeer
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.protocol import Launch
@@ -34,6 +36,7 @@ class ServedSandbox:
         self.path = self._sandboxes.create(AGENT, KEY, 7)
         self.held = list[Path]()
         self.app = web.Application()
+        authenticate_as(self.app, ANYBODY)
         rotation = threading.Lock()
         FilesApi(PathLookup(self._sandboxes, directory), rotation).mount(self.app)
         if is_legacy:

@@ -5,6 +5,8 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
+from tests.harness.callers import authenticate_as
+from trimast.auth.principal import ANYBODY
 from trimast.master.api.router import Router
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.operator_requests import OperatorRequests
@@ -19,6 +21,7 @@ async def http_port(*routes: object) -> AsyncIterator[str]:
         replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(applied_index=0)),
     )
     app = new_application()
+    authenticate_as(app, ANYBODY)
     Router(leader_check, RegistryState(), OperatorRequests()).mount(app, routes)
     server = HttpServer(app, host="127.0.0.1", port=0)
     await server.start()

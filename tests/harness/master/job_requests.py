@@ -6,7 +6,9 @@ from typing import Any
 
 from aiohttp.test_utils import TestClient, TestServer
 
+from tests.harness.callers import authenticate_as
 from tests.harness.master.job_api import JobEdge, hold_no_file
+from trimast.auth.principal import ANYBODY
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.role_routes import RoleRoutes
@@ -27,6 +29,7 @@ def served(story: Story) -> Callable[[], None]:
     async def run() -> None:
         edge: Any = JobEdge()
         app = new_application()
+        authenticate_as(app, ANYBODY)
         Router(edge.leader_check, edge.cluster.registry, edge).mount(
             app,
             [

@@ -1,10 +1,11 @@
-"""Calls the listing routes without a server, and returns their rows."""
+"""Calls the listing routes without a server, as a user with full access, and returns their rows."""
 
 import asyncio
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
 
+from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.pages import PageRequest
@@ -38,7 +39,13 @@ def _list(
     state = source if isinstance(source, LeaderState) else None
     registry = source if state is None else state.registry
     call = SimpleNamespace(registry=registry, state=state, leader=SimpleNamespace(state=state))
-    listing = asyncio.run(handler(call, **query))
-    found = listing.records(PageRequest()) if callable(listing.records) else listing.records
-    records = sorted(filter(listing.matches, [*found, *listing.unsorted]), key=listing.key)
-    return map(listing.row, records)  # As in a response, rows are built after the snapshot.
+    with acting_for(ANYBODY):
+        listing = asyncio.run(handler(call, **query))
+        found = listing.records(PageRequest()) if callable(listing.records) else listing.records
+        records = sorted(filter(listing.matches, [*found, *listing.unsorted]), key=listing.key)
+
+    def build_row(record: object) -> Any:
+        with acting_for(ANYBODY):
+            return listing.row(record)
+
+    return map(build_row, records)  # As in a response, rows are built after the snapshot.

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import FRAMEWORK, TASK, a_cluster_with_agent_and_framework
 from tests.harness.leader.recorded_attempts import ENDED_MS, a_job_with, an_attempt
 from tests.harness.steps import finish_steps
+from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.api.task_routes import TaskRoutes
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import attempt_rows
@@ -31,7 +32,8 @@ def a_registry_with_a_named_agent() -> RegistryState:
 
 def test_a_task_has_the_address_and_the_name_of_its_agent() -> None:
     call: Any = SimpleNamespace(registry=a_registry_with_a_named_agent())
-    details = asyncio.run(TaskRoutes(ClusterHistory()).show_task(call, FRAMEWORK, TASK))
+    with acting_for(ANYBODY):
+        details = asyncio.run(TaskRoutes(ClusterHistory()).show_task(call, FRAMEWORK, TASK))
     assert details.hostname == ADDRESS
     assert details.agent_name == NAME
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
@@ -12,9 +11,10 @@ import pytest
 from aiohttp import ClientPayloadError, web
 from aiohttp.test_utils import TestClient, TestServer
 
+from tests.harness.callers import authenticate_as
 from tests.harness.master.mounted_routes import application
 from trimast.auth.http_guard import ASKED_FROM, ON_BEHALF_OF
-from trimast.auth.principal import Principal, acting_for
+from trimast.auth.principal import ANYBODY, Principal
 from trimast.master.api import sandbox_routes
 from trimast.master.api.errors import ApiError
 from trimast.master.api.sandbox_routes import DOWNLOADS_MAX, SandboxRoutes
@@ -80,14 +80,9 @@ async def refuse(_request: web.Request) -> web.Response:
 def with_agent(
     pages: Mapping[str, Page],
     test: Callable[[Client], Awaitable[None]],
-    principal: Principal | None = None,
+    principal: Principal = ANYBODY,
 ) -> None:
     """Run `test` with a client of a master, whose agent has these pages. Ann owns the task."""
-
-    @web.middleware
-    async def authenticate(request: web.Request, handler: Page) -> web.StreamResponse:
-        with acting_for(principal) if principal else nullcontext():
-            return await handler(request)
 
     async def run() -> None:
         agent = web.Application()
@@ -100,7 +95,7 @@ def with_agent(
             registry.frameworks[FRAMEWORK] = owned_by("ann")
             routes = SandboxRoutes()
             app = application(routes, registry)
-            app.middlewares.append(authenticate)
+            authenticate_as(app, principal)
             app.on_cleanup.append(routes.close)
             async with TestClient(TestServer(app)) as client:
                 await test(client)

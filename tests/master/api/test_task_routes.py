@@ -15,7 +15,7 @@ from tests.harness.leader.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
-from trimast.auth.principal import Principal, acting_for
+from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.master.api.errors import ApiError
 from trimast.master.api.task_routes import TaskDetails, TaskRoutes
 from trimast.master.leader.events import ReportAcknowledged
@@ -27,9 +27,12 @@ from trimast.model.identity import IdentityKind
 from trimast.model.task_lifecycle import TaskState
 
 
-def show(registry: RegistryState, history: ClusterHistory, fence: int = 0) -> TaskDetails:
+def show(
+    registry: RegistryState, history: ClusterHistory, fence: int = 0, caller: Principal = ANYBODY
+) -> TaskDetails:
     call: Any = SimpleNamespace(registry=registry)
-    return asyncio.run(TaskRoutes(history).show_task(call, FRAMEWORK, TASK, fence=fence))
+    with acting_for(caller):
+        return asyncio.run(TaskRoutes(history).show_task(call, FRAMEWORK, TASK, fence=fence))
 
 
 def test_each_launch_of_a_task_is_shown_by_its_fence() -> None:
@@ -68,8 +71,8 @@ def test_the_command_of_a_task_is_only_for_those_who_may_read_its_output() -> No
     cluster.registry.frameworks[FRAMEWORK] = mine
 
     def shown_to(name: str, level: Level) -> str:
-        with acting_for(Principal(IdentityKind.USER, name, Grant(level))):
-            return show(cluster.registry, ClusterHistory()).command
+        caller = Principal(IdentityKind.USER, name, Grant(level))
+        return show(cluster.registry, ClusterHistory(), caller=caller).command
 
     assert shown_to("ann", Level.DEVELOPER) == shown_to("olga", Level.OPERATOR) == "true"
     assert shown_to("bob", Level.DEVELOPER) == shown_to("eve", Level.VIEWER) == ""
@@ -97,7 +100,8 @@ def test_an_instance_stands_for_its_latest_task() -> None:
     call: Any = SimpleNamespace(registry=cluster.registry)
 
     def resolve(name: str) -> str:
-        details = asyncio.run(TaskRoutes(ClusterHistory()).show_task(call, "jobs", name))
+        with acting_for(ANYBODY):
+            details = asyncio.run(TaskRoutes(ClusterHistory()).show_task(call, "jobs", name))
         assert details.task is not None
         return details.task.id
 

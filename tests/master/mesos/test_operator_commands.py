@@ -10,6 +10,7 @@ import structlog
 from aiohttp.test_utils import make_mocked_request
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, a_cluster_with_agent_and_framework
+from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.leader.agents.drain import machine_ids_of
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
@@ -54,7 +55,8 @@ def ordered(outcome: Outcome | None) -> int:
 
     call = master_pb2.Call(type=master_pb2.Call.TEARDOWN)
     call.teardown.framework_id.value = "f"
-    response = asyncio.run(OperatorCommands(operator_requests).execute(reign_of(submit), call))
+    with acting_for(ANYBODY):
+        response = asyncio.run(OperatorCommands(operator_requests).execute(reign_of(submit), call))
     assert (response.body, "Content-Type" in response.headers) == (None, False)
     return response.status
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness.leader.led_cluster import LedCluster
 from trimast.auth.access_log import NAME, AccessLog
-from trimast.auth.principal import Principal, acting_for, unrestricted
+from trimast.auth.principal import ANYBODY, Principal, acting_for, unrestricted
 from trimast.master.auth.audit import AuditLog
 from trimast.master.leader.decisions import on_command_requested
 from trimast.master.leader.effects import Propose, RespondToOperator
@@ -51,7 +51,9 @@ def test_each_request_receives_its_own_response() -> None:
             assert isinstance(event, CommandRequested)
             numbers.append(event.request)
 
-        both = [asyncio.create_task(questions.execute(reign_that(submit), asked)) for _ in range(2)]
+        leader = reign_that(submit)
+        with acting_for(ANYBODY):
+            both = [asyncio.create_task(questions.execute(leader, asked)) for _ in range(2)]
         await asyncio.sleep(0)
         for index, number in reversed(list(enumerate(numbers))):
             questions.resolve(RespondToOperator(number, APPLIED, index))
@@ -71,9 +73,20 @@ def test_a_response_may_arrive_at_once() -> None:
             assert isinstance(event, CommandRequested)
             questions.resolve(RespondToOperator(event.request, APPLIED, 7))
 
-        assert (await questions.execute(reign_that(submit), asked)).index == 7
+        with acting_for(ANYBODY):
+            assert (await questions.execute(reign_that(submit), asked)).index == 7
 
     asyncio.run(story())
+
+
+def test_a_request_without_a_caller_is_refused() -> None:
+    """This also fails if a fixture gives all tests a caller, which would hide such code."""
+
+    def submit(event: LeaderEvent) -> None:
+        pytest.fail(f"{event} has reached the leader")
+
+    response = asyncio.run(OperatorRequests().execute(reign_that(submit), asked))
+    assert response.outcome == Refused(RefusalReason.NOT_ALLOWED, "the caller is not authenticated")
 
 
 def test_a_refused_request_is_noted_with_its_words(tmp_path: Path) -> None:
@@ -134,7 +147,8 @@ def test_a_task_that_has_changed_hands_is_not_paused() -> None:
 def test_open_requests_fail_when_leadership_is_lost() -> None:
     async def story() -> None:
         questions = OperatorRequests()
-        waiting = asyncio.create_task(questions.execute(reign_that(lambda _: None), asked))
+        with acting_for(ANYBODY):
+            waiting = asyncio.create_task(questions.execute(reign_that(lambda _: None), asked))
         await asyncio.sleep(0)
         questions.fail_all()
         with pytest.raises(LeadershipLost, match="try again"):

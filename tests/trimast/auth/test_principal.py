@@ -1,8 +1,6 @@
 """Permissions of the client whose request is served."""
 
-from contextvars import Context
-
-from trimast.auth.principal import ANYBODY, Principal, acting_for, current_principal, unrestricted
+from trimast.auth.principal import ANONYMOUS, Principal, acting_for, current_principal, unrestricted
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.identity import IdentityKind
 
@@ -30,13 +28,13 @@ def test_users_of_this_machine_may_do_everything() -> None:
 
 
 def test_a_request_is_served_for_one_principal() -> None:
-    assert current_principal() == ANYBODY
+    assert current_principal() == ANONYMOUS
     with acting_for(DEVELOPER):
         assert current_principal() == DEVELOPER
         with acting_for(NOBODY):
             assert current_principal() == NOBODY
         assert current_principal() == DEVELOPER
-    assert current_principal() == ANYBODY
+    assert current_principal() == ANONYMOUS
 
 
 def test_a_machine_with_the_name_of_a_person_is_told_apart() -> None:
@@ -46,7 +44,7 @@ def test_a_machine_with_the_name_of_a_person_is_told_apart() -> None:
 
 
 def test_code_without_a_principal_has_no_permissions() -> None:
-    principal = Context().run(current_principal)
+    principal = current_principal()
     for verb in Verb:
         assert principal.validate_any_permission(verb) is not None
         assert principal.validate_permission(verb, owner="") is not None

@@ -6,6 +6,7 @@ import logging
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
+from trimast.auth.principal import ANYBODY, acting_for
 from trimast.mesos.calls import Refusal
 from trimast.mesos.logging_level import LoggingLevel, toggle
 from trimast.process.logs import set_up_logs
@@ -16,8 +17,9 @@ def test_afterwards_the_level_is_the_usual_one() -> None:
 
     async def story() -> None:
         level = LoggingLevel()
-        level.change(2, 60.0)
-        level.change(1, 0.0)
+        with acting_for(ANYBODY):
+            level.change(2, 60.0)
+            level.change(1, 0.0)
         assert (level.level, logging.getLogger().level) == (1, logging.DEBUG)
         is_over = asyncio.Event()
         asyncio.get_running_loop().call_later(0.0, is_over.set)

@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 from tests.harness import conditions
 from tests.harness.agent.one_agent import AGENT
 from tests.harness.agent.sandbox_files import get_file
+from tests.harness.callers import authenticate_as
 from trimast.agent.sandbox import output_routes
 from trimast.agent.sandbox.collector import backlog, policy, trash
 from trimast.agent.sandbox.collector import collector as collector_module
@@ -24,7 +25,7 @@ from trimast.agent.sandbox.contents import Size, record_input, record_outputs
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.auth.principal import current_user
+from trimast.auth.principal import ANYBODY, current_user
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.process.clock import monotonic_ms
@@ -310,6 +311,7 @@ def test_no_sandbox_is_missing_before_recovery(rig: Rig, monkeypatch: pytest.Mon
 
     async def story() -> None:
         boxes, app = Sandboxes(rig.root, needs_recovery=True), web.Application()
+        authenticate_as(app, ANYBODY)
         output_routes.wait_for_recovery(app, boxes)
         OutputRoutes(boxes, threading.Lock()).mount(app)
         async with TestClient(TestServer(app)) as client:
