@@ -34,7 +34,8 @@ class FakeApi:
             either. A list is served as a listing, with one item on each page.
         received: The requests that were not redirected.
         responses_to_lose: How many writes are handled without a response, as in a crash.
-        remembers_requests: It reports that all masters run release 1.2 or later.
+        remembers_requests: It reports that all masters run release 1.2 or later. The test
+            prepares the response to a repeated request, like any other.
         is_frozen: Requests get no response until their client disconnects.
         hung_methods: The same for requests with these methods, except for the master's own status.
     """
@@ -44,7 +45,7 @@ class FakeApi:
         self.received: list[Received] = []
         self.responses_to_lose = 0
         self.is_frozen = False
-        self.remembers_requests = False
+        self.remembers_requests = True
         self.hung_methods: set[str] = set()
         self._name = name
         self._find_leader = find_leader

@@ -122,6 +122,8 @@ async def check_hung_writes(name: str, arguments: str) -> None:
         master.tasks = [
             a_row(TaskRow, id="x", framework_id="f", agent_id="x", fence=1, state="TASK_RUNNING")
         ]
+        # With earlier releases, a command also searches for the outcome within its timeout.
+        master.api.remembers_requests = False
         master.api.hung_methods = {"POST", "PUT", "PATCH", "DELETE"}
         result = await run_in_time(name, arguments, master)
     reads = {"POST /v1/job-states", "POST /v1/backups"}

@@ -25,6 +25,7 @@ def writes(leader: FakeMaster) -> list[Received]:
 
 @told
 def test_a_submission_that_took_effect_is_not_repeated(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.remembers_requests = False
     leader.api.responses_to_lose = 1
     leader.api.responses["GET /v1/jobs/web"] = lambda _: details(a_job(), **writes(leader)[0].query)
     assert JobApi(api).submit(WEB) == CHANGED
@@ -33,6 +34,7 @@ def test_a_submission_that_took_effect_is_not_repeated(api: ApiClient, leader: F
 
 @told
 def test_an_older_job_is_not_taken_for_the_submission(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.remembers_requests = False
     leader.api.responses_to_lose = 1
     leader.api.responses |= {"GET /v1/jobs/web": details(a_job()), "POST /v1/jobs": CHANGED}
     JobApi(api).submit(WEB)
@@ -42,6 +44,7 @@ def test_an_older_job_is_not_taken_for_the_submission(api: ApiClient, leader: Fa
 
 @told
 def test_a_submission_is_not_sent_to_a_third_leader(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.remembers_requests = False
     leader.api.responses_to_lose = 2
     with pytest.raises(jobs.NoLeader, match="nothing was done"):
         JobApi(api).submit(WEB)
@@ -50,6 +53,7 @@ def test_a_submission_is_not_sent_to_a_third_leader(api: ApiClient, leader: Fake
 
 @told
 def test_last_is_resolved_and_cancelled_once(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.remembers_requests = False
     leader.api.responses_to_lose = 1
     shown = details(a_job(state="cancelled"))
     leader.api.responses |= {"GET /v1/jobs/last": shown, "GET /v1/jobs/web": shown}

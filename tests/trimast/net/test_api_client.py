@@ -59,6 +59,7 @@ def test_a_forked_process_opens_its_own_connection(api: ApiClient, leader: FakeM
 
 @told
 def test_a_write_without_a_response_is_repeated_once(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.remembers_requests = False
     leader.api.responses["POST /v1/things"] = {"ok": True}
     leader.api.responses_to_lose = 1
     assert api.write("POST", "/v1/things") == {"ok": True}
@@ -70,7 +71,6 @@ def test_a_write_without_a_response_is_repeated_once(api: ApiClient, leader: Fak
 
 @told
 def test_a_write_keeps_its_id_and_is_finally_withdrawn(api: ApiClient, leader: FakeMaster) -> None:
-    leader.api.remembers_requests = True
     leader.api.responses["POST /v1/things"] = json_error(409, "", ErrorCode.REQUEST_WITHDRAWN)
     leader.api.responses_to_lose = 2
     with pytest.raises(NoLeader, match="nothing was done"):
@@ -87,7 +87,6 @@ def test_a_refused_retry_does_not_hide_a_lost_attempt(api: ApiClient, leader: Fa
         leader.api.responses["POST /v1/things"] = lambda _request: next(responses)
         return api.write("POST", "/v1/things")
 
-    leader.api.remembers_requests = True
     assert write({"version": 1}) == {"version": 1}
     assert REQUEST_WITHDRAW_HEADER in leader.api.received[-1].headers
     with pytest.raises(ClusterError, match=r"^busy$"):
@@ -142,6 +141,7 @@ def test_a_lost_write_gets_no_second_timeout(api: ApiClient, leader: FakeMaster)
     def find_outcome(client: ApiClient) -> None:
         assert client._timeout_s == 0
 
+    leader.api.remembers_requests = False
     leader.api.responses_to_lose = 1
     with pytest.raises(OutcomeUnknown):
         api.limited_to(0.001).write("POST", "/v1/things", find_outcome=find_outcome)

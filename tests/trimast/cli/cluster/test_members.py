@@ -105,6 +105,7 @@ def test_a_change_is_repeated_after_a_failover() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             members = Members(master)
+            master.api.remembers_requests = False
             members.changes_to_lose = 1
             result = await invoke("master", "remove", "m2", "--master", master.address)
             assert "m2" not in members.addresses
@@ -117,6 +118,7 @@ def test_a_change_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             members = Members(master)
+            master.api.remembers_requests = False
             members.changes_to_lose = 2
             result = await invoke("master", "remove", "m2", "--master", master.address)
             assert "m2" in members.addresses

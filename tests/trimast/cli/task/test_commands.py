@@ -127,6 +127,7 @@ def test_a_kill_and_a_teardown_whose_responses_are_lost_are_not_repeated() -> No
     async def story() -> None:
         async with FakeMaster() as master:
             to = ("--master", master.address)
+            master.api.remembers_requests = False
             master.api.responses_to_lose = 2
             master.api.responses["POST /v1/tasks/f1/t1/kill"] = lambda _: master.tasks.clear()
             master.api.responses["DELETE /v1/frameworks/f1"] = {}
