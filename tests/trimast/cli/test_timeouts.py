@@ -1,7 +1,7 @@
 """Every command obeys its --timeout, and says whether a write may have taken effect."""
 
 import asyncio
-import select
+import os
 import socket
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -21,8 +21,22 @@ from trimast.net.errors import NO_EFFECT, UNKNOWN_EFFECT
 
 pytestmark = pytest.mark.long
 
-DURATION_MAX_S = 9.0
-"""This allows for a busy machine, and is below the default timeout."""
+SITECUSTOMIZE = """
+import re
+from importlib.machinery import SourceFileLoader
+
+execute = SourceFileLoader.exec_module
+
+def execute_and_raise_timeouts(loader, module):
+    execute(loader, module)
+    if not module.__name__.startswith("trimast."):
+        return
+    for name, value in list(vars(module).items()):
+        if re.fullmatch(".*TIMEOUT.*_S", name) and value >= 10:
+            setattr(module, name, 3600.0)
+
+SourceFileLoader.exec_module = execute_and_raise_timeouts
+"""
 PARALLEL_COMMANDS = 4
 MEMBER = "m4=127.0.0.1:1/127.0.0.1:2/127.0.0.1:3"
 ARGUMENTS = {
@@ -44,6 +58,16 @@ ARGUMENTS = {
 """The arguments of the commands for which "x" in place of each required argument is invalid."""
 LOCAL_ONLY = {"drill kill-agent"}
 SERVERS = {"proxy", "web"}
+
+
+@pytest.fixture(autouse=True)
+def _no_default_timeouts(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Make a command hang if it uses the default timeout, or a longer one, instead of --timeout."""
+    directory = tmp_path_factory.mktemp("site")
+    (directory / "sitecustomize.py").write_text(SITECUSTOMIZE)
+    monkeypatch.setenv("PYTHONPATH", str(directory), prepend=os.pathsep)
 
 
 def walk(command: click.Command, path: tuple[str, ...]) -> Iterator[tuple[str, click.Command]]:
@@ -71,28 +95,16 @@ def list_commands() -> list[tuple[str, str]]:
     return commands
 
 
-def was_contacted(master: FakeMaster | socket.socket) -> bool:
-    if isinstance(master, FakeMaster):
-        return bool(master.api.received)
-    readable, _, _ = select.select([master], [], [], 0)
-    return bool(readable)
-
-
-async def run_in_time(
+async def run_with_timeout(
     name: str, arguments: str, master: FakeMaster | socket.socket
 ) -> CommandResult:
-    """Run a command, and check its duration without the start of Python."""
+    """Run a command with --timeout. Raise TimeoutError if it hangs."""
     if isinstance(master, FakeMaster):
         address = master.address
     else:
         address = f"127.0.0.1:{master.getsockname()[1]}"
     words = f"{name} --master {address} --timeout 1 {arguments}".split()
-    command = asyncio.create_task(trimast(*words))
-    while not command.done() and not was_contacted(master):
-        await asyncio.wait([command], timeout=0.05)
-    began_s = time.monotonic()
-    result = await command
-    assert time.monotonic() - began_s < DURATION_MAX_S
+    result = await trimast(*words)
     assert result.code != click.UsageError.exit_code, result.err
     assert "Traceback" not in result.err, result.err[-200:]
     return result
@@ -100,7 +112,7 @@ async def run_in_time(
 
 async def check_frozen_master(name: str, arguments: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as frozen:
-        result = await run_in_time(name, arguments, frozen)
+        result = await run_with_timeout(name, arguments, frozen)
     assert result.code != 0
     assert UNKNOWN_EFFECT not in result.err
 
@@ -111,7 +123,7 @@ async def check_hung_reads(name: str, arguments: str) -> None:
     async with FakeMaster() as master:
         master.api.hung_methods = {"GET", "POST", "PUT", "PATCH", "DELETE"}
         master.cluster.is_backup_hung = True
-        await run_in_time(name, arguments, master)
+        await run_with_timeout(name, arguments, master)
 
 
 async def check_hung_writes(name: str, arguments: str) -> None:
@@ -125,7 +137,7 @@ async def check_hung_writes(name: str, arguments: str) -> None:
         # With earlier releases, a command also searches for the outcome within its timeout.
         master.api.remembers_requests = False
         master.api.hung_methods = {"POST", "PUT", "PATCH", "DELETE"}
-        result = await run_in_time(name, arguments, master)
+        result = await run_with_timeout(name, arguments, master)
     reads = {"POST /v1/job-states", "POST /v1/backups"}
     routes = {request.route for request in master.api.received} - reads
     if routes == {"POST /v1/leader/confirm"}:
@@ -149,7 +161,7 @@ def test_the_requests_of_a_command_share_its_timeout() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             master.api.responses["POST /v1/jobs/x/cancel"] = cancel_slowly
-            result = await run_in_time("cancel", "x " * 40, master)
+            result = await run_with_timeout("cancel", "x " * 40, master)
         assert "the next request was not sent" in result.err
         assert result.err.count("is being cancelled") == len(master.api.received)
 

@@ -5,7 +5,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -71,9 +70,7 @@ def test_a_stopped_process_can_be_terminated(server: ProcessIdentity) -> None:
 
 def test_a_zombie_does_not_count_as_running(tmp_path: Path) -> None:
     process = start_detached("no_such_module", [], tmp_path / "log")
-    end_s = time.monotonic() + 5
-    while is_alive(process) and time.monotonic() < end_s:
-        os.sched_yield()
+    assert eventually(lambda: not is_alive(process))
     assert identify_process(process.pid) is None
     assert wait_gone([process], 0) == []
     assert "no_such_module" in (tmp_path / "log").read_text(encoding="utf-8")

@@ -8,6 +8,7 @@ import pytest
 
 from tests.harness.clients.cluster_of_fakes import master
 from tests.harness.conditions import until
+from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import MasterId
 from trimast.net import leader_finder
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
@@ -16,6 +17,12 @@ from trimast.protos.trimast.v1 import cluster_pb2
 
 NOBODY = "127.0.0.1:1"
 HOUR_MS = 3_600_000
+
+
+@pytest.fixture
+def _no_query_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make a search hang if it waits for a master that does not respond."""
+    monkeypatch.setattr(leader_finder, "QUERY_TIMEOUT_S", HOUR_MS / 1000)
 
 
 @asynccontextmanager
@@ -64,6 +71,7 @@ def test_a_leader_of_an_old_epoch_is_not_accepted() -> None:
             master(master_id="old", leading=True, epoch=4) as old,
             finder(old.address) as finding,
         ):
+            assert (await finding.find(30, epoch_min=4)).master_id == "old"
             with pytest.raises(NoLeader, match="is old and claims to lead epoch 4"):
                 await finding.find(0.2, epoch_min=5)
 
@@ -105,21 +113,29 @@ def test_masters_without_a_connection_are_asked_only_if_the_others_do_not_know(
     asyncio.run(main())
 
 
-def test_a_leader_elected_later_is_found_soon() -> None:
+@pytest.mark.usefixtures("_no_query_timeout")
+def test_a_leader_elected_later_is_found_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    delays_ms: list[int] = []
+
+    def record_delay(attempt: int, random: Random, *, first_ms: int, max_ms: int) -> int:
+        delays_ms.append(retry_delay_ms(attempt, random, first_ms=first_ms, max_ms=max_ms))
+        return delays_ms[-1]
+
+    monkeypatch.setattr(leader_finder, "retry_delay_ms", record_delay)
+
     async def main() -> None:
         async with master(master_id="m-1") as first, finder(first.address) as finding:
             asyncio.get_running_loop().call_later(
                 0.5, first.reply.MergeFrom, cluster_pb2.GetLeaderReply(leading=True, epoch=2)
             )
-            began_ms = monotonic_ms()
-            assert (await finding.find(5)).epoch == 2
-            # There are at most 100 ms between two requests; the rest is for a busy machine.
-            assert 500 <= monotonic_ms() - began_ms < 1_500
+            assert (await finding.find(30)).epoch == 2
+            assert all(delay_ms <= 100 for delay_ms in delays_ms)
             assert first.asked < 20
 
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("_no_query_timeout")
 def test_a_master_that_does_not_respond_is_not_waited_for() -> None:
     async def main() -> None:
         with socket.create_server(("127.0.0.1", 0)) as unresponsive:
@@ -131,13 +147,13 @@ def test_a_master_that_does_not_respond_is_not_waited_for() -> None:
             master(master_id="m-1", leading=True, epoch=1) as first,
             finder(unresponsive, first.address) as finding,
         ):
-            began_ms = monotonic_ms()
-            await finding.find(5)
-            assert monotonic_ms() - began_ms < 450
+            leader = await asyncio.wait_for(finding.find(), 30)
+            assert leader.master_id == "m-1"
 
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("_no_query_timeout")
 def test_a_frozen_master_does_not_hold_up_the_queries_to_the_others() -> None:
     async def main() -> None:
         with socket.create_server(("127.0.0.1", 0)) as frozen:
@@ -145,16 +161,15 @@ def test_a_frozen_master_does_not_hold_up_the_queries_to_the_others() -> None:
                 master(master_id="m-1") as first,
                 finder(f"127.0.0.1:{frozen.getsockname()[1]}", first.address) as finding,
             ):
-                looking = asyncio.create_task(finding.find(30))
-                began_ms = monotonic_ms()
+                looking = asyncio.create_task(finding.find())
                 await until(lambda: first.asked >= 2)
-                assert monotonic_ms() - began_ms < 450, "less than one question may take"
                 first.reply.leading = True
                 assert (await looking).master_id == "m-1"
 
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("_no_query_timeout")
 def test_an_agent_tells_masters_that_the_leader_they_name_does_not_respond_to_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -165,8 +180,11 @@ def test_an_agent_tells_masters_that_the_leader_they_name_does_not_respond_to_it
             finder(NOBODY, follower.address) as finding,
         ):
             finding.agent = agent
-            with pytest.raises(NoLeader):
-                await finding.find(1.0)
+            search = asyncio.create_task(finding.find())
+            # The delays between six rounds add up to more than 200 ms.
+            await until(lambda: follower.asked >= 6)
+            assert search.cancel(), "no leader was found"
+            await asyncio.wait([search])
             return follower.partitioned
 
     async def main() -> None:

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from tests.harness.clients.cluster_of_fakes import FakeClusterService, master
+from tests.harness.conditions import WAIT_MAX_S, until
 from trimast.model.ids import MasterId
 from trimast.net import failover
 from trimast.net.failover import wait_for_later_epoch
@@ -18,12 +19,10 @@ def _connecting_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "CONNECT_WITHIN_S", 0.0)
 
 
-async def hear(
-    leader: FakeClusterService, *others: FakeClusterService, within_s: float = 10.0
-) -> None:
+async def hear(leader: FakeClusterService, *others: FakeClusterService) -> None:
     finder = LeaderFinder([each.address for each in (leader, *others)], random=Random(1))
     try:
-        async with asyncio.timeout(within_s):
+        async with asyncio.timeout(WAIT_MAX_S):
             await wait_for_later_epoch(
                 finder, LeaderAddress(MasterId("m1"), leader.address, "", epoch=3)
             )
@@ -98,11 +97,11 @@ def test_if_a_master_does_not_know_another_one_is_asked() -> None:
 def test_if_no_master_knows_the_queries_become_less_frequent() -> None:
     async def story() -> None:
         async with master() as leader, master() as other:
-            try:
-                await hear(leader, other, within_s=1.0)
-            except TimeoutError:
-                assert 1 <= len(other.watched_epochs) <= 5
-            else:
-                raise AssertionError("nobody has told anything")
+            hearing = asyncio.create_task(hear(leader, other))
+            await until(lambda: bool(other.watched_epochs))
+            await asyncio.wait([hearing], timeout=1.0)
+            assert len(other.watched_epochs) <= 5
+            assert hearing.cancel(), "no master has reported a later epoch"
+            await asyncio.wait([hearing])
 
     asyncio.run(story())

@@ -9,6 +9,7 @@ import pytest
 from tests.harness.clients.fake_master import FakeMaster, run
 from tests.harness.clients.fake_quorum import told
 from trimast.auth.identity_directory import write_balancer, write_masters
+from trimast.net import master_locator
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import NoLeader
 from trimast.net.master_locator import MasterLocator
@@ -47,6 +48,19 @@ def test_a_frozen_master_is_reported_as_unresponsive() -> None:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         with pytest.raises(NoLeader, match=f"{address} does not respond in time"):
             MasterLocator([address], None, {}).search(0, accepts_follower=False)
+
+
+def test_a_frozen_master_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(master_locator, "PROBE_TIMEOUT_S", 3_600.0)
+
+    async def story() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as frozen:
+            frozen_address = f"127.0.0.1:{frozen.getsockname()[1]}"
+            async with FakeMaster() as leader, asyncio.timeout(30):
+                with ApiClient([frozen_address, leader.http], 3_600) as api:
+                    assert await asyncio.to_thread(api.find_leader) == leader.http
+
+    run(story())
 
 
 def test_the_balancer_of_a_login_is_tried_after_the_masters(tmp_path: Path) -> None:
