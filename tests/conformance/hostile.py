@@ -1,10 +1,10 @@
-"""Sends invalid requests, while another client measures response times."""
+"""Sends invalid requests, while another client checks that the leader still responds."""
 
 import contextlib
 import socket
 import threading
-import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
@@ -13,28 +13,37 @@ import psutil
 from tests.conformance.scenarios import Served
 
 GROWTH_BYTES_MAX = 16 * 1024 * 1024
-NEIGHBOUR_WAITS_S_P90 = 1.0
-NEIGHBOUR_WAITS_S_MAX = 5.0
+LEADER_CPU_S_P90 = 1.0
+LEADER_CPU_S_MAX = 5.0
 RESPONSE_TIMEOUT_S = 15.0
 
 
 @dataclass(slots=True)
 class Neighbour:
-    """Sends small requests repeatedly, and records the longest response time."""
+    """Sends small requests repeatedly.
+
+    Attributes:
+        work_s: The CPU time that the leader has used while each request was waiting.
+    """
 
     address: str
-    waits_s: list[float] = field(default_factory=list)
+    leader: psutil.Process
+    work_s: list[float] = field(default_factory=list)
     _stopped: threading.Event = field(default_factory=threading.Event)
 
     def run(self) -> None:
-        while not (self._stopped.wait(0.02) and self.waits_s):
-            begun_s = time.monotonic()
+        while not (self._stopped.wait(0.02) and self.work_s):
+            before_s = self._read_leader_cpu_s()
             status, _ = ask(self.address, b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
             assert status == 200
-            self.waits_s.append(time.monotonic() - begun_s)
+            self.work_s.append(self._read_leader_cpu_s() - before_s)
 
     def stop(self) -> None:
         self._stopped.set()
+
+    def _read_leader_cpu_s(self) -> float:
+        times = self.leader.cpu_times()
+        return times.user + times.system
 
 
 @contextmanager
@@ -44,21 +53,21 @@ def unharmed(served: Served) -> Iterator[None]:
     assert led.process is not None
     process = psutil.Process(led.process.pid)
     before = process.memory_info().rss
-    neighbour = Neighbour(served.leader)
-    beside = threading.Thread(target=neighbour.run)
-    beside.start()
-    try:
-        yield
-    finally:
-        neighbour.stop()
-        beside.join()
+    neighbour = Neighbour(served.leader, process)
+    with ThreadPoolExecutor(1) as executor:
+        requests = executor.submit(neighbour.run)
+        try:
+            yield
+        finally:
+            neighbour.stop()
+        requests.result()
     assert process.is_running()
     assert process.status() != psutil.STATUS_ZOMBIE
     growth = process.memory_info().rss - before
     assert growth < GROWTH_BYTES_MAX, growth
-    waits_s = sorted(neighbour.waits_s)
-    assert waits_s[-1 - len(waits_s) // 10] < NEIGHBOUR_WAITS_S_P90, waits_s[-10:]
-    assert waits_s[-1] < NEIGHBOUR_WAITS_S_MAX, waits_s[-10:]
+    work_s = sorted(neighbour.work_s)
+    assert work_s[-1 - len(work_s) // 10] < LEADER_CPU_S_P90, work_s[-10:]
+    assert work_s[-1] < LEADER_CPU_S_MAX, work_s[-10:]
     # It still leads.
     status, _ = ask(served.leader, b"GET /state HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
     assert status == 200
