@@ -1,7 +1,6 @@
 """A real master with more agents than it has files for, and with many streams when it stops."""
 
 import asyncio
-import time
 import urllib.request
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -27,7 +26,7 @@ STREAMS = 2_000
 
 
 def test_a_master_with_thousands_of_streams_stops_quietly(tmp_path: Path) -> None:
-    async def story(address: str) -> float:
+    async def story(address: str) -> None:
         greeted = asyncio.Semaphore(0)
         [hello] = message_to_protos(
             agent_link.Hello(agent_link.LinkId(0), None, agent_info(0), b"\0" * 32, 0)
@@ -52,19 +51,16 @@ def test_a_master_with_thousands_of_streams_stops_quietly(tmp_path: Path) -> Non
                 await greeted.acquire()
             late = asyncio.gather(*(reconnect(channel) for _ in range(STREAMS // 2)))
             await greeted.acquire()
-            began_s = time.monotonic()
+            # No client closes its stream, so a master that waits for them never exits.
             master.process.terminate()
             await asyncio.to_thread(master.process.wait, 30)
-            took_s = time.monotonic() - began_s
             await asyncio.gather(streams, late)
-            return took_s
 
     log = tmp_path / "log"
     with running_master(tmp_path, log=log) as master:
-        took_s = asyncio.run(story(master.told("grpc")))
+        asyncio.run(story(master.told("grpc")))
     assert "master_stopped" in log.read_text()
     assert "Traceback" not in log.read_text()
-    assert took_s < 10
 
 
 def test_a_master_without_files_says_so_and_keeps_serving(

@@ -6,8 +6,6 @@ strace intercepts system calls of one master, and returns errors for some of the
 import asyncio
 import itertools
 import shutil
-import statistics
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -35,28 +33,21 @@ DELAY_US = 300_000
 
 
 class Writer:
-    """Sends one write after the other.
-
-    Attributes:
-        took_s: latency of each acknowledged write.
-    """
+    """Sends one write after the other."""
 
     def __init__(self, cluster: ClusterFile) -> None:
         self.client = RegistryClient(cluster)
-        self.took_s: list[float] = []
         self._one_more = asyncio.Event()
 
     async def write_on(self) -> None:
         for number in itertools.count():
-            began_s = time.monotonic()
             if await self.client.write(f"w-{number}"):
-                self.took_s.append(time.monotonic() - began_s)
                 self._one_more.set()
 
     async def until_more(self, count: int) -> None:
         """Wait for this many further acknowledged writes."""
-        wanted = len(self.took_s) + count
-        while len(self.took_s) < wanted:
+        wanted = len(self.client.acknowledged) + count
+        while len(self.client.acknowledged) < wanted:
             self._one_more.clear()
             await self._one_more.wait()
 
@@ -214,11 +205,10 @@ def test_a_follower_with_a_slow_disk_does_not_slow_writes(
         async with writing(cluster) as writer:
             before = changes_of_leader(cluster)
             victim = await follower(cluster)
-            fault = f"fdatasync:delay_enter={DELAY_US}"
+            # One sync outlasts the test, so no acknowledged write has waited for it.
+            fault = f"fdatasync:delay_enter={STORY_S * 1_000_000}"
             async with injected(victim, tmp_path / "trace", fault):
-                writer.took_s.clear()
                 await writer.until_more(40)
-                assert statistics.median(writer.took_s) < DELAY_US / 1e6 / 2
             assert changes_of_leader(cluster) == before
 
     asyncio.run(story())
@@ -234,9 +224,10 @@ def test_a_leader_with_a_slow_disk_delays_writes_only_briefly(
             victim = await leader(cluster)
             fault = f"fdatasync:delay_enter={DELAY_US}"
             async with injected(victim, tmp_path / "trace", fault):
-                writer.took_s.clear()
+                # The delays stop because a master with a healthy disk takes over.
+                while (await leader(cluster)).id == victim.id:
+                    await writer.until_more(1)
                 await writer.until_more(40)
-                assert max(writer.took_s) < 2.0
 
     asyncio.run(story())
 

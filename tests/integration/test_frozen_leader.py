@@ -3,12 +3,12 @@
 import asyncio
 import os
 import signal
-import time
 from collections.abc import Sequence
 
 import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.conditions import until
 from trimast.framework import (
     Offer,
     Scheduler,
@@ -19,6 +19,7 @@ from trimast.framework import (
 )
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
+from trimast.net import grpc_channel
 
 pytestmark = pytest.mark.long
 
@@ -26,19 +27,17 @@ FREEZES = 5
 RARE_HEARTBEATS = (
     "[master]\nheartbeat_ms = 60000\nagent_ping_ms = 60000\nagent_timeout_ms = 120000\n"
 )
-KEEPALIVE_S = 5.0
-"""After this silence, gRPC closes the connection of a framework."""
 
 
 class OneAfterTheOther(Scheduler):
     """Runs one short task after the other.
 
     Attributes:
-        started_s: when each task was first reported as running.
+        started: The ids of the tasks that were reported as running.
     """
 
     def __init__(self) -> None:
-        self.started_s: list[float] = []
+        self.started: set[str] = set()
         self._launched = 0
         self._is_busy = False
 
@@ -54,45 +53,45 @@ class OneAfterTheOther(Scheduler):
 
     def status_update(self, driver: SchedulerDriver, update: StatusUpdate) -> None:
         if update.state is TaskState.RUNNING:
-            self.started_s.append(time.monotonic())
+            self.started.add(update.task_id)
         elif update.state.is_terminal or update.state is TaskState.UNKNOWN:
             self._is_busy = False
             driver.revive()
 
-    async def next_start_s(self) -> float:
-        count = len(self.started_s)
-        while len(self.started_s) == count:  # noqa: ASYNC110 - tasks start thousands of times
-            await asyncio.sleep(0.002)
-        return self.started_s[-1]
+    async def wait_for_starts(self, count: int) -> None:
+        total = len(self.started) + count
+        await until(lambda: len(self.started) >= total, within_s=60)
 
 
-async def seconds_without_work(cluster: ClusterFile, scheduler: OneAfterTheOther) -> float:
-    """Time from freezing the leader to the next start of a task."""
+async def freeze_leader_until_tasks_start(
+    cluster: ClusterFile, scheduler: OneAfterTheOther
+) -> None:
     leader = await leader_of(cluster, 10)
     assert leader.process is not None
-    await scheduler.next_start_s()
-    frozen_s = time.monotonic()
+    await scheduler.wait_for_starts(1)
     os.kill(leader.process.pid, signal.SIGSTOP)
     try:
-        # Messages from before that moment may still arrive.
-        while (started_s := await scheduler.next_start_s()) < frozen_s + 0.1:
-            pass
-        return started_s - frozen_s
+        # The frozen leader may still have launched the first task, but not the second.
+        await scheduler.wait_for_starts(2)
     finally:
         os.kill(leader.process.pid, signal.SIGCONT)
 
 
-def test_tasks_start_again_long_before_a_heartbeat_is_late(start_cluster: StartCluster) -> None:
+def test_tasks_start_again_long_before_a_heartbeat_is_late(
+    start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Without keepalives and heartbeats, only news of the election makes the framework move.
+    options = dict(grpc_channel.CHANNEL_OPTIONS) | {"grpc.keepalive_time_ms": 3_600_000}
+    monkeypatch.setattr(grpc_channel, "CHANNEL_OPTIONS", tuple(options.items()))
     cluster = start_cluster(masters=3, agents=2, settings=RARE_HEARTBEATS)
 
-    async def story() -> list[float]:
+    async def story() -> None:
         scheduler = OneAfterTheOther()
         async with (
             asyncio.timeout(100),
             SchedulerDriver(scheduler, "steady", cluster.master_addresses),
         ):
-            return [await seconds_without_work(cluster, scheduler) for _ in range(FREEZES)]
+            for _ in range(FREEZES):
+                await freeze_leader_until_tasks_start(cluster, scheduler)
 
-    took_s = sorted(asyncio.run(story()))
-    # No timeout of a client has expired by then, so the clients have learned of the election.
-    assert took_s[FREEZES // 2] < 0.8 * KEEPALIVE_S, took_s
+    asyncio.run(story())

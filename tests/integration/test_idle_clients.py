@@ -2,7 +2,6 @@
 
 import asyncio
 import socket
-import time
 import urllib.request
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
@@ -22,7 +21,14 @@ from trimast.protos.trimast.v1 import agent_link_pb2_grpc, cluster_pb2, cluster_
 from trimast.protos.trimast.v1.scheduler_link_pb2_grpc import SchedulerLinkStub
 
 MIB = 1024 * 1024
-CONNECTS_WITHIN_S = 2.0
+PATIENT_MASTER = """
+import runpy
+from trimast.master.server.streams import IdleStreams
+
+IdleStreams.__init__.__kwdefaults__["timeout_s"] = 3600
+runpy.run_module("trimast.master", run_name="__main__")
+"""
+"""A master whose idle streams never time out, so that an agent has to displace one."""
 
 
 def hold(stack: ExitStack, address: str, data: bytes = b"") -> None:
@@ -86,15 +92,12 @@ def test_streams_without_a_hello_lock_out_neither_agents_nor_operators(tmp_path:
             assert "no SUBSCRIBE arrived" in await first_displaced(frameworks)
 
             with running_agent(tmp_path, grpc=address) as agent:
-                await asyncio.to_thread(agent.told, "http")
-                begun_s = time.monotonic()
                 await asyncio.to_thread(agent.told, "id")
-                assert time.monotonic() - begun_s < CONNECTS_WITHIN_S
                 with ApiClient([address], 10) as api:
                     assert len((await asyncio.to_thread(api.get, "/v1/agents"))["items"]) == 1
 
     limits = ("--agents-max", "50", "--frameworks-max", "5")
-    with running_master(tmp_path, *limits) as master:
+    with running_master(tmp_path, *limits, program=("-c", PATIENT_MASTER)) as master:
         asyncio.run(story(master.told("grpc")))
 
 

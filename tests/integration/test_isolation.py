@@ -6,7 +6,6 @@ Without cgroups, tasks have no limits, and the agent says so.
 import asyncio
 import json
 import sys
-import time
 from collections.abc import Sequence
 from typing import Any
 from urllib.request import urlopen
@@ -18,12 +17,11 @@ from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.framework import Offer, Scheduler, SchedulerDriver, StatusUpdate, command_task
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down
+from trimast.local.startup import log_of
 from trimast.model.status_update import StatusReason
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
-LATE_S_MAX = 2.0
-"""Time limit for responses of the agent during the misbehaviour."""
 BOMB = "import os\nwhile True:\n try: os.fork()\n except OSError: pass\n"
 HOG = "x = []\nwhile True: x.append(bytearray(1 << 20))\n"
 STOPPED = "sleep 1000 & kill -STOP $! $$"
@@ -60,12 +58,9 @@ class Watched(Scheduler):
 
 
 def look(cluster: ClusterFile, path: str) -> Any:
-    """Request an endpoint of the agent, which must respond in time."""
-    begin_s = time.monotonic()
-    with urlopen(f"http://{cluster.agents[0].http}{path}", timeout=10) as response:
-        page = json.load(response)
-    assert time.monotonic() - begin_s < LATE_S_MAX
-    return page
+    """Request an endpoint of the agent."""
+    with urlopen(f"http://{cluster.agents[0].http}{path}", timeout=30) as response:
+        return json.load(response)
 
 
 def run(cluster: ClusterFile, watched: Watched, kill: Sequence[str] = ()) -> None:
@@ -122,6 +117,9 @@ def test_misbehaving_tasks_terminate_completely_and_affect_no_other(
     assert ends["daemon"].state is TaskState.FINISHED
     assert ends["stopped"].state is TaskState.KILLED
     assert ends["bomb"].state in {TaskState.KILLED, TaskState.FAILED}
+    master_log = log_of(cluster, cluster.masters[0]).read_text(encoding="utf-8")
+    assert "agent_disconnected" not in master_log
+    assert "agent_stalled" not in master_log
     assert [name for name in leftover_cgroups(root_of(cluster)) if name.startswith("task-")] == []
     bring_down(cluster.directory, grace_s=5)
     assert leftover_cgroups(root_of(cluster)) == []

@@ -3,9 +3,9 @@
 import asyncio
 import os
 import signal
-import time
 
 from tests.harness.cluster.registry_client import RegistryClient
+from tests.harness.conditions import until
 from trimast.cli.connection import Masters
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
@@ -38,14 +38,9 @@ def test_a_leader_that_is_stopped_transfers_leadership_first(quorum: ClusterFile
         assert old.process is not None
         log = log_of(quorum, old)
         earlier_bytes = log.stat().st_size
-        began_s = time.monotonic()
         os.kill(old.process.pid, signal.SIGTERM)
-        while (await leader_of(quorum, 10)).id == old.id:  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
-        assert time.monotonic() - began_s < 2.0
-        while is_alive(old.process):
-            assert time.monotonic() - began_s < 5.0
-            await asyncio.sleep(0.02)
+        await until(lambda: not is_alive(old.process))
+        assert (await leader_of(quorum, 10)).id != old.id
         assert b"transfer=transferred" in log.read_bytes()[earlier_bytes:]
 
     asyncio.run(story())

@@ -1,7 +1,6 @@
 """Operators see at once that an agent is lost: in the listing and in the leader's log."""
 
 import asyncio
-import time
 
 import pytest
 
@@ -20,14 +19,15 @@ async def agent_states(cluster: ClusterFile) -> list[str]:
 
 
 def test_a_killed_agent_is_disconnected_until_it_is_back(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=1)
+    # No timeout expires, so only the closed connection can tell the leader.
+    cluster = start_cluster(masters=1, agents=1, settings="[master]\nagent_timeout_ms = 600000\n")
 
     async def story() -> None:
         assert await agent_states(cluster) == ["active"]
-        killed_s = time.monotonic()
         await asyncio.to_thread(kill_member, cluster_in(cluster.directory), "a1")
-        while await agent_states(cluster) != ["disconnected"]:
-            assert time.monotonic() - killed_s < 5.0
+        async with asyncio.timeout(60):
+            while await agent_states(cluster) != ["disconnected"]:
+                pass
         [log] = cluster.directory.rglob("m1*.log")
         [line] = [
             line

@@ -1,6 +1,5 @@
 """A full cluster with certificates and quotas loses an agent together with its leader."""
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,9 +8,6 @@ import pytest
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from tests.harness.faults.dead_machine import kill_tasks_under
-
-REPLACED_MAX_S = 27.0
-"""Less than the time after which the agent is marked unreachable."""
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -68,9 +64,9 @@ def test_a_service_at_its_quota_limit_is_replaced(cluster: JoinedCluster) -> Non
     cluster.kill(leader)
     cluster.kill(doomed, "agent")
     kill_tasks_under(doomed / "agent")
-    killed_s = time.monotonic()
     assert eventually(lambda: count_starts(cluster, "web") == 2, within_s=60)
-    assert time.monotonic() - killed_s < REPLACED_MAX_S
+    # The quota is released before the agent is marked unreachable.
+    assert "unreachable" not in cluster.run("agents")
     assert eventually(
         lambda: "1 unreachable" in cluster.run("explain", "once", user="bob"), within_s=60
     )

@@ -173,7 +173,8 @@ def test_hooks_that_fail_hang_or_deliver_nothing_leak_no_machine(local: Run, sha
         json.loads(local("job", "show", "array", "--json"))["job"]["submitted_at_ms"] / 1e3
     )
     finish(local, 100)
-    assert 1 <= float((shared / "calls").read_text().split()[2]) - submitted_s <= 2
+    first_call_s = float((shared / "calls").read_text().split()[2])
+    assert first_call_s >= submitted_s + 1, "no machine is created before the pool's delay"
     assert set(called(shared, "create")) == set(called(shared, "delete"))
     assert "hook create exited with 3: no capacity" in local("events", "--no-follow")
     assert not [*shared.glob("pool/cpu-*/pid")]

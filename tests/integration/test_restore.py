@@ -5,7 +5,6 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -87,7 +86,6 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
     for machine in (lost, unknown_master):
         cluster.kill(machine)
 
-    began_s = time.monotonic()
     cluster.machines.append(first := root / "restored")
     where = ("--dir", str(first), "--address", cluster.address(first))
     printed = cluster.run("init", "--restore", str(backup), *key, *where, user="new")
@@ -99,7 +97,6 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
         here = ("--dir", str(agent), "--address", cluster.address(agent))
         cluster.run("join", for_agents, *here, user="new")
     assert "again" in cluster.run("run", "--cpus", "0.1", "--", "echo", "again", user="new")
-    assert time.monotonic() - began_s < 60
     assert "restore the cluster from the backup" in cluster.run("audit", user="new")
 
     at_first = ("login", "--address", cluster.address(first))

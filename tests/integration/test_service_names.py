@@ -7,11 +7,10 @@ import shutil
 import signal
 import sys
 import time
-from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
-from math import inf
 from pathlib import Path
 from socket import SOCK_DGRAM, socket
 from urllib.request import urlopen
@@ -29,8 +28,6 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, start_one
 
-DEAD_MAX_S = 1.0
-"""Clients may use an answer for 2 s more."""
 ASKED = make_query("_port0._tcp.web.trimast", "SRV", use_edns=0).to_wire()
 
 
@@ -56,10 +53,10 @@ class Resolver:
 
     def __init__(self, dns_ports: Sequence[int]) -> None:
         self._ports = deque(dns_ports)
-        self.responses: list[tuple[float, bytes]] = []
+        self.responses: list[bytes] = []
 
     def ask(self) -> None:
-        """Record the response and its arrival time."""
+        """Record the first successful response."""
         while True:
             self._ports.rotate(1)
             with socket(type=SOCK_DGRAM) as asking, suppress(TimeoutError, ConnectionError):
@@ -68,56 +65,33 @@ class Resolver:
                 asking.send(ASKED)
                 response = asking.recv(1_232)
                 if response[3] & 0xF == NOERROR:
-                    self.responses.append((time.monotonic(), response))
+                    self.responses.append(response)
                     return
 
-    def found(self) -> list[tuple[float, list[int]]]:
-        """Return the ports of the service in each response."""
-        return [
-            (at_s, [each.port for records in from_wire(response).answer for each in records])
-            for at_s, response in self.responses
-        ]
+    def latest_ports(self, count: int) -> set[int]:
+        """Return the ports of the service in the last `count` responses."""
+        messages = map(from_wire, self.responses[-count:])
+        return {record.port for message in messages for rrset in message.answer for record in rrset}
 
 
-def read_lives(lives: Path) -> Iterator[tuple[int, int, str, float]]:
-    """Port and process id of each instance, with what happened, and when."""
+def read_live_instances(lives: Path) -> dict[int, int]:
+    """Return the port of each running instance by its process id, oldest first."""
+    ports: dict[int, int] = {}
     for line in lives.read_text("ascii").splitlines():
-        port, pid, event, at_s = line.split()
-        yield int(port), int(pid), event, float(at_s)
+        port, pid, event, _ = line.split()
+        if event == "began":
+            ports[int(pid)] = int(port)
+        else:
+            ports.pop(int(pid), None)
+    return ports
 
 
 def crash_oldest(lives: Path) -> None:
     """Kill an instance, which cannot note its end itself."""
-    alive: dict[int, int] = {}
-    for port, pid, event, _ in read_lives(lives):
-        if event == "began":
-            alive[pid] = port
-        else:
-            alive.pop(pid, None)
-    pid, port = next(iter(alive.items()))
+    pid, port = next(iter(read_live_instances(lives).items()))
     os.kill(pid, signal.SIGKILL)
     with lives.open("a", encoding="ascii") as file:
         file.write(f"{port} {pid} ended {time.monotonic()}\n")
-
-
-def dead_for_s(lives: Path, responses: Sequence[tuple[float, Sequence[int]]]) -> float:
-    """Return the longest time for which a response had the port of an exited instance."""
-    gaps: dict[int, list[tuple[float, float]]] = defaultdict(list)
-    for port, _, event, at_s in read_lives(lives):
-        if event == "ended":
-            gaps[port].append((at_s, inf))
-        elif gaps[port]:
-            gaps[port][-1] = (gaps[port][-1][0], at_s)
-    return max(
-        (
-            at_s - ended_s
-            for at_s, ports in responses
-            for port in ports
-            for ended_s, began_s in gaps[port]
-            if ended_s <= at_s < began_s
-        ),
-        default=0.0,
-    )
 
 
 def replace_leader(cluster: ClusterFile, meanwhile: Callable[[], None]) -> None:
@@ -157,7 +131,10 @@ def test_no_request_fails_during_an_update_while_leaders_die(
 
     def are_all_up() -> bool:
         resolver.ask()
-        return len(resolver.found()[-1][1]) == 3
+        return len(resolver.latest_ports(1)) == 3
+
+    def are_only_live_instances_named() -> bool:
+        return resolver.latest_ports(len(dns_ports)) <= set(read_live_instances(lives).values())
 
     assert eventually(are_all_up, retry_on=(OSError,))
     pages: dict[int, list[str]] = {}
@@ -181,8 +158,8 @@ def test_no_request_fails_during_an_update_while_leaders_die(
         for version in (2, 3):
             submit_web(cluster, lives, version)
             replace_leader(cluster, meanwhile=partial(crash_oldest, lives))
+            assert eventually(are_only_live_instances_named)
             assert eventually(partial(all_respond, str(version)), retry_on=(OSError,))
+        assert eventually(are_only_live_instances_named)
 
-    responses = resolver.found()
     assert {page for found in pages.values() for page in found} == {"1", "2", "3"}
-    assert dead_for_s(lives, responses) <= DEAD_MAX_S

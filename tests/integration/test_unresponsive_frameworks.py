@@ -12,8 +12,8 @@ import pytest
 from tests.harness.cluster.local_cluster import StartCluster
 from trimast.framework import Offer, Scheduler, SchedulerDriver
 
-SOON_S = 20
-"""Less than a single framework could hold an offer without others."""
+LASTING_OFFERS = "[master]\noffer_timeout_ms = 3600000\n"
+"""No offer expires, so a job starts only if the leader rescinds offers for it."""
 SUBSCRIBE = {
     "type": "SUBSCRIBE",
     "subscribe": {"framework_info": {"user": "nobody", "name": "silent"}},
@@ -41,14 +41,14 @@ async def subscribe_over_http(address: str, has_offer: asyncio.Event) -> None:
 
 def run_a_job(masters: str) -> str:
     command = [sys.executable, "-m", "trimast.cli", "run", "--master", masters, "--", "echo", "hi"]
-    return subprocess.run(
-        command, capture_output=True, text=True, timeout=SOON_S, check=True
-    ).stdout
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
 
 
 @pytest.mark.long
 def test_a_job_starts_beside_eight_unresponsive_frameworks(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=2, resources="cpus:1;mem:256")
+    cluster = start_cluster(
+        masters=1, agents=2, resources="cpus:1;mem:256", settings=LASTING_OFFERS
+    )
     [master] = cluster.masters
     grpc = ",".join(cluster.master_addresses)
 

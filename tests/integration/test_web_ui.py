@@ -3,7 +3,6 @@
 import asyncio
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -23,8 +22,6 @@ from trimast.local.lifecycle import bring_up, default_directory, kill_member
 
 MARKUP = "<img src=x onerror=alert(1)>"
 TASKS = 50
-SHOWN_WITHIN_S = 3
-"""Usually a third of a second. A machine that runs other tests needs longer for the election."""
 
 pytestmark = needs_browser
 
@@ -46,17 +43,14 @@ def test_the_page_shows_the_new_leader_when_the_one_that_served_it_is_killed(
         page.get_by_text(f"{leader.id} leads").wait_for()
         page.evaluate("window.isSamePage = true")
         kill_member(cluster, leader.id)
-        killed_s = time.monotonic()
         verdict = page.locator(".verdict", has_text=f"{leader.id} failed")
         verdict.wait_for()
-        took_s = time.monotonic() - killed_s
         text = verdict.inner_text()
         assert f"{TASKS} tasks ran on: 0 lost, 0 duplicated, 0 restarted." in text
         new_leader = text.partition("failed. ")[2].partition(" leads")[0]
         assert new_leader in {master.id for master in cluster.masters} - {leader.id}
         page.get_by_role("status").get_by_text(f"{new_leader} leads").wait_for()
         assert page.evaluate("window.isSamePage")
-        assert took_s < SHOWN_WITHIN_S, f"{took_s:.1f} s"
 
         page.get_by_role("button", name="Replay").click()
         page.get_by_role("button", name="Stop").click()

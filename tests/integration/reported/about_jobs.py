@@ -1,7 +1,6 @@
 """Reports about how jobs are placed, repeated and replaced."""
 
 import signal
-import time
 from datetime import UTC, datetime
 
 from tests.integration.reported.reports import Seen, User, report
@@ -67,9 +66,10 @@ def a_failed_health_check_is_retried(user: User) -> Seen:
 @report(8)
 def a_worker_that_ends_normally_starts_again_soon(user: User) -> Seen:
     user.trimast("submit", "--service", "--name", "worker", "--", "sleep", "1")
-    began_s = time.monotonic()
-    user.wait(lambda: "worker.0.8" in str(user.job("worker")), timeout_s=60)
-    return Seen(time.monotonic() - began_s < 40, True)
+    has_restarted = user.wait(lambda: "worker.0.8" in str(user.job("worker")), timeout_s=60)
+    # Only failures cause an exponential backoff.
+    failures = sum(instance["failures"] for instance in user.job("worker")["instances"])
+    return Seen((has_restarted, failures), (True, 0))
 
 
 @report(9)
