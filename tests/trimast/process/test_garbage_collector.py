@@ -5,7 +5,18 @@ import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+import pytest
+
 from trimast.process.garbage_collector import enable_incremental_gc
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _freeze_again() -> Iterator[None]:
+    """These tests unfreeze what `conftest.py` has frozen, which would slow down all later tests."""
+    was_frozen = not any(tracked is Cycle for tracked in gc.get_objects())
+    yield
+    if was_frozen:
+        gc.freeze()
 
 
 class Cycle:
