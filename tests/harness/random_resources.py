@@ -2,6 +2,7 @@
 
 from hypothesis import strategies as st
 
+from tests.harness.random_strings import strings
 from trimast.model.resource_kind import Kind, VolumeName
 from trimast.model.resources import Resources
 
@@ -14,13 +15,13 @@ amounts = st.builds(
     st.dictionaries(st.just("zones"), st.lists(st.sampled_from("abcd"), max_size=3), max_size=1),
 )
 
-texts = st.text(min_size=1, max_size=8)
+texts = strings(min_size=1, max_size=8)
 volumes = st.builds(VolumeName, texts, texts)
 kinds = st.builds(
     Kind,
     st.sampled_from(["cpus", "disk", "ports"]),
     st.sampled_from(["db", "a/b", "x-y"]),
-    st.text(max_size=4),
-    st.lists(st.tuples(texts, st.text(max_size=4)), max_size=2).map(lambda x: tuple(sorted(x))),
+    strings(max_size=4),
+    st.lists(st.tuples(texts, strings(max_size=4)), max_size=2).map(lambda x: tuple(sorted(x))),
     st.none() | volumes,
 ) | st.builds(Kind, st.sampled_from(["cpus", "disk", "ports"]))

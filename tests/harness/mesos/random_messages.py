@@ -6,6 +6,8 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from hypothesis import strategies as st
 
+from tests.harness.random_strings import strings
+
 _M = TypeVar("_M", bound=Message)
 _DEPTH_MAX = 3
 
@@ -39,7 +41,7 @@ def _set(draw: st.DrawFn, message: Any, field: FieldDescriptor, depth: int) -> N
     value = getattr(message, field.name)
     kind = field.message_type
     if kind is not None and kind.GetOptions().map_entry:
-        _fill(draw, value[draw(st.text(max_size=5))], depth + 1)
+        _fill(draw, value[draw(strings(max_size=5))], depth + 1)
     elif field.is_repeated:
         for _ in range(draw(st.integers(0, 2))):
             if kind is not None:
@@ -58,7 +60,7 @@ def _scalar(field: FieldDescriptor) -> st.SearchStrategy[Any]:
         return st.sampled_from(sorted(field.enum_type.values_by_number))
     if field.type == FieldDescriptor.TYPE_BYTES:
         return st.binary(max_size=20)
-    return _SCALARS.get(field.cpp_type, st.text(max_size=10))
+    return _SCALARS.get(field.cpp_type, strings(max_size=10))
 
 
 def set_defaults(message: Any) -> None:

@@ -12,6 +12,7 @@ from structlog.testing import capture_logs
 
 from tests.harness.leader.led_cluster import ONE_CORE, TASK, a_report, a_task
 from tests.harness.mesos.full_task import DISCOVERY
+from tests.harness.random_strings import strings
 from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.link.compat.mesos_messages import status_report_from_proto, status_report_to_proto
 from trimast.master.registry.command import Command, Entry
@@ -33,7 +34,7 @@ from trimast.net.messages import BadMessage, check_text
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.trimast.v1 import agent_link_pb2
 
-_LABEL = st.text(st.characters(codec="utf-8"), max_size=5)
+_LABEL = strings(max_size=5)
 
 
 @settings(max_examples=300, deadline=None)
@@ -102,7 +103,7 @@ def check_logged_task(data: bytes) -> None:
 
 
 @settings(max_examples=100, deadline=None)
-@given(st.text(max_size=20), st.text(max_size=20), st.binary(max_size=20))
+@given(strings(max_size=20), strings(max_size=20), st.binary(max_size=20))
 def test_logged_acknowledgements_equal_those_of_the_framework(
     framework_id: str, task_id: str, uuid: bytes
 ) -> None:

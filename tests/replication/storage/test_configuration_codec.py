@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.harness.random_strings import strings
 from tests.harness.replication.random_configurations import configurations
 from tests.simulation.raft.disk import SimDisk
 from trimast.replication.config import PeerAddress
@@ -90,7 +91,7 @@ def test_an_encoded_configuration_fits_a_message() -> None:
     assert decode(json.dumps(fields()).encode()) == Configuration(2, {"a": A})
 
 
-@given(st.binary(max_size=60) | st.text(max_size=60).map(str.encode))
+@given(st.binary(max_size=60) | strings(max_size=60).map(str.encode))
 def test_garbage_is_refused(data: bytes) -> None:
     with pytest.raises(ConfigurationUnreadable):
         decode(data)

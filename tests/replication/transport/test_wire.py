@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.harness.random_strings import strings
 from tests.harness.replication.random_configurations import configurations
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
 from trimast.replication.membership import Configuration
@@ -153,11 +154,11 @@ def test_invalid_frames_are_malformed(frame: bytes) -> None:
 peer_infos = st.builds(
     msg.ReplicaInfo,
     configuration=st.integers(0, 2**62 - 1),
-    disk_id=st.text(max_size=40),
+    disk_id=strings(max_size=40),
     starts=numbers,
     incarnation=st.integers(0, 2**62 - 1),
     term=st.integers(0, 2**62 - 1),
-    voted_for=st.text(max_size=40),
+    voted_for=strings(max_size=40),
     last_index=st.integers(0, 2**62 - 1),
     command_version=st.integers(0, 2**32 - 1),
 )
@@ -184,7 +185,7 @@ def test_configuration_notices_survive_encoding_and_decoding(configuration: Conf
     )
 
 
-@given(st.text(max_size=40), numbers)
+@given(strings(max_size=40), numbers)
 def test_disk_notices_survive_encoding_and_decoding(disk_id: str, starts: int) -> None:
     assert decode(encode_notice(msg.StaleDisk(disk_id, starts))) == msg.StaleDisk(disk_id, starts)
 

@@ -9,6 +9,7 @@ from google.protobuf.message import Message
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.harness.random_strings import strings
 from trimast.mesos.json_parser import DROPPED, FieldError, message_from_json, reader_of
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -107,10 +108,10 @@ def test_missing_required_fields_are_named() -> None:
 
 
 _KEYS: st.SearchStrategy[str] = (
-    st.sampled_from(sorted(f.name for f in scheduler_pb2.Call.DESCRIPTOR.fields)) | st.text()
+    st.sampled_from(sorted(f.name for f in scheduler_pb2.Call.DESCRIPTOR.fields)) | strings()
 )
 _JSON: st.SearchStrategy[Any] = st.recursive(
-    st.none() | st.booleans() | st.floats() | st.integers() | st.text(),
+    st.none() | st.booleans() | st.floats() | st.integers() | strings(),
     lambda inner: st.lists(inner) | st.dictionaries(_KEYS, inner),
     max_leaves=20,
 )
