@@ -1,5 +1,6 @@
 """Generates random messages of any type."""
 
+from functools import cache
 from typing import Any, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
@@ -10,6 +11,7 @@ from tests.harness.random_strings import strings
 
 _M = TypeVar("_M", bound=Message)
 _DEPTH_MAX = 3
+_ONE_OF_FOUR = st.integers(0, 3)
 
 _SCALARS: dict[int, st.SearchStrategy[Any]] = {
     FieldDescriptor.CPPTYPE_INT32: st.integers(-(2**31), 2**31 - 1),
@@ -32,7 +34,7 @@ def messages(draw: st.DrawFn, kind: type[_M]) -> _M:
 def _fill(draw: st.DrawFn, message: Any, depth: int) -> None:
     for field in message.DESCRIPTOR.fields:
         is_needed = field.is_required
-        if not is_needed and (depth >= _DEPTH_MAX or draw(st.integers(0, 3)) > 0):
+        if not is_needed and (depth >= _DEPTH_MAX or draw(_ONE_OF_FOUR) > 0):
             continue
         _set(draw, message, field, depth)
 
@@ -55,6 +57,7 @@ def _set(draw: st.DrawFn, message: Any, field: FieldDescriptor, depth: int) -> N
         setattr(message, field.name, draw(_scalar(field)))
 
 
+@cache
 def _scalar(field: FieldDescriptor) -> st.SearchStrategy[Any]:
     if field.enum_type is not None:
         return st.sampled_from(sorted(field.enum_type.values_by_number))

@@ -35,22 +35,27 @@ from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.trimast.v1 import agent_link_pb2
 
 _LABEL = strings(max_size=5)
+_REPORT_FIELDS: dict[str, st.SearchStrategy[object]] = {
+    "exit_code": st.none() | st.integers(-300, 300),
+    "signal": st.none() | st.integers(0, 64),
+    "executor_id": st.sampled_from([None, ExecutorId("x"), ExecutorId(TASK)]),
+    "labels": st.lists(st.tuples(_LABEL, _LABEL), max_size=3).map(tuple),
+    "limitation": st.none() | st.just(ONE_CORE),
+    "is_paused": st.booleans(),
+    "healthy": st.none() | st.booleans(),
+}
 
 
 @settings(max_examples=300, deadline=None)
-@given(st.sampled_from(TaskState), st.data())
-def test_logged_reports_equal_those_of_the_agent(state: TaskState, data: st.DataObject) -> None:
+@given(st.sampled_from(TaskState), st.fixed_dictionaries(_REPORT_FIELDS), st.data())
+def test_logged_reports_equal_those_of_the_agent(
+    state: TaskState, fields: dict[str, object], data: st.DataObject
+) -> None:
     report = replace(
         a_report(state, 1, fence=7),
         message="how it went",
         reason=StatusReason.COMMAND_EXECUTOR_FAILED,
-        exit_code=data.draw(st.none() | st.integers(-300, 300)),
-        signal=data.draw(st.none() | st.integers(0, 64)),
-        executor_id=data.draw(st.none() | st.just(ExecutorId("x")) | st.just(ExecutorId(TASK))),
-        labels=data.draw(st.lists(st.tuples(_LABEL, _LABEL), max_size=3).map(tuple)),
-        limitation=data.draw(st.none() | st.just(ONE_CORE)),
-        is_paused=data.draw(st.booleans()),
-        healthy=data.draw(st.none() | st.booleans()),
+        **fields,
     )
     said = bytearray(status_report_to_proto(report).SerializeToString())
     for _ in range(data.draw(st.integers(0, 2))):
