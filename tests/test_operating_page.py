@@ -1,6 +1,7 @@
 """The messages in the troubleshooting table of `docs/operating.md` are those that users see."""
 
 import re
+from pathlib import Path
 
 from tests.harness.sources import ROOT, texts_of
 
@@ -14,18 +15,19 @@ def quoted_messages() -> list[str]:
     return [text for text in quoted if " " in text and not text.startswith("trimast ")]
 
 
+def is_in_sources(message: str, sources: dict[Path, str]) -> bool:
+    """Return whether a string matches the message. Parsing is slow, so likely files come first."""
+    parts = message.strip("…").split("…")
+    pattern = re.compile(".*".join(map(re.escape, parts)))
+    words = re.findall(r"\w+", message)
+    candidates = [path for path, source in sources.items() if all(word in source for word in words)]
+    candidates.sort(key=lambda path: sum(part not in sources[path] for part in parts))
+    return any(pattern.search(text) for path in candidates for text in texts_of(path))
+
+
 def test_messages_in_the_troubleshooting_table_exist() -> None:
-    texts = "\n".join(
-        text
-        for directory in PRODUCT
-        for path in (ROOT / directory).rglob("*.py")
-        for text in texts_of(path)
-    )
+    paths = [path for directory in PRODUCT for path in (ROOT / directory).rglob("*.py")]
+    sources = {path: path.read_text(encoding="utf-8") for path in paths}
     quoted = quoted_messages()
     assert len(quoted) > 10
-    unknown = [
-        message
-        for message in quoted
-        if not re.search(".*".join(map(re.escape, message.strip("…").split("…"))), texts)
-    ]
-    assert unknown == []
+    assert [message for message in quoted if not is_in_sources(message, sources)] == []

@@ -106,10 +106,9 @@ NEVER = {"cloudpickle", "dill", "joblib", "jsonpickle", "marshal", "pickle", "sh
 MAY_RUN_CODE = {("trimast", "jobs", "calls")}
 """There, running the code of a user is the purpose."""
 
-RETIRED_WORDS = re.compile(
-    r"\b(reigns?|doorkeepers?|doors?|happenings|succession|pretended|heard of|on the line)\b"
-    r"|\bsigns? of life\b|\b(folders?|portions?|misfits?)\b",
-    re.IGNORECASE,
+RETIRED_WORDS = (
+    *("reign", "doorkeeper", "door", "happenings", "succession", "pretended", "heard of"),
+    *("on the line", "sign of life", "signs of life", "folder", "portion", "misfit"),
 )
 """Private words for what the field calls leadership, leader check, endpoint, events, retry order,
 simulated, connected, heartbeat, directory, batch and unschedulable."""
@@ -222,17 +221,21 @@ def test_a_docstring_opens_with_what_the_code_does() -> None:
 
 
 def test_retired_words_do_not_return() -> None:
+    def problems_of(path: Path) -> Iterator[str]:
+        if path.name in FOREIGN_WORDS or path.stem.endswith("_pb2"):
+            return
+        text = path.read_text(encoding="utf-8").lower()
+        # A search for a substring is much faster than a regular expression.
+        candidates = [word for word in RETIRED_WORDS if word in text]
+        for word in candidates:
+            for found in re.finditer(rf"\b{word}s?\b", text):
+                number = text.count("\n", 0, found.start()) + 1
+                yield f"line {number}: {found[0]}"
+
     kinds = ("agent", "docs", "master", "protos/trimast", "replication", "tests", "trimast")
     paths = [path for top in kinds for path in (ROOT / top).rglob("*.*")]
     texts = [*ROOT.glob("*.md"), *(p for p in paths if p.suffix in {".md", ".py", ".proto"})]
-    found = [
-        f"{name_of(path)}:{number}: {word[0]}"
-        for path in texts
-        if path.name not in FOREIGN_WORDS and not path.stem.endswith("_pb2")
-        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
-        for word in RETIRED_WORDS.finditer(line)
-    ]
-    assert found == []
+    assert problems_in(texts, problems_of) == []
 
 
 def test_a_file_imports_only_what_its_place_allows() -> None:
