@@ -32,7 +32,9 @@ def operations() -> list[Any]:
 
 def test_every_schema_is_valid_and_every_reference_leads_to_one() -> None:
     schemas = document()["components"]["schemas"]
-    for schema in [*schemas.values(), *values_of("schema", document()["paths"])]:
+    all_schemas = [*schemas.values(), *values_of("schema", document()["paths"])]
+    distinct_schemas = {json.dumps(schema): schema for schema in all_schemas}
+    for schema in distinct_schemas.values():
         Draft202012Validator.check_schema(schema)
     used = {reference.rpartition("/")[2] for reference in values_of("$ref", document())}
     assert used == set(schemas)
