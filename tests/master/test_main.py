@@ -6,9 +6,10 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from click.testing import CliRunner
+from click.testing import CliRunner, Result
+from structlog.testing import capture_logs
 
-from tests.harness.clients.command import CommandResult, trimast
+from tests.harness.clients.command import trimast
 from trimast.auth.bootstrap import bootstrap_identities
 from trimast.master.__main__ import ABOUT, start
 from trimast.master.config import MasterConfig
@@ -24,20 +25,35 @@ def basic_flags(directory: Path) -> list[str]:
     return ["--id", "m1", "--cluster", "blue", "--data-dir", str(directory / "data")]
 
 
-def started(directory: Path, peers: str, *flags: str) -> CommandResult:
-    ended = asyncio.run(trimast("master", *basic_flags(directory), "--peers", peers, *flags))
+def fail_to_start(directory: Path, peers: str, *flags: str) -> Result:
+    """Run a master in this process, which must exit before it creates its data directory."""
+    command = settings_command(MasterConfig, start, name="master", about=ABOUT)
+    arguments = [*basic_flags(directory), "--peers", peers, *flags]
+    # The logs and the limits of this process must stay as they are.
+    with (
+        patch("trimast.master.__main__.set_up_logs"),
+        patch("trimast.master.assembly.raise_open_files_limit", return_value=20_000),
+    ):
+        result = CliRunner().invoke(command, arguments, catch_exceptions=False)
+    assert "Traceback" not in result.stderr
     assert not (directory / "data").exists()
-    return ended
+    return result
 
 
 def usage_error(directory: Path, peers: str, *flags: str) -> str:
-    """Return the error for settings that are refused before anything starts, in this process."""
-    command = settings_command(MasterConfig, start, name="master", about=ABOUT)
-    with patch("trimast.master.__main__.set_up_logs"):
-        result = CliRunner().invoke(command, [*basic_flags(directory), "--peers", peers, *flags])
+    """Return the error for settings that are refused before anything starts."""
+    result = fail_to_start(directory, peers, *flags)
     assert result.exit_code == 2
-    assert "Traceback" not in result.stderr
-    assert not (directory / "data").exists()
+    return result.stderr
+
+
+def startup_error(directory: Path, peers: str, *flags: str) -> str:
+    """Return the only line that a master writes when it refuses a file."""
+    with capture_logs() as logs:
+        result = fail_to_start(directory, peers, *flags)
+    assert result.exit_code == 1
+    assert result.stderr.count("\n") == 1
+    assert logs == []
     return result.stderr
 
 
@@ -84,9 +100,8 @@ def test_certificates_of_another_master_are_refused(
         {"m2": (tmp_path / "tls" / "m2", {"http": "h:2"})},
         {"ann": (tmp_path / "ann", Level.ADMIN)},
     )
-    ended = started(tmp_path, NEAR, "--identity", str(tmp_path / "tls" / directory))
-    assert (ended.code, ended.err.count("\n")) == (1, 1)
-    assert words in ended.err
+    error = startup_error(tmp_path, NEAR, "--identity", str(tmp_path / "tls" / directory))
+    assert words in error
 
 
 def test_a_damaged_configuration_is_refused(tmp_path: Path) -> None:
@@ -104,10 +119,9 @@ def test_credentials_that_others_can_read_are_refused_at_the_start(tmp_path: Pat
     credentials.write_text("alice s3cret\n")
     credentials.chmod(0o644)
     one = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050"
-    ended = started(tmp_path, one, "--credentials", str(credentials))
-    assert (ended.code, ended.err.count("\n")) == (1, 1)
-    assert f"{credentials} is readable by other users: chmod 600 {credentials}" in ended.err
-    assert "s3cret" not in ended.err
+    error = startup_error(tmp_path, one, "--credentials", str(credentials))
+    assert f"{credentials} is readable by other users: chmod 600 {credentials}" in error
+    assert "s3cret" not in error
 
 
 def test_a_busy_grpc_port_is_the_last_message(tmp_path: Path) -> None:

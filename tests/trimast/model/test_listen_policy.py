@@ -1,12 +1,14 @@
 """Processes listen beyond loopback only with --open or certificates."""
 
-import asyncio
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
-from tests.harness.clients.command import trimast
+from trimast.agent.config import AgentConfig
+from trimast.master.config import MasterConfig
 from trimast.model.listen_policy import check_may_listen
+from trimast.process.settings import settings_command
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1", "localhost"])
@@ -27,19 +29,23 @@ def test_the_error_names_the_address(host: str, shown: str) -> None:
         check_may_listen("host", host, is_open=False)
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(
-    "command",
+    ("config_type", "flags"),
     [
-        ("master", "--data-dir", "data", "--host", "0.0.0.0"),
-        ("agent", "--masters", "127.0.0.1:1", "--work-dir", "data", "--http-host", "0.0.0.0"),
+        (MasterConfig, "--data-dir data --host 0.0.0.0"),
+        (AgentConfig, "--masters 127.0.0.1:1 --work-dir data --http-host 0.0.0.0"),
     ],
+    ids=["master", "agent"],
 )
 def test_without_the_setting_the_process_exits_and_names_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, config_type: type[object], flags: str
 ) -> None:
+    def start(_config: object) -> None:
+        pytest.fail("the settings were accepted")
+
     monkeypatch.chdir(tmp_path)
-    ended = asyncio.run(trimast(*command))
-    assert ended.code == 2
-    assert "set --open" in ended.err
+    command = settings_command(config_type, start, name="server", about="")
+    result = CliRunner().invoke(command, flags)
+    assert result.exit_code == 2
+    assert "set --open" in result.stderr
     assert not (tmp_path / "data").exists()

@@ -10,25 +10,20 @@ from trimast.net.open_files import OWN_FILES_MAX, share_open_files
 
 SCRIPT = """
 import resource
+resource.setrlimit(resource.RLIMIT_NOFILE, (400, 500))
+from trimast.net.open_files import http_connections_max, raise_open_files_limit
+assert http_connections_max() == 100
 resource.setrlimit(resource.RLIMIT_NOFILE, (100, 500))
-from trimast.net.open_files import raise_open_files_limit
 assert raise_open_files_limit() == 500
 assert resource.getrlimit(resource.RLIMIT_NOFILE) == (500, 500)
 assert raise_open_files_limit() == 500
-"""
-AGENT = """
-import resource
-resource.setrlimit(resource.RLIMIT_NOFILE, (400, 500))
-from trimast.net.open_files import http_connections_max
-assert http_connections_max() == 100
 """
 
 
 def test_the_limit_of_open_files_is_raised_to_the_maximum() -> None:
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     assert hard == resource.RLIM_INFINITY or hard >= 500
-    for script in (SCRIPT, AGENT):
-        subprocess.run([sys.executable, "-c", script], check=True, timeout=30)
+    subprocess.run([sys.executable, "-c", SCRIPT], check=True, timeout=30)
 
 
 @pytest.mark.parametrize(
