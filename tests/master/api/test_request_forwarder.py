@@ -109,7 +109,11 @@ def test_a_request_is_forwarded_without_the_identity_that_it_claims() -> None:
         ("/frozen", "outcome_unknown"),
     ],
 )
-def test_a_failure_says_whether_the_request_may_have_had_an_effect(path: str, code: str) -> None:
+def test_a_failure_says_whether_the_request_may_have_had_an_effect(
+    path: str, code: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(forwarder, "LEADER_POLL_S", 0.02)
+    monkeypatch.setattr(forwarder, "DEPOSED_GRACE_S", 0.4)
     masters = Masters()
     status, text = masters.ask(path, {})
     assert status == 503

@@ -51,6 +51,12 @@ def viewer(directory: Path, known: Known, name: str) -> ssl.SSLContext:
     return identity_of(directory, known, IdentityKind.USER, name, Level.VIEWER).client_context()
 
 
+@pytest.fixture(autouse=True)
+def _short_stop_grace(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Stop servers without waiting for the requests that these tests leave unfinished."""
+    monkeypatch.setattr("trimast.net.http_server.STOP_GRACE_S", 0.05)
+
+
 def tell(tmp_path: Path, story: Story) -> None:
     async def page(request: web.Request) -> web.Response:
         if "wait" in request.query:

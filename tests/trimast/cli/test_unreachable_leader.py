@@ -22,7 +22,9 @@ def out_of_reach() -> FakeMaster:
     return leader
 
 
-def test_a_follower_serves_listings_from_its_replica() -> None:
+def test_a_follower_serves_listings_from_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("trimast.net.api_client.ELECTION_MAX_S", 0.1)
+
     async def story() -> None:
         async with FakeMaster("m2", leads=False) as two:
             two.peers = [out_of_reach()]

@@ -293,9 +293,9 @@ def test_a_client_gives_more_and_more_time_to_a_leader_that_the_followers_name(
             master(master_id="m-2", leader_id="m-1", leader_grpc=overloaded.address) as follower,
             finder(follower.address, overloaded.address) as finding,
         ):
-            overloaded.needs_s = 4.0
-            # For the finder, each query to the follower takes five seconds.
-            monkeypatch.setattr(leader_finder, "monotonic_ms", lambda: 5000 * follower.asked)
+            overloaded.needs_s = 1.0
+            # For the finder, each query to the follower takes 1.2 seconds.
+            monkeypatch.setattr(leader_finder, "monotonic_ms", lambda: 1200 * follower.asked)
             assert (await finding.find(100)).master_id == "m-1"
 
     asyncio.run(main())

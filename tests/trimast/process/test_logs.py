@@ -97,6 +97,10 @@ for number in range(1000):
     structlog.get_logger().info("counted", number=number, padding="x" * 1000)
 print(flush=True)
 """
+SHORTEN_EXIT_TIMEOUT = """
+from trimast.process import background_writer
+background_writer.EXIT_TIMEOUT_S = 0.05
+"""
 
 
 def flood_unread_pipe(then: str) -> subprocess.Popen[bytes]:
@@ -111,7 +115,7 @@ def flood_unread_pipe(then: str) -> subprocess.Popen[bytes]:
 
 @pytest.mark.parametrize(("then", "code"), [("", 0), ("fatal.abort_process('x')", FATAL_EXIT_CODE)])
 def test_a_process_with_a_blocked_stderr_works_and_exits(then: str, code: int) -> None:
-    with flood_unread_pipe(then) as process:
+    with flood_unread_pipe(SHORTEN_EXIT_TIMEOUT + then) as process:
         assert process.wait(30) == code
 
 
