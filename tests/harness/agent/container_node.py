@@ -140,10 +140,19 @@ def fake_rules(directory: Path, monkeypatch: Any) -> PodmanRules:
     """Install the fake podman and its home in `directory`, and return the rules that use it."""
     directory.mkdir(exist_ok=True)
     (directory / "podman").mkdir(exist_ok=True)
+    (directory / "runtime").mkdir(exist_ok=True)
     program = directory / "fake"
-    # Tests call it hundreds of times, and Python would compile a script each time.
+    # Python would compile a script at each call.
     compiled = py_compile.compile(fake_podman.__file__, doraise=True, cfile=f"{program}.pyc")
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -I -S {compiled} "$@"\n')
+    script = Path(fake_podman.__file__).with_suffix(".sh")
+    program.write_text(
+        "#!/bin/sh\n"
+        f"python='{sys.executable}'\n"
+        f"module='{compiled}'\n"
+        f"digest={fake_podman.DIGEST}\n"
+        f"index={fake_podman.INDEX}\n"
+        f". '{script}'\n"
+    )
     program.chmod(0o755)
     monkeypatch.setenv("HOME", str(directory))
     return PodmanRules(str(program))
