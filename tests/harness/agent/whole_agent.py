@@ -1,4 +1,7 @@
-"""A whole agent, in the test's process or as a process of its own."""
+"""A whole agent, in the test's process or as a process of its own.
+
+The agent has no podman, which it would ask for leftover containers at each start.
+"""
 
 import asyncio
 import contextlib
@@ -32,7 +35,7 @@ def tell(work_dir: Path, story: Story, master: FakeMaster | None = None, **setti
     async def main() -> None:
         async with master or FakeMaster() as leader:
             config = AgentConfig(
-                masters=(leader.address,), work_dir=work_dir, http_port=0, **settings
+                masters=(leader.address,), work_dir=work_dir, http_port=0, podman="", **settings
             )
             agent = RunningAgent(config, open_work_dir(work_dir))
             await agent.start()
@@ -62,7 +65,7 @@ class AgentProcess:
                 [
                     *(sys.executable, *program, "--masters", masters),
                     *("--work-dir", str(directory / "work"), "--http-port", "0"),
-                    *("--ready-file", str(self.ready_file), *more),
+                    *("--ready-file", str(self.ready_file), "--podman", "", *more),
                 ],
                 stderr=log,
             )
