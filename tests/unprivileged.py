@@ -32,10 +32,11 @@ ROOT: Final = Path(__file__).parents[1]
 NOBODY: Final = 65_534
 _DEPENDS_ON_PRIVILEGES: Final = re.compile(
     r"^(?!.*skipif).*"
-    r"\b(gete?uid|IS_ROOT|V1Groups|find_groups|has_cgroups(?!=)|isolation_of|own_name|held: Rig)\b",
+    r"\b(gete?uid|IS_ROOT|V1Groups|find_groups|has_cgroups(?!=)|isolation_of|own_name"
+    r"|(shared_)?held: Rig)\b",
     re.MULTILINE,
 )
-"""The fixture `held` has cgroups only if the user may create them."""
+"""The fixtures `held` and `shared_held` have cgroups only if the user may create them."""
 _STARTS_PROCESSES: Final = re.compile(
     r"tests/(conformance|integration|agent/launcher(?!/cgroups)|agent/runtime/podman)/"
 )

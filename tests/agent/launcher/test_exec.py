@@ -20,13 +20,13 @@ IS_ROOT = os.geteuid() == 0
 NOBODY = [65534, 65534, []]
 
 
-def test_a_command_has_the_tasks_cgroup_and_environment(held: Rig) -> None:
-    kind = isolation_of(held)
-    start(held, environment={"PATH": os.environ["PATH"], "WORD": "hi"})
-    lines = output(held, "pwd; echo $WORD; cat /proc/self/cgroup")
-    assert lines.startswith(f"{held.boxes}\nhi\n")
-    assert (f"/{held.root}/g-t" in lines) == (kind != PROCESS)
-    assert output(held, "echo $WORD", environment={"WORD": "mine"}) == "mine\n"
+def test_a_command_has_the_tasks_cgroup_and_environment(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
+    start(shared_held, environment={"PATH": os.environ["PATH"], "WORD": "hi"})
+    lines = output(shared_held, "pwd; echo $WORD; cat /proc/self/cgroup")
+    assert lines.startswith(f"{shared_held.boxes}\nhi\n")
+    assert (f"/{shared_held.root}/g-t" in lines) == (kind != PROCESS)
+    assert output(shared_held, "echo $WORD", environment={"WORD": "mine"}) == "mine\n"
 
 
 def test_a_missing_program_with_a_long_name_does_not_crash_the_launcher(held: Rig) -> None:
@@ -36,19 +36,19 @@ def test_a_missing_program_with_a_long_name_does_not_crash_the_launcher(held: Ri
     assert output(held, "echo still here") == "still here\n"
 
 
-def test_a_signal_that_does_not_exist_is_ignored(held: Rig) -> None:
-    start(held)
-    begin(held, "sleep 0.1")
-    held.say(type="SignalExec", number=1, signal=1 << 40)
-    assert (news := held.next())["phase"] == "ended"
+def test_a_signal_that_does_not_exist_is_ignored(shared_held: Rig) -> None:
+    start(shared_held)
+    begin(shared_held, "sleep 0.1")
+    shared_held.say(type="SignalExec", number=1, signal=1 << 40)
+    assert (news := shared_held.next())["phase"] == "ended"
     assert news["code"] == 0
 
 
-def test_a_command_has_the_restrictions_of_the_task(held: Rig) -> None:
+def test_a_command_has_the_restrictions_of_the_task(shared_held: Rig) -> None:
     box = {"rlimits": [[7, 100, 200]], "capabilities": [0, 5], "no_new_privs": True}
-    start(held, restrictions=box)
+    start(shared_held, restrictions=box)
     look = "ulimit -Sn; ulimit -Hn; grep -E '^(CapBnd|CapEff|NoNew)' /proc/self/status"
-    soft, hard, *status = output(held, look).splitlines()
+    soft, hard, *status = output(shared_held, look).splitlines()
     assert (soft, hard) == ("100", "200")
     found = {name: int(mask, 16) for name, mask in (line.split(":") for line in status)}
     assert found["NoNewPrivs"] == 1
@@ -56,15 +56,15 @@ def test_a_command_has_the_restrictions_of_the_task(held: Rig) -> None:
         assert (found["CapBnd"], found["CapEff"]) == (0b100001, 0b100001)
 
 
-def test_a_command_is_in_the_namespaces_of_the_task(held: Rig) -> None:
+def test_a_command_is_in_the_namespaces_of_the_task(shared_held: Rig) -> None:
     if IS_ROOT:
         start(
-            held,
+            shared_held,
             "exec sleep 4711",
             restrictions={"namespaces": ["pid", "ipc"], "capabilities": [2]},
         )
         seen = output(
-            held,
+            shared_held,
             # The shell of the task may not have started the program yet.
             'until [ "$(head -c 5 /proc/2/cmdline)" = sleep ]; do :; done; '
             "cat /proc/2/cmdline; echo; ls -d /proc/[0-9]* | wc -l; grep CapB /proc/self/status",
@@ -73,34 +73,37 @@ def test_a_command_is_in_the_namespaces_of_the_task(held: Rig) -> None:
         assert (sleeper, bound.split()[1]) == ("sleep 4711 ", "0000000000000004")
         assert int(count) <= 6
     else:
-        start(held)
-        assert str(os.getuid()) in output(held, "id -u")
+        start(shared_held)
+        assert str(os.getuid()) in output(shared_held, "id -u")
 
 
-def test_a_command_sees_the_shared_memory_of_the_task(held: Rig) -> None:
+def test_a_command_sees_the_shared_memory_of_the_task(shared_held: Rig) -> None:
     if not IS_ROOT:
         pytest.skip("only root can create namespaces")
-    start(held, "echo own > /dev/shm/x; exec sleep 600", own_shm=True)
-    assert output(held, "until cat /dev/shm/x 2>&-; do :; done; pwd") == f"own\n{held.boxes}\n"
+    start(shared_held, "echo own > /dev/shm/x; exec sleep 600", own_shm=True)
+    assert (
+        output(shared_held, "until cat /dev/shm/x 2>&-; do :; done; pwd")
+        == f"own\n{shared_held.boxes}\n"
+    )
 
 
 @pytest.mark.parametrize("line", ["sleep 600", "sleep 600 & sleep 600"])
-def test_a_command_terminates_with_the_task(held: Rig, line: str) -> None:
-    pid = start(held)["pid"]
-    assert begin(held, line)["phase"] == "running"
+def test_a_command_terminates_with_the_task(shared_held: Rig, line: str) -> None:
+    pid = start(shared_held)["pid"]
+    assert begin(shared_held, line)["phase"] == "running"
     os.kill(pid, 9)
-    says = [held.next(), held.next()]
+    says = [shared_held.next(), shared_held.next()]
     assert sorted(news["type"] for news in says) == ["ExecReport", "TaskReport"]
     assert [news["code"] for news in says if news["type"] == "ExecReport"] == [-9]
 
 
-def test_a_killed_command_terminates_with_its_children(held: Rig) -> None:
-    start(held)
-    begin(held, "sleep 600 & echo $! > child.new; mv child.new child; wait")
-    await_that((held.boxes / "child").exists)
-    held.say(type="SignalExec", number=1)
-    assert held.next()["code"] == -9
-    child = int((held.boxes / "child").read_text())
+def test_a_killed_command_terminates_with_its_children(shared_held: Rig) -> None:
+    start(shared_held)
+    begin(shared_held, "sleep 600 & echo $! > child.new; mv child.new child; wait")
+    await_that((shared_held.boxes / "child").exists)
+    shared_held.say(type="SignalExec", number=1)
+    assert shared_held.next()["code"] == -9
+    child = int((shared_held.boxes / "child").read_text())
     await_that(lambda: not is_alive(child))
 
 
@@ -123,13 +126,13 @@ def test_a_command_terminates_when_its_launcher_is_killed(held: Rig) -> None:
     assert output(held, "echo $BOX") == f"{held.boxes}\n"
 
 
-def test_a_command_that_cannot_run_reports_the_reason(held: Rig) -> None:
-    news = begin(held, "true")
+def test_a_command_that_cannot_run_reports_the_reason(shared_held: Rig) -> None:
+    news = begin(shared_held, "true")
     assert (news["phase"], news["reason"]) == ("failed", "the task does not run")
-    start(held)
-    news = begin(held, "true", program="/no/such")
+    start(shared_held)
+    news = begin(shared_held, "true", program="/no/such")
     assert (news["phase"], news["errno"], news["at"]) == ("failed", 2, "program")
-    news = begin(held, "true", directory="/no/such")
+    news = begin(shared_held, "true", directory="/no/such")
     assert (news["phase"], news["errno"], news["at"]) == ("failed", 2, "start")
 
 
@@ -171,13 +174,13 @@ def test_a_command_gets_no_rights_that_the_task_has_gained_since_its_start(kept:
     assert "the task has changed its user" in news["reason"]
 
 
-def test_a_command_has_the_environment_that_the_task_has_overwritten(held: Rig) -> None:
+def test_a_command_has_the_environment_that_the_task_has_overwritten(shared_held: Rig) -> None:
     variables = {"PATH": os.environ["PATH"], "WORD": "hi"}
-    start(held, "exec env -i /bin/sh -c ': > ready; exec sleep 600'", environment=variables)
-    await_that((held.boxes / "ready").exists)
-    assert output(held, "echo $WORD") == "hi\n"
+    start(shared_held, "exec env -i /bin/sh -c ': > ready; exec sleep 600'", environment=variables)
+    await_that((shared_held.boxes / "ready").exists)
+    assert output(shared_held, "echo $WORD") == "hi\n"
     own = {"environment": {"WORD": "mine", "MORE": "too"}, "inherited": ["WORD", "UNSET"]}
-    assert output(held, "echo $WORD $MORE", **own) == "hi too\n"
+    assert output(shared_held, "echo $WORD $MORE", **own) == "hi too\n"
 
 
 def start_in_own_mounts(rig: Rig, before: str, mounting: str, **more: Any) -> None:

@@ -55,43 +55,43 @@ def test_nothing_is_sent_before_the_greeting(rig: Rig) -> None:
     assert rig.next()["type"] == "Greeting"
 
 
-def test_only_its_own_user_can_connect(rig: Rig) -> None:
-    assert (rig.directory / SOCKET_NAME).stat().st_mode & 0o777 == 0o600
-    assert rig.directory.stat().st_mode & 0o777 == 0o700
+def test_only_its_own_user_can_connect(shared_rig: Rig) -> None:
+    assert (shared_rig.directory / SOCKET_NAME).stat().st_mode & 0o777 == 0o600
+    assert shared_rig.directory.stat().st_mode & 0o777 == 0o700
 
 
 @pytest.mark.parametrize(
     ("line", "exit_code", "by_signal"), [("exit 0", 0, None), ("exit 7", 7, None)]
 )
 def test_start_and_exit_of_a_task_are_reported(
-    rig: Rig, line: str, exit_code: int | None, by_signal: int | None
+    shared_rig: Rig, line: str, exit_code: int | None, by_signal: int | None
 ) -> None:
-    rig.start("t", line)
-    assert of(rig.next()) == ("t", "running", None, None)
-    assert of(rig.next()) == ("t", "ended", exit_code, by_signal)
+    shared_rig.start("t", line)
+    assert of(shared_rig.next()) == ("t", "running", None, None)
+    assert of(shared_rig.next()) == ("t", "ended", exit_code, by_signal)
 
 
-def test_a_repeated_order_starts_nothing(rig: Rig) -> None:
+def test_a_repeated_order_starts_nothing(shared_rig: Rig) -> None:
     for _ in range(3):
-        rig.start("t", "echo ran >> ledger")
+        shared_rig.start("t", "echo ran >> ledger")
     # An order that arrives a moment later, while the task runs, is answered with its state.
-    before_the_end = list(iter(lambda: of(rig.next())[1], "ended"))
+    before_the_end = list(iter(lambda: of(shared_rig.next())[1], "ended"))
     assert set(before_the_end) == {"running"}
-    rig.start("t", "echo ran >> ledger")
-    assert of(rig.next()) == ("t", "ended", 0, None)
-    assert (rig.boxes / "ledger").read_text() == "ran\n"
+    shared_rig.start("t", "echo ran >> ledger")
+    assert of(shared_rig.next()) == ("t", "ended", 0, None)
+    assert (shared_rig.boxes / "ledger").read_text() == "ran\n"
 
 
-def test_a_repeated_order_among_many_starts_nothing(rig: Rig) -> None:
+def test_a_repeated_order_among_many_starts_nothing(shared_rig: Rig) -> None:
     names = [name for number in range(150) for name in (f"t{number}", "again")]
-    orders = [rig.order(name, f"echo {name} >> ledger") for name in names]
-    rig.say_all(orders)
+    orders = [shared_rig.order(name, f"echo {name} >> ledger") for name in names]
+    shared_rig.say_all(orders)
     ended: set[str] = set()
     while len(ended) < 151:
-        news = rig.next()
+        news = shared_rig.next()
         if news["phase"] == "ended":
             ended.add(news["launch"])
-    assert sorted((rig.boxes / "ledger").read_text().split()) == sorted(ended)
+    assert sorted((shared_rig.boxes / "ledger").read_text().split()) == sorted(ended)
 
 
 def test_a_repeated_order_to_the_next_launcher_starts_nothing(rig: Rig) -> None:
@@ -105,11 +105,11 @@ def test_a_repeated_order_to_the_next_launcher_starts_nothing(rig: Rig) -> None:
     assert (rig.boxes / "ledger").read_text() == "ran\n"
 
 
-def test_all_exits_of_many_tasks_are_reported(rig: Rig) -> None:
+def test_all_exits_of_many_tasks_are_reported(shared_rig: Rig) -> None:
     names = {f"t{number}" for number in range(300)}
     for name in names:
-        rig.start(name, "exit 3")
-    news = [of(rig.next()) for _ in range(2 * len(names))]
+        shared_rig.start(name, "exit 3")
+    news = [of(shared_rig.next()) for _ in range(2 * len(names))]
     assert {n for n in news if n[1] == "ended"} == {(name, "ended", 3, None) for name in names}
     assert {n[0] for n in news if n[1] == "running"} == names
 

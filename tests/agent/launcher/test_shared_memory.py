@@ -18,34 +18,38 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create 
 
 @needs_root
 @WAYS
-def test_files_in_shared_memory_are_removed_with_their_task(held: Rig, box: dict[str, Any]) -> None:
+def test_files_in_shared_memory_are_removed_with_their_task(
+    shared_held: Rig, box: dict[str, Any]
+) -> None:
     name = f"trimast-test-{os.getpid()}"
-    held.start("t", f"echo x > /dev/shm/{name}; ls /dev/shm; pwd", own_shm=True, restrictions=box)
-    assert next_exit(held)["exit_code"] == 0
-    assert (held.boxes / "t.stdout").read_text() == f"{name}\n{held.boxes}\n"
+    shared_held.start(
+        "t", f"echo x > /dev/shm/{name}; ls /dev/shm; pwd", own_shm=True, restrictions=box
+    )
+    assert next_exit(shared_held)["exit_code"] == 0
+    assert (shared_held.boxes / "t.stdout").read_text() == f"{name}\n{shared_held.boxes}\n"
     assert not Path("/dev/shm", name).exists()
-    held.start("u", f"test -e /dev/shm/{name}", own_shm=True, restrictions=box)
-    assert next_exit(held)["exit_code"] == 1
+    shared_held.start("u", f"test -e /dev/shm/{name}", own_shm=True, restrictions=box)
+    assert next_exit(shared_held)["exit_code"] == 1
 
 
 @needs_root
-def test_shared_memory_counts_as_memory_of_the_task(held: Rig) -> None:
-    if not held.has_cgroups:
+def test_shared_memory_counts_as_memory_of_the_task(shared_held: Rig) -> None:
+    if not shared_held.has_cgroups:
         pytest.skip("needs cgroups")
-    held.start("t", "exec head -c 100M /dev/zero > /dev/shm/x", own_shm=True)
-    news = next_exit(held)
+    shared_held.start("t", "exec head -c 100M /dev/zero > /dev/shm/x", own_shm=True)
+    news = next_exit(shared_held)
     assert (news["signal"], bool(news["memory"])) == (signal.SIGKILL, True)
 
 
 @needs_root
-def test_tasks_see_the_machines_shared_memory_only_if_they_share_it(held: Rig) -> None:
+def test_tasks_see_the_machines_shared_memory_only_if_they_share_it(shared_held: Rig) -> None:
     place = Path("/dev/shm", f"trimast-test-{os.getpid()}")
     place.touch()
     try:
         for own_shm in (False, True, False):
-            name = f"t{len(list(held.boxes.glob('*.stdout')))}"
-            held.start(name, f"test -e {place}", own_shm=own_shm)
-            assert next_exit(held)["exit_code"] == int(own_shm)
+            name = f"t{len(list(shared_held.boxes.glob('*.stdout')))}"
+            shared_held.start(name, f"test -e {place}", own_shm=own_shm)
+            assert next_exit(shared_held)["exit_code"] == int(own_shm)
     finally:
         place.unlink()
 

@@ -42,31 +42,31 @@ def next_exit(rig: Rig) -> Plain:
 DAEMONS = "for i in 1 2 3; do setsid sh -c 'echo $$ >> pids; trap \"\" TERM; sleep 60; :' & done; "
 
 
-def test_a_task_is_in_its_cgroup_before_it_runs(held: Rig) -> None:
-    kind = isolation_of(held)
-    held.start("t", "cat /proc/self/cgroup")
-    assert next_exit(held)["exit_code"] == 0
-    is_in = f"/{held.root}/g-t" in (held.boxes / "t.stdout").read_text()
+def test_a_task_is_in_its_cgroup_before_it_runs(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
+    shared_held.start("t", "cat /proc/self/cgroup")
+    assert next_exit(shared_held)["exit_code"] == 0
+    is_in = f"/{shared_held.root}/g-t" in (shared_held.boxes / "t.stdout").read_text()
     assert is_in == (kind != PROCESS)
-    assert groups_of(held) == []
+    assert groups_of(shared_held) == []
 
 
-def test_daemons_terminate_with_the_task_that_left_them(held: Rig) -> None:
-    kind = isolation_of(held)
-    held.start("t", DAEMONS + "until test $(wc -l < pids) = 3; do sleep 0.01; done; exit 4")
-    assert next_exit(held)["exit_code"] == 4
-    left = [pid for pid in pids_in(held, "pids", 3) if is_alive(pid)]
+def test_daemons_terminate_with_the_task_that_left_them(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
+    shared_held.start("t", DAEMONS + "until test $(wc -l < pids) = 3; do sleep 0.01; done; exit 4")
+    assert next_exit(shared_held)["exit_code"] == 4
+    left = [pid for pid in pids_in(shared_held, "pids", 3) if is_alive(pid)]
     assert (left == []) == (kind != PROCESS)
     for pid in left:
         os.kill(pid, signal.SIGKILL)
 
 
-def test_daemons_terminate_when_their_task_is_killed(held: Rig) -> None:
-    kind = isolation_of(held)
-    held.start("t", DAEMONS + "wait")
-    pids = pids_in(held, "pids", 3)
-    held.say(type="SignalTask", launch="t", number=9, mark="by_order")
-    news = next_exit(held)
+def test_daemons_terminate_when_their_task_is_killed(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
+    shared_held.start("t", DAEMONS + "wait")
+    pids = pids_in(shared_held, "pids", 3)
+    shared_held.say(type="SignalTask", launch="t", number=9, mark="by_order")
+    news = next_exit(shared_held)
     assert (news["signal"], news["mark"]) == (9, "by_order")
     left = [pid for pid in pids if is_alive(pid)]
     assert (left == []) == (kind != PROCESS)
@@ -111,10 +111,10 @@ def test_a_task_that_exceeds_its_memory_is_killed_and_its_usage_reported(held: R
     assert held.watch("t") == news
 
 
-def test_a_child_that_exceeds_the_memory_limit_is_reported(held: Rig) -> None:
-    kind = isolation_of(held)
-    held.start("t", f"{sys.executable} -c 'x = bytearray(100 << 20)'; exit $?")
-    news = next_exit(held)
+def test_a_child_that_exceeds_the_memory_limit_is_reported(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
+    shared_held.start("t", f"{sys.executable} -c 'x = bytearray(100 << 20)'; exit $?")
+    news = next_exit(shared_held)
     # With v2, the kernel also kills the shell.
     expected = {PROCESS: (0, False), CGROUP_1: (137, True), CGROUP_2: (None, True)}
     assert (news["exit_code"], bool(news["memory"])) == expected[kind]
@@ -133,17 +133,17 @@ def test_a_task_can_be_killed_before_it_is_in_its_cgroup(held: Rig) -> None:
     assert groups_of(held) == []
 
 
-def test_a_stopped_task_can_be_killed(held: Rig) -> None:
-    kind = isolation_of(held)
-    held.start("t", "sleep 60 & echo $! >> pids; kill -STOP $! $$")
-    [child] = pids_in(held, "pids", 1)
-    held.say(type="SignalTask", launch="t", number=9, mark="by_order")
-    assert next_exit(held)["signal"] == 9
+def test_a_stopped_task_can_be_killed(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
+    shared_held.start("t", "sleep 60 & echo $! >> pids; kill -STOP $! $$")
+    [child] = pids_in(shared_held, "pids", 1)
+    shared_held.say(type="SignalTask", launch="t", number=9, mark="by_order")
+    assert next_exit(shared_held)["signal"] == 9
     if kind == PROCESS:
         # The child got the same signal, but without a cgroup the launcher does not wait for it.
         await_that(lambda: not is_alive(child))
     assert not is_alive(child)
-    assert groups_of(held) == []
+    assert groups_of(shared_held) == []
 
 
 COUNTING = "echo $$ >> pids; while :; do echo x >> beats; sleep 0.01; done"
@@ -154,30 +154,30 @@ def beats(rig: Rig) -> int:
     return path.stat().st_size if path.exists() else 0
 
 
-def test_a_paused_task_does_nothing_until_it_is_resumed(held: Rig) -> None:
-    held.start("t", COUNTING)
-    assert held.next()["paused"] is False
-    await_that(lambda: beats(held) > 0)
-    held.say(type="PauseTask", launch="t", paused=True)
-    assert held.next()["paused"] is True
-    before = beats(held)
+def test_a_paused_task_does_nothing_until_it_is_resumed(shared_held: Rig) -> None:
+    shared_held.start("t", COUNTING)
+    assert shared_held.next()["paused"] is False
+    await_that(lambda: beats(shared_held) > 0)
+    shared_held.say(type="PauseTask", launch="t", paused=True)
+    assert shared_held.next()["paused"] is True
+    before = beats(shared_held)
     time.sleep(0.1)
-    assert beats(held) <= before + 2
-    held.say(type="PauseTask", launch="t", paused=False)
-    assert held.next()["paused"] is False
-    await_that(lambda: beats(held) > before + 2)
+    assert beats(shared_held) <= before + 2
+    shared_held.say(type="PauseTask", launch="t", paused=False)
+    assert shared_held.next()["paused"] is False
+    await_that(lambda: beats(shared_held) > before + 2)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_a_paused_task_can_be_killed(held: Rig, number: int) -> None:
-    held.start("t", COUNTING)
-    held.next()
-    pids_in(held, "pids", 1)
-    held.say(type="PauseTask", launch="t", paused=True)
-    assert held.next()["paused"] is True
-    held.say(type="SignalTask", launch="t", number=number, mark="by_order")
-    assert next_exit(held)["signal"] == number
-    assert groups_of(held) == []
+def test_a_paused_task_can_be_killed(shared_held: Rig, number: int) -> None:
+    shared_held.start("t", COUNTING)
+    shared_held.next()
+    pids_in(shared_held, "pids", 1)
+    shared_held.say(type="PauseTask", launch="t", paused=True)
+    assert shared_held.next()["paused"] is True
+    shared_held.say(type="SignalTask", launch="t", number=number, mark="by_order")
+    assert next_exit(shared_held)["signal"] == number
+    assert groups_of(shared_held) == []
 
 
 def test_the_next_launcher_knows_that_a_task_is_paused(held: Rig) -> None:
@@ -266,30 +266,30 @@ def test_the_end_order_leaves_nothing_behind(held: Rig) -> None:
     assert groups_of(held) == []
 
 
-def test_invalid_limits_fail_only_their_own_task(held: Rig) -> None:
-    kind = isolation_of(held)
+def test_invalid_limits_fail_only_their_own_task(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
     if kind == PROCESS:
-        held.start("t", "true", cgroup="g-t", bounds=BOUNDS)
-        assert "cgroup" in next_exit(held)["reason"]
+        shared_held.start("t", "true", cgroup="g-t", bounds=BOUNDS)
+        assert "cgroup" in next_exit(shared_held)["reason"]
         return
-    held.start("t", "touch ran", bounds={"cpu_shares": -1})
-    news = held.next()
+    shared_held.start("t", "touch ran", bounds={"cpu_shares": -1})
+    news = shared_held.next()
     assert news["phase"] == "failed"
     assert "cpu_shares must not be negative" in news["reason"]
-    held.start("u", "touch ran", cgroup="../g")
-    assert "invalid cgroup name '../g'" in held.next()["reason"]
-    assert not (held.boxes / "ran").exists()
-    held.start("v", "true")
-    assert next_exit(held)["exit_code"] == 0
+    shared_held.start("u", "touch ran", cgroup="../g")
+    assert "invalid cgroup name '../g'" in shared_held.next()["reason"]
+    assert not (shared_held.boxes / "ran").exists()
+    shared_held.start("v", "true")
+    assert next_exit(shared_held)["exit_code"] == 0
 
 
-def test_usage_is_reported(held: Rig) -> None:
-    kind = isolation_of(held)
-    held.start("t", "echo $$ >> pids; exec sleep 60")
-    held.next()
-    pids_in(held, "pids", 1)
-    held.say(type="GetUsage")
-    response = held.next()
+def test_usage_is_reported(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
+    shared_held.start("t", "echo $$ >> pids; exec sleep 60")
+    shared_held.next()
+    pids_in(shared_held, "pids", 1)
+    shared_held.say(type="GetUsage")
+    response = shared_held.next()
     assert response["type"] == "UsageReport"
     if kind == PROCESS:
         assert response["launches"] == {}
@@ -305,12 +305,12 @@ def test_the_launcher_is_in_its_own_cgroup(held: Rig) -> None:
     assert (f"/{held.root}/launcher" in places) == (kind != PROCESS)
 
 
-def test_limits_can_change_while_a_task_runs(held: Rig) -> None:
-    kind = isolation_of(held)
-    held.start("t", "sleep 60")
-    assert held.next()["phase"] == "running"
-    held.say(type="ResizeTask", launch="t", bounds={**BOUNDS, "mem_bytes": 64 << 20})
-    held.say(type="ResizeTask", launch="nobody", bounds=BOUNDS)
-    held.say(type="GetUsage")
-    used = held.next()["launches"]
+def test_limits_can_change_while_a_task_runs(shared_held: Rig) -> None:
+    kind = isolation_of(shared_held)
+    shared_held.start("t", "sleep 60")
+    assert shared_held.next()["phase"] == "running"
+    shared_held.say(type="ResizeTask", launch="t", bounds={**BOUNDS, "mem_bytes": 64 << 20})
+    shared_held.say(type="ResizeTask", launch="nobody", bounds=BOUNDS)
+    shared_held.say(type="GetUsage")
+    used = shared_held.next()["launches"]
     assert [used[name]["mem_limit_bytes"] for name in used] == [64 << 20] * (kind != PROCESS)

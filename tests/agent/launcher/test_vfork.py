@@ -81,15 +81,15 @@ def test_tasks_whose_process_needs_changes_are_forked(
 @pytest.mark.parametrize("no_new_privs", [False, True])
 @pytest.mark.parametrize("capabilities", [None, [*USUAL_CAPABILITIES]])
 def test_a_vforked_task_has_the_same_environment_as_a_forked_one(
-    held: Rig, no_new_privs: bool, capabilities: list[int] | None
+    shared_held: Rig, no_new_privs: bool, capabilities: list[int] | None
 ) -> None:
     box = {"no_new_privs": no_new_privs, "capabilities": capabilities}
-    held.start("t", SAY_ALL, restrictions=box)
-    assert next_exit(held)["exit_code"] == 0, (held.boxes / "t.stderr").read_text()
-    same_group = {"cgroup": "g-t"} if held.has_cgroups else {}
-    held.start("u", SAY_ALL, restrictions={**box, **WITH_A_LIMIT}, **same_group)
-    assert next_exit(held)["exit_code"] == 0
-    said = [without_kept_signals(held.boxes / f"{name}.stdout") for name in ("t", "u")]
+    shared_held.start("t", SAY_ALL, restrictions=box)
+    assert next_exit(shared_held)["exit_code"] == 0, (shared_held.boxes / "t.stderr").read_text()
+    same_group = {"cgroup": "g-t"} if shared_held.has_cgroups else {}
+    shared_held.start("u", SAY_ALL, restrictions={**box, **WITH_A_LIMIT}, **same_group)
+    assert next_exit(shared_held)["exit_code"] == 0
+    said = [without_kept_signals(shared_held.boxes / f"{name}.stdout") for name in ("t", "u")]
     assert said[0] == said[1]
     assert f"NoNewPrivs:\t{int(no_new_privs)}" in said[0]
     if capabilities and os.geteuid() == 0:
@@ -99,29 +99,29 @@ def test_a_vforked_task_has_the_same_environment_as_a_forked_one(
         }
 
 
-def test_a_failed_start_is_reported_and_leaves_nothing(held: Rig) -> None:
-    held.start("t", "", program="no-such-program", environment={"PATH": "/usr/bin:/bin"})
-    failed = held.next()
+def test_a_failed_start_is_reported_and_leaves_nothing(shared_held: Rig) -> None:
+    shared_held.start("t", "", program="no-such-program", environment={"PATH": "/usr/bin:/bin"})
+    failed = shared_held.next()
     assert (failed["phase"], failed["launch"]) == ("failed", "t")
     assert "No such file or directory: 'no-such-program'" in failed["reason"]
-    held.start("u", "true", stdout=str(held.boxes / "missing" / "stdout"))
-    assert "missing/stdout" in held.next()["reason"]
-    held.start("v", "true", directory=str(held.boxes / "nowhere"))
-    assert "nowhere" in held.next()["reason"]
-    held.start("w", "true")
-    assert next_exit(held)["exit_code"] == 0
-    assert groups_of(held) == []
+    shared_held.start("u", "true", stdout=str(shared_held.boxes / "missing" / "stdout"))
+    assert "missing/stdout" in shared_held.next()["reason"]
+    shared_held.start("v", "true", directory=str(shared_held.boxes / "nowhere"))
+    assert "nowhere" in shared_held.next()["reason"]
+    shared_held.start("w", "true")
+    assert next_exit(shared_held)["exit_code"] == 0
+    assert groups_of(shared_held) == []
 
 
-def test_the_program_is_searched_in_the_tasks_path(held: Rig) -> None:
-    (held.boxes / "bin").mkdir()
-    program = held.boxes / "bin" / "say"
+def test_the_program_is_searched_in_the_tasks_path(shared_held: Rig) -> None:
+    (shared_held.boxes / "bin").mkdir()
+    program = shared_held.boxes / "bin" / "say"
     program.write_text("#!/bin/sh\necho found\n")
     program.chmod(0o755)
-    path = f"/nowhere:{held.boxes}/t.stdout:{program.parent}:/bin"
-    held.start("t", "", program="say", arguments=["type"], environment={"PATH": path})
-    assert next_exit(held)["exit_code"] == 0
-    assert (held.boxes / "t.stdout").read_text() == "found\n"
+    path = f"/nowhere:{shared_held.boxes}/t.stdout:{program.parent}:/bin"
+    shared_held.start("t", "", program="say", arguments=["type"], environment={"PATH": path})
+    assert next_exit(shared_held)["exit_code"] == 0
+    assert (shared_held.boxes / "t.stdout").read_text() == "found\n"
 
 
 def test_the_launcher_leaves_the_cgroups_of_tasks(held: Rig) -> None:
@@ -178,10 +178,10 @@ def test_a_task_whose_launcher_died_while_starting_it_is_killed(held: Rig) -> No
     assert groups_of(held) == []
 
 
-def test_a_task_inherits_no_open_files(held: Rig) -> None:
-    held.start("t", "", program="/bin/ls", arguments=["ls", "/proc/self/fd"])
-    assert next_exit(held)["exit_code"] == 0
-    assert (held.boxes / "t.stdout").read_text().split() == ["0", "1", "2", "3"]
+def test_a_task_inherits_no_open_files(shared_held: Rig) -> None:
+    shared_held.start("t", "", program="/bin/ls", arguments=["ls", "/proc/self/fd"])
+    assert next_exit(shared_held)["exit_code"] == 0
+    assert (shared_held.boxes / "t.stdout").read_text().split() == ["0", "1", "2", "3"]
 
 
 def test_only_one_start_at_a_time_has_no_recorded_pid(held: Rig) -> None:

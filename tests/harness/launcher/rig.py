@@ -195,6 +195,32 @@ class Rig:
         payloads, _ = read_frames((self.directory / "journal").read_bytes())
         return [record for payload in payloads for record in RECORDS.decode(payload)]
 
+    def clear(self) -> None:
+        """Kill and forget all tasks, and discard all reports, so that another test can follow."""
+        self.connect()
+        names = self._list_tasks()
+        for name in names:
+            self._kill_task(name)
+        self.say(type="ForgetTasks", launches=names)
+        assert self._list_tasks() == []
+        if self.has_cgroups:
+            await_that(lambda: groups_of(self) == [])
+
+    def _list_tasks(self) -> list[str]:
+        """Return the names of all tasks, and discard the reports that precede the response."""
+        self.say(type="ListTasks")
+        report = self.next()
+        while report["type"] != "TaskList":
+            report = self.next()
+        return [*report["live"], *report["done"]]
+
+    def _kill_task(self, name: str) -> None:
+        """Kill a task unless it has exited, and wait for the report of its exit."""
+        self.say(type="SignalTask", launch=name, number=int(signal.SIGKILL), mark="")
+        report = self.watch(name)
+        while report.get("launch") != name or report["phase"] == "running":
+            report = self.next()
+
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
