@@ -63,3 +63,9 @@ def shared_rig(package_rig: Rig, tmp_path: Path) -> Iterator[Rig]:
 def shared_held(package_held: Rig, tmp_path: Path) -> Iterator[Rig]:
     """Like `held`, but earlier tests may have used the launcher."""
     yield from borrow_launcher(package_held, tmp_path)
+
+
+@pytest.fixture
+def has_cgroups(package_held: Rig) -> bool:
+    """Whether launchers of this user can create cgroups."""
+    return package_held.has_cgroups

@@ -8,6 +8,8 @@ import pytest
 from tests.harness.launcher.exec_commands import output, start
 from tests.harness.launcher.rig import BOUNDS, Plain, Rig
 
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root and cgroups")
+
 ZERO, FULL = [1, 5], [1, 7]
 OPEN_ONES = "for name in zero full; do (: < /dev/$name) 2> /dev/null && echo $name; done; true"
 DEVICES = Path("/sys/fs/cgroup/devices")
@@ -16,7 +18,7 @@ DEVICES = Path("/sys/fs/cgroup/devices")
 @pytest.fixture
 def device_rig(held: Rig) -> Rig:
     can_close = held.connect()["can_close_devices"]
-    if not held.has_cgroups or os.geteuid() != 0:
+    if not held.has_cgroups:
         pytest.skip("needs root and cgroups")
     assert can_close, (held.directory.parent / "log").read_text()
     return held

@@ -24,12 +24,12 @@ HOG = python("x = b'x' * (100 << 20)")
 
 
 @pytest.fixture
-def rig(tmp_path: Path) -> Iterator[Rig]:
+def rig(tmp_path: Path, has_cgroups: bool) -> Iterator[Rig]:
+    if not has_cgroups:
+        pytest.skip("needs cgroups")
     rig = Rig(tmp_path, root=cgroup_root(tmp_path))
     rig.connect()
     try:
-        if not rig.has_cgroups:
-            pytest.skip("needs cgroups")
         yield rig
     finally:
         rig.close()

@@ -33,13 +33,13 @@ WHERE = "grep -o 'g-[a-z]*$' /proc/self/cgroup | uniq"
 
 
 @pytest.fixture
-def line(tmp_path: Path) -> Iterator[Rig]:
+def line(tmp_path: Path, has_cgroups: bool) -> Iterator[Rig]:
     """A launcher with the first task of a line. Its slots never get old, even on a busy machine."""
+    if not has_cgroups:
+        pytest.skip("needs cgroups")
     rig = Rig(tmp_path, root=cgroup_root(tmp_path), module="tests.harness.launcher.lasting_slots")
     rig.connect()
     try:
-        if not rig.has_cgroups:
-            pytest.skip("needs cgroups")
         rig.start("first", UNTIL_GO)
         assert rig.next()["phase"] == "running"
         yield rig
