@@ -103,7 +103,7 @@ def test_its_own_network_has_a_working_loopback(shared_rig: Rig) -> None:
         " socket.create_connection(server.getsockname());"
         " print([name for _, name in socket.if_nameindex()])"
     )
-    assert ran(shared_rig, f'{sys.executable} -c "{talk}"', box).strip() == "['lo']"
+    assert ran(shared_rig, f'{sys.executable} -S -c "{talk}"', box).strip() == "['lo']"
 
 
 @pytest.mark.parametrize(("line", "exit_code"), [("exit 7", 7), ("kill -9 $$", 137)])

@@ -80,7 +80,7 @@ def test_a_fork_bomb_is_limited_and_can_be_killed(held: Rig) -> None:
         return  # Without cgroups, the fork bomb would have no limit.
     bomb = "import os\nwhile True:\n try: os.fork()\n except OSError: pass\n"
     roomy = BOUNDS | {"mem_bytes": 512 << 20}
-    python = {"program": sys.executable, "arguments": ["python", "-c", bomb]}
+    python = {"program": sys.executable, "arguments": ["python", "-S", "-c", bomb]}
     held.start("t", "", bounds=roomy, **python)
     place = f"/sys/fs/cgroup/**/{held.root}/g-t/pids.current"
     await_that(lambda: glob(place, recursive=True) != [])
@@ -96,7 +96,7 @@ def test_a_fork_bomb_is_limited_and_can_be_killed(held: Rig) -> None:
 def test_a_task_that_exceeds_its_memory_is_killed_and_its_usage_reported(held: Rig) -> None:
     kind = isolation_of(held)
     hog = "x = bytearray(100 << 20)"
-    held.start("t", "", program=sys.executable, arguments=["python", "-c", hog])
+    held.start("t", "", program=sys.executable, arguments=["python", "-S", "-c", hog])
     news = next_exit(held)
     if kind == PROCESS:
         assert (news["exit_code"], news["memory"]) == (0, [])
@@ -113,7 +113,7 @@ def test_a_task_that_exceeds_its_memory_is_killed_and_its_usage_reported(held: R
 
 def test_a_child_that_exceeds_the_memory_limit_is_reported(shared_held: Rig) -> None:
     kind = isolation_of(shared_held)
-    shared_held.start("t", f"{sys.executable} -c 'x = bytearray(100 << 20)'; exit $?")
+    shared_held.start("t", f"{sys.executable} -S -c 'x = bytearray(100 << 20)'; exit $?")
     news = next_exit(shared_held)
     # With v2, the kernel also kills the shell.
     expected = {PROCESS: (0, False), CGROUP_1: (137, True), CGROUP_2: (None, True)}

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 PORT = PORTS[-1] + 1
-SERVER = f"exec {sys.executable} -m http.server {PORT}"
+SERVER = f"exec {sys.executable} -S -m http.server {PORT}"
 
 
 def taken(directory: Path, fences: range) -> list[str]:
