@@ -218,23 +218,22 @@ def test_invalid_calls_are_refused_with_the_reason() -> None:
     beside_a_task(story)
 
 
-@pytest.mark.parametrize(
-    ("headers", "status"),
-    [
+def test_types_are_negotiated_as_with_mesos() -> None:
+    cases = [
         ({"Content-Type": RECORDIO}, 400),
         ({"Content-Type": RECORDIO, "Message-Content-Type": "text/plain"}, 415),
         ({"Content-Type": JSON, "Message-Content-Type": JSON}, 415),
         ({"Content-Type": JSON, "Accept": JSON, "Message-Accept": JSON}, 406),
         ({"Content-Type": JSON, "Accept": "text/plain"}, 406),
         ({"Content-Type": JSON, "Accept": RECORDIO, "Message-Accept": "text/plain"}, 406),
-    ],
-)
-def test_types_are_negotiated_as_with_mesos(headers: dict[str, str], status: int) -> None:
+    ]
+
     async def story(caller: Caller) -> None:
         call = b'{"type": "ATTACH_CONTAINER_OUTPUT", "attach_container_output":'
         body = call + b'{"container_id": {"value": "7-x"}}}'
-        async with caller.session.post("/api/v1", data=body, headers=headers) as response:
-            assert response.status == status, await response.text()
+        for headers, status in cases:
+            async with caller.session.post("/api/v1", data=body, headers=headers) as response:
+                assert response.status == status, (headers, await response.text())
 
     beside_a_task(story)
 
@@ -257,21 +256,20 @@ def test_the_first_record_has_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None
     beside_a_task(story)
 
 
-@pytest.mark.parametrize(
-    ("data", "text"),
-    [
+def test_other_content_than_a_stream_of_calls_is_refused() -> None:
+    cases = [
         (b"", "Received EOF"),
         (b"x\n", "expected the length"),
         (b"5\n{}", "ends within a record"),
         (b"1\n{", "Failed to parse"),
         (b"2\n{}", "the first record to name a container"),
-    ],
-)
-def test_other_content_than_a_stream_of_calls_is_refused(data: bytes, text: str) -> None:
+    ]
+
     async def story(caller: Caller) -> None:
         headers = {"Content-Type": RECORDIO, "Message-Content-Type": JSON}
-        async with caller.session.post("/api/v1", data=data, headers=headers) as response:
-            assert (response.status, text in await response.text()) == (400, True)
+        for body, text in cases:
+            async with caller.session.post("/api/v1", data=body, headers=headers) as response:
+                assert (response.status, text in await response.text()) == (400, True), body
 
     beside_a_task(story)
 
