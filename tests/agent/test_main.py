@@ -10,10 +10,13 @@ from pathlib import Path
 
 import psutil
 import pytest
+from structlog.testing import capture_logs
 
 from tests.harness.agent.fake_master import FakeMaster
 from tests.harness.agent.whole_agent import AgentProcess
 from tests.harness.conditions import until
+from trimast.agent.assembly import run_agent
+from trimast.agent.config import AgentConfig
 from trimast.agent.launcher.processes import process_facts
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -205,6 +208,15 @@ def test_a_dead_launcher_is_replaced_and_its_tasks_keep_running(tmp_path: Path) 
     tell(story)
 
 
+def fail_to_start(work_dir: Path) -> str:
+    """Run an agent that cannot start in this process, and return the reason that it logs."""
+    config = AgentConfig(masters=("127.0.0.1:1",), work_dir=work_dir, http_port=0)
+    with capture_logs() as logs:
+        assert asyncio.run(run_agent(config)) == 1
+    [reason] = [entry["reason"] for entry in logs if entry["event"] == "agent_cannot_start"]
+    return str(reason)
+
+
 @pytest.mark.parametrize(
     ("prepare", "said"),
     [
@@ -224,16 +236,7 @@ def test_the_reason_of_a_failed_start_is_logged(
     tmp_path: Path, prepare: Callable[[Path], object], said: str
 ) -> None:
     prepare(tmp_path / "work")
-
-    async def main() -> None:
-        agent = AgentProcess(tmp_path, "127.0.0.1:1")
-        try:
-            assert await agent.exit_code() == 1
-            assert said in agent.log.read_text()
-        finally:
-            agent.end()
-
-    asyncio.run(main())
+    assert said in fail_to_start(tmp_path / "work")
 
 
 def test_an_agent_is_ready_without_a_master_and_holds_its_port_and_directory(
@@ -246,13 +249,12 @@ def test_an_agent_is_ready_without_a_master_and_holds_its_port_and_directory(
             ready = await first.until_ready()
             assert (ready["id"], ready["pid"]) == (None, first.process.pid)
             port = ready["http"].rpartition(":")[2]
-            others = [AgentProcess(tmp_path, "127.0.0.1:1")]
-            assert await others[0].exit_code() == 1
-            assert "is in use by another agent" in others[0].log.read_text()
+            reason = await asyncio.to_thread(fail_to_start, tmp_path / "work")
+            assert "is in use by another agent" in reason
             os.mkdir(tmp_path / "other")
             others.append(AgentProcess(tmp_path / "other", "127.0.0.1:1", "--http-port", port))
-            assert await others[1].exit_code() == 1
-            assert "for HTTP: address already in use" in others[1].log.read_text()
+            assert await others[0].exit_code() == 1
+            assert "for HTTP: address already in use" in others[0].log.read_text()
             first.process.terminate()
             assert await first.exit_code() == 0
         finally:
