@@ -1,17 +1,19 @@
-"""Kills one leader after the other, and runs `trimast proxy`, for clients that must not notice."""
+"""Kills or freezes masters, and runs `trimast proxy`, for clients that must not notice."""
 
 import asyncio
 import re
+import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from trimast.local.cluster_file import ClusterFile
+from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
+from trimast.local.processes import send
 
 LEADER_WITHIN_S: Final = 20.0
 
@@ -44,6 +46,19 @@ def killed_leaders(
     finally:
         is_over.set()
         thread.join()
+
+
+@contextmanager
+def frozen_masters(masters: Iterable[Master]) -> Iterator[None]:
+    """Stop the processes of these masters during the block."""
+    processes = [master.process for master in masters if master.process is not None]
+    try:
+        for process in processes:
+            assert send(process, signal.SIGSTOP)
+        yield
+    finally:
+        for process in processes:
+            send(process, signal.SIGCONT)
 
 
 @contextmanager

@@ -4,12 +4,12 @@ import asyncio
 import http.client
 import json
 import os
-import signal
 from typing import Any
 
 import pytest
 
 from tests.conformance.metric_names import AGENT_METRICS, MASTER_METRICS
+from tests.conformance.outages import frozen_masters
 from tests.conformance.scenarios import (
     FRAMEWORK,
     SCHEDULER,
@@ -21,7 +21,7 @@ from tests.conformance.scenarios import (
     with_running_task,
 )
 from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
-from tests.harness.cluster.local_cluster import StartCluster, trimast
+from tests.harness.cluster.local_cluster import StartCluster, invoke_on
 from trimast.local.lifecycle import kill_member
 
 
@@ -163,9 +163,10 @@ def test_a_client_with_one_address_survives_a_failover(start_cluster: StartClust
     asyncio.run(story())
 
 
-def test_no_master_accepts_a_call_of_a_lost_stream(start_cluster: StartCluster) -> None:
+def test_no_master_accepts_a_call_of_a_lost_stream(disruptable: Served) -> None:
     """Neither the last leader, nor the next one, nor a master that knows none."""
-    cluster = start_cluster(masters=3, agents=0)
+    cluster = disruptable.cluster
+    [successor] = [master for master in cluster.masters if master.http == disruptable.follower]
 
     async def check_fails(framework: Framework) -> None:
         killed = await framework.call("KILL", kill={"task_id": {"value": "t"}})
@@ -174,20 +175,26 @@ def test_no_master_accepts_a_call_of_a_lost_stream(start_cluster: StartCluster) 
         with pytest.raises((asyncio.IncompleteReadError, ConnectionError)):
             await framework.call("REVIVE")
 
-    async def story() -> None:
-        async with Client() as client:
-            each = [await subscribe(client, m.http, failover_timeout=600) for m in cluster.masters]
-            last = await subscribe(client, cluster.masters[0].http, failover_timeout=600)
-            assert (await asyncio.to_thread(trimast, cluster, "transfer-leader")).returncode == 0
-            for framework in each:
-                await check_fails(framework)
-            for master in cluster.masters[1:]:
-                await asyncio.to_thread(kill_member, cluster, master.id)
-            while (await last.calls.ask("/redirect", method="GET")).status != 503:
-                pass
+    async def story(client: Client) -> None:
+        frameworks = [
+            await subscribe(client, master.http, failover_timeout=600) for master in cluster.masters
+        ]
+        last = await subscribe(client, successor.http, failover_timeout=600)
+        transfer = await asyncio.to_thread(
+            invoke_on, cluster, "transfer-leader", "--to", successor.id
+        )
+        assert transfer.exit_code == 0, transfer.output
+        for framework in frameworks:
+            await check_fails(framework)
+        with frozen_masters(master for master in cluster.masters if master != successor):
+            while True:
+                redirect = await last.calls.ask("/redirect", method="GET")
+                if redirect.status == 503:
+                    break
+                await asyncio.sleep(0.05)
             await check_fails(last)
 
-    asyncio.run(story())
+    disruptable.run(story)
 
 
 @pytest.mark.long
@@ -199,8 +206,6 @@ def test_a_master_that_was_frozen_ignores_subscriptions_of_clients_that_have_gon
     async def story() -> None:
         async with Client() as client:
             leader, follower = await leader_and_follower(client, cluster)
-            [frozen] = [each.process for each in cluster.masters if each.http == follower]
-            assert frozen is not None
             framework = await subscribe(client, leader, failover_timeout=600)
             known = {"value": framework.framework_id}
             info = {"framework_info": {**FRAMEWORK, "id": known}}
@@ -210,12 +215,9 @@ def test_a_master_that_was_frozen_ignores_subscriptions_of_clients_that_have_gon
             stale = http.client.HTTPConnection(follower, timeout=20)
             stale.request("GET", "/flags")  # The master checks the user once for each connection.
             stale.getresponse().read()
-            os.kill(frozen.pid, signal.SIGSTOP)
-            try:
+            with frozen_masters(master for master in cluster.masters if master.http == follower):
                 stale.request("POST", SCHEDULER, body, {"Content-Type": JSON})
                 stale.close()
-            finally:
-                os.kill(frozen.pid, signal.SIGCONT)
             await subscribe(client, follower)  # It is forwarded after the stale one.
             assert (await framework.call("REVIVE")).status == 202
 

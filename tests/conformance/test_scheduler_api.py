@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conformance.scenarios import Served, a_task, subscribe
+from tests.conformance.scenarios import OPERATOR, Served, a_task, subscribe
 from tests.conformance.scheduler_stories import PATH, first_response, told
 from tests.conformance.strict_client import (
     JSON,
@@ -216,10 +216,12 @@ def test_a_framework_keeps_its_id_after_a_failover(start_cluster: StartCluster) 
     told(start_cluster, story)
 
 
-def test_an_accepted_launch_survives_the_leader(start_cluster: StartCluster) -> None:
+def test_an_accepted_launch_survives_the_leader(disruptable: Served) -> None:
     """202 means that it is in the log of a majority: the leader may die in the same moment."""
+    cluster = disruptable.cluster
+    leader = disruptable.leader
 
-    async def story(client: Client, cluster: ClusterFile, leader: str, follower: str) -> None:
+    async def story(client: Client) -> None:
         framework = await subscribe(client, leader)
         offer = await framework.offer()
         task = a_task(offer, "sleep 60")
@@ -234,14 +236,18 @@ def test_an_accepted_launch_survives_the_leader(start_cluster: StartCluster) -> 
         }
         others = [m.http for m in cluster.masters if m.http != leader]
         now = await first_response(client, others, as_json(again))
+        successor = (await now.event("SUBSCRIBED"))["subscribed"]["master_info"]
         while True:
             event = await now.event("UPDATE")
             status = event["update"]["status"]
             assert status["task_id"] == task["task_id"]
             if status["state"] == "TASK_RUNNING":
-                return
+                break
+        operator = await client.open(f"{successor['hostname']}:{successor['port']}")
+        teardown = as_json({"type": "TEARDOWN", "teardown": {"framework_id": info["id"]}})
+        assert (await operator.ask(OPERATOR, teardown, Content_Type=JSON)).status == 200
 
-    told(start_cluster, story)
+    disruptable.run(story)
 
 
 def test_calls_without_effect_are_answered(served: Served) -> None:

@@ -7,6 +7,8 @@ from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.startup import SETTINGS_NAME, log_of
 
+ZOOKEEPER_SETTINGS = "[master]\nzookeeper_port = 0\n"
+
 
 def start_with_zookeeper_ports(start_cluster: StartCluster, tmp_path: Path) -> ClusterFile:
     """Start a cluster whose masters serve ZooKeeper clients.
@@ -15,7 +17,7 @@ def start_with_zookeeper_ports(start_cluster: StartCluster, tmp_path: Path) -> C
         tmp_path: of the same test as `start_cluster`.
     """
     (tmp_path / "cluster").mkdir()
-    (tmp_path / "cluster" / SETTINGS_NAME).write_text("[master]\nzookeeper_port = 0\n")
+    (tmp_path / "cluster" / SETTINGS_NAME).write_text(ZOOKEEPER_SETTINGS)
     return start_cluster(masters=3, agents=2)
 
 

@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 
 from tests.conformance.pymesos import install
-from tests.conformance.zookeeper_ports import start_with_zookeeper_ports, zookeeper_address
-from tests.harness.cluster.local_cluster import StartCluster
+from tests.conformance.scenarios import Served
+from tests.conformance.zookeeper_ports import zookeeper_address
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
@@ -45,14 +45,13 @@ def kill_leader(cluster: ClusterFile) -> None:
     "knows", ["one follower", pytest.param("ZooKeeper", marks=pytest.mark.long)]
 )
 def test_a_pymesos_framework_survives_two_failovers(
-    start_cluster: StartCluster, tmp_path: Path, knows: str
+    disruptable: Served, tmp_path: Path, knows: str
 ) -> None:
-    cluster = start_with_zookeeper_ports(start_cluster, tmp_path)
+    cluster = disruptable.cluster
     ledger = tmp_path / "ledger"
     executor = shlex.join([sys.executable, str(HERE / "an_executor.py")])
     executor = f"PYTHONPATH={shlex.quote(str(install.DIRECTORY))} exec {executor}"
-    leader = asyncio.run(leader_of(cluster, LEADER_WITHIN_S))
-    address = next(m for m in cluster.masters if m.id != leader.id).http
+    address = disruptable.follower
     if knows == "ZooKeeper":
         address = zookeeper_address(cluster)
     command = [sys.executable, str(HERE / "a_scheduler.py"), address, str(TASKS)]
