@@ -1,49 +1,50 @@
-"""Sends invalid requests, while another client checks that the leader still responds."""
+"""Sends invalid requests, while another client checks that the leader still responds.
+
+Tests show that an expensive request is refused before its work is done. How long the other client
+waits is measured by `tests.bench.responsiveness`.
+"""
 
 import contextlib
 import socket
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 
 import psutil
 
 from tests.conformance.scenarios import Served
 
 GROWTH_BYTES_MAX = 16 * 1024 * 1024
-LEADER_CPU_S_P90 = 1.0
-LEADER_CPU_S_MAX = 5.0
 RESPONSE_TIMEOUT_S = 15.0
 
 
-@dataclass(slots=True)
-class Neighbour:
-    """Sends small requests repeatedly.
+@contextmanager
+def neighbour(address: str) -> Iterator[list[float]]:
+    """Send small requests during the block and one after it, and assert that all succeed.
 
-    Attributes:
-        work_s: The CPU time that the leader has used while each request was waiting.
+    Yields the growing list of their response times in seconds, for benchmarks.
     """
+    waits_s: list[float] = []
+    stopped = threading.Event()
 
-    address: str
-    leader: psutil.Process
-    work_s: list[float] = field(default_factory=list)
-    _stopped: threading.Event = field(default_factory=threading.Event)
-
-    def run(self) -> None:
-        while not (self._stopped.wait(0.02) and self.work_s):
-            before_s = self._read_leader_cpu_s()
-            status, _ = ask(self.address, b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+    def send_requests() -> None:
+        is_last = False
+        while not is_last:
+            is_last = stopped.wait(0.02)
+            began_s = time.monotonic()
+            status, _ = ask(address, b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
             assert status == 200
-            self.work_s.append(self._read_leader_cpu_s() - before_s)
+            waits_s.append(time.monotonic() - began_s)
 
-    def stop(self) -> None:
-        self._stopped.set()
-
-    def _read_leader_cpu_s(self) -> float:
-        times = self.leader.cpu_times()
-        return times.user + times.system
+    with ThreadPoolExecutor(1) as executor:
+        requests = executor.submit(send_requests)
+        try:
+            yield waits_s
+        finally:
+            stopped.set()
+        requests.result()
 
 
 @contextmanager
@@ -53,21 +54,12 @@ def unharmed(served: Served) -> Iterator[None]:
     assert led.process is not None
     process = psutil.Process(led.process.pid)
     before = process.memory_info().rss
-    neighbour = Neighbour(served.leader, process)
-    with ThreadPoolExecutor(1) as executor:
-        requests = executor.submit(neighbour.run)
-        try:
-            yield
-        finally:
-            neighbour.stop()
-        requests.result()
+    with neighbour(served.leader):
+        yield
     assert process.is_running()
     assert process.status() != psutil.STATUS_ZOMBIE
     growth = process.memory_info().rss - before
     assert growth < GROWTH_BYTES_MAX, growth
-    work_s = sorted(neighbour.work_s)
-    assert work_s[-1 - len(work_s) // 10] < LEADER_CPU_S_P90, work_s[-10:]
-    assert work_s[-1] < LEADER_CPU_S_MAX, work_s[-10:]
     # It still leads.
     status, _ = ask(served.leader, b"GET /state HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
     assert status == 200

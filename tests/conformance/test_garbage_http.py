@@ -86,6 +86,7 @@ def test_04_slow_clients_do_not_lock_out_others(lone: Served) -> None:
             connection = connect(lone.leader)
             connection.sendall(b"GET /version HTTP/1.1\r\nX-Slow: %d" % number)
             connections.append(connection)
+        assert ask(lone.leader, post(OPERATOR, HEALTH))[0] == 200
         for connection in connections:
             connection.close()
 
@@ -160,6 +161,12 @@ def test_07_compressed_bodies_are_refused(lone: Served, name: str) -> None:
     with unharmed(lone):
         status, _ = ask(lone.leader, request)
     assert status in REFUSED
+
+
+def test_07_a_compressed_body_is_refused_before_it_arrives(lone: Served) -> None:
+    request = post(OPERATOR, bomb(), "Content-Encoding: gzip")
+    head = request.removesuffix(bomb())
+    assert ask(lone.leader, head)[0] == 415
 
 
 @pytest.mark.parametrize("path", [OPERATOR, SCHEDULER])

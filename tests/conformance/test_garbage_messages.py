@@ -68,6 +68,12 @@ def test_12_invalid_numbers_and_strings_are_refused(lone: Served, value: bytes) 
     assert status == 400 if value != b"-0" else 501
 
 
+def test_12_a_million_digits_are_refused_before_their_conversion(lone: Served) -> None:
+    """The conversion takes quadratic time. After it, the unknown field would be ignored."""
+    body = b'{"type":"GET_HEALTH","unknown":%b}' % (b"1" * 1_000_000)
+    assert ask(lone.leader, post(OPERATOR, body))[0] == 400
+
+
 def test_12_a_byte_order_mark_is_refused_and_the_last_duplicate_key_counts(lone: Served) -> None:
     with unharmed(lone):
         status, _ = ask(lone.leader, post(OPERATOR, b'\xef\xbb\xbf{"type":"GET_HEALTH"}'))
@@ -79,7 +85,9 @@ def test_12_a_byte_order_mark_is_refused_and_the_last_duplicate_key_counts(lone:
 def test_13_a_body_of_64_mib_is_refused(lone: Served) -> None:
     with unharmed(lone):
         body = b'{"type":"' + b"x" * (64 * 1024 * 1024) + b'"}'
-        assert ask(lone.leader, post(OPERATOR, body))[0] in {0, 413}
+        # A leader that reads the whole body first would wait for the last byte.
+        unfinished = post(OPERATOR, body)[:-1]
+        assert ask(lone.leader, unfinished)[0] in {0, 413}
 
 
 def test_13_too_many_keys_and_values_are_refused(lone: Served) -> None:
@@ -93,6 +101,13 @@ def test_13_too_many_keys_and_values_are_refused(lone: Served) -> None:
             status, response = ask(lone.leader, post(OPERATOR, body))
             assert status == 400
             assert b"more than 100000 values" in response
+
+
+def test_13_values_are_counted_before_they_are_parsed(lone: Served) -> None:
+    """The parser would report the syntax error in the first byte."""
+    status, response = ask(lone.leader, post(OPERATOR, b"?" + b"0," * 100_001))
+    assert status == 400
+    assert b"more than 100000 values" in response
 
 
 @pytest.mark.parametrize(
