@@ -20,6 +20,8 @@ for module in pkgutil.walk_packages(trimast.__path__, "trimast."):
         except ImportError as error:
             assert "pip install 'trimast[" in str(error), error  # An adapter lacks its extra.
 """
+GREET = "env | grep PYTHONPATH; echo hello"
+"""A script that prints only its greeting, unless the task has inherited PYTHONPATH."""
 
 
 def add_shadowing_modules(directory: Path) -> None:
@@ -68,8 +70,7 @@ def cluster(programs: Path, tmp_path: Path) -> Iterator[Path]:
 
 
 def test_an_installed_cluster_runs_a_task(programs: Path, cluster: Path) -> None:
-    hello = run(programs / "trimast", "run", "--dir", cluster, "--", "echo", "hello")
-    assert hello == "hello\n"
+    output = run(programs / "trimast", "run", "--dir", cluster, "--", "sh", "-c", GREET)
+    assert output == "hello\n"
     assert f"trimast {VERSION}" in run(programs / "trimast", "--version")
     assert "Usage" in run(programs / "trimast", "master", "--help", cwd=cluster.parent)
-    assert "PYTHONPATH" not in run(programs / "trimast", "run", "--dir", cluster, "--", "env")
