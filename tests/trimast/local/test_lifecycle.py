@@ -10,6 +10,7 @@ from random import Random
 
 import pytest
 
+from tests.harness.conditions import eventually
 from trimast.cli.connection import Masters
 from trimast.cli.local.commands import AGENTS_MAX, MASTERS_MAX
 from trimast.local import processes, startup
@@ -38,6 +39,14 @@ def a_cluster(directory: Path, *, runs: bool) -> ClusterFile:
         myself = dataclasses.replace(cluster.masters[0], process=identify_process(os.getpid()))
         cluster = cluster.replaced(myself)
     save(cluster)
+    return cluster
+
+
+def start_only_the_agent(directory: Path) -> ClusterFile:
+    ports = free_ports(4, Random())
+    cluster = plan_cluster(directory, ports, masters=1, agents=1, resources="cpus:1;mem:64")
+    cluster = start_one(cluster, "a1")
+    assert eventually((directory / "a1.ready").exists)
     return cluster
 
 
@@ -95,7 +104,7 @@ def test_a_cluster_can_be_deleted_without_files_of_its_user(tmp_path: Path) -> N
 
 
 def test_what_a_killed_agent_has_left_is_released_once(tmp_path: Path) -> None:
-    cluster = asyncio.run(bring_up(tmp_path, masters=1, agents=1, resources="cpus:1;mem:64"))
+    cluster = start_only_the_agent(tmp_path)
     kill_member(cluster, "a1")
     interrupted = tmp_path / "a1" / "launcher" / "bridges" / "task"
     interrupted.touch()
@@ -108,7 +117,7 @@ def test_what_a_killed_agent_has_left_is_released_once(tmp_path: Path) -> None:
 
 
 def test_what_an_agent_has_left_is_released_if_it_does_not_stop_in_time(tmp_path: Path) -> None:
-    asyncio.run(bring_up(tmp_path, masters=1, agents=1, resources="cpus:1;mem:64"))
+    start_only_the_agent(tmp_path)
     interrupted = tmp_path / "a1" / "launcher" / "bridges" / "task"
     interrupted.touch()
     bring_down(tmp_path, grace_s=0)
