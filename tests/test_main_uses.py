@@ -36,7 +36,8 @@ ScrapeConfig = dict[str, Any]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]:
-    with closing(JoinedCluster(tmp_path_factory.mktemp("main-uses"))) as cluster:
+    directory = tmp_path_factory.mktemp("main-uses")
+    with closing(JoinedCluster(directory, in_process=True)) as cluster:
         master_token, agent_token = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
         for token in (master_token, master_token, agent_token):
             cluster.set_up("join", token)

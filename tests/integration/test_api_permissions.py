@@ -47,7 +47,7 @@ async def check_routes(address: str, identities: dict[str, OwnIdentity]) -> int:
 
 @pytest.mark.timeout(600)
 def test_every_route_refuses_a_caller_without_its_permission(tmp_path: Path) -> None:
-    cluster = JoinedCluster(tmp_path)
+    cluster = JoinedCluster(tmp_path, in_process=True)
     try:
         cluster.set_up("init", "--cluster", "prod")
         cluster.set_up("join", cluster.token("agent"))

@@ -49,7 +49,7 @@ HELD = ("--name", "held", "--", "sleep", "600")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]:
-    cluster = JoinedCluster(tmp_path_factory.mktemp("joined"))
+    cluster = JoinedCluster(tmp_path_factory.mktemp("joined"), in_process=True)
     try:
         for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
         waiting = cluster.set_up("join", for_masters)

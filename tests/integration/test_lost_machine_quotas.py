@@ -15,7 +15,7 @@ pytestmark = pytest.mark.timeout(300)
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
     """Three masters, and two users who each have a role."""
-    cluster = JoinedCluster(tmp_path)
+    cluster = JoinedCluster(tmp_path, in_process=True)
     cluster.master_settings["preempt"] = True
     try:
         master_token = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))[0]

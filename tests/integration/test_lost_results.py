@@ -38,7 +38,7 @@ def cluster() -> Iterator[JoinedCluster]:
     """Three masters, two agents, and the user ann."""
     with tempfile.TemporaryDirectory() as directory:
         Path(directory).chmod(0o755)
-        cluster = JoinedCluster(Path(directory))
+        cluster = JoinedCluster(Path(directory), in_process=True)
         try:
             for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
             for token in (for_masters, for_masters, for_agents, for_agents):

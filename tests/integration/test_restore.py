@@ -23,7 +23,7 @@ pytestmark = pytest.mark.timeout(400)
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
-    cluster = JoinedCluster(tmp_path)
+    cluster = JoinedCluster(tmp_path, in_process=True)
     yield cluster
     cluster.close()
 

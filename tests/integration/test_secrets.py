@@ -56,7 +56,7 @@ for address in (MASTER, agent["http"]):
 def cluster() -> Iterator[JoinedCluster]:
     with tempfile.TemporaryDirectory() as directory:
         Path(directory).chmod(0o755)  # Tasks have other users.
-        cluster = JoinedCluster(Path(directory), separates_users=True)
+        cluster = JoinedCluster(Path(directory), separates_users=True, in_process=True)
         yield cluster
         cluster.close()
 

@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -61,7 +62,7 @@ async def invoke(*arguments: str, **variables: str) -> CommandResult:
 
     Only one command can run at a time, and it can neither handle signals nor replace its process.
     """
-    return await asyncio.to_thread(_call_main, arguments, variables)
+    return await asyncio.to_thread(call_main, arguments, variables)
 
 
 def _list_settings() -> set[str]:
@@ -69,14 +70,17 @@ def _list_settings() -> set[str]:
     return {name for name in os.environ if name.startswith("TRIMAST_")} - {"TRIMAST_CLUSTERS"}
 
 
-def _call_main(arguments: tuple[str, ...], variables: dict[str, str]) -> CommandResult:
+def call_main(
+    arguments: Sequence[str], variables: dict[str, str], stdin: str = ""
+) -> CommandResult:
+    """Run the command in this thread. All threads see its environment and streams meanwhile."""
     settings = _list_settings()
     code = 0
     with (
         patch.object(sys, "argv", ["trimast", *arguments]),
         # `main` sets GRPC_VERBOSITY, and the runner restores only the variables that it is given.
         CliRunner(env=dict.fromkeys([*settings, "GRPC_VERBOSITY"])).isolation(
-            env=variables
+            input=stdin, env=variables
         ) as streams,
     ):
         try:

@@ -18,12 +18,15 @@ from pathlib import Path
 
 import psutil
 
+from tests.harness.clients.command import CommandResult, call_main
 from tests.harness.clients.url_opener import opener_for
 from tests.harness.cluster.task_ports import claim_network
 from tests.harness.conditions import eventually
 from tests.harness.processes import list_processes
 from trimast.auth.authority import Authority, Seal, read_authority
+from trimast.auth.client_context import _context_of
 from trimast.auth.identity_directory import CERTIFICATE_FILE
+from trimast.auth.known_clusters import load_identity
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.recovery_key import KEY_PATTERN
 from trimast.cli.machines import directories
@@ -37,6 +40,12 @@ from trimast.net.http_peer import HttpPeer
 TOKEN = re.compile(r"trimast1-\S+")
 RECOVERY_KEY = re.compile(KEY_PATTERN)
 WAIT_MAX_S = 60.0
+IN_PROCESS_COMMANDS = {
+    *("join", "start", "token", "login", "grant", "revoke", "role", "secret", "hold"),
+    *("submit", "job", "cancel", "logs", "explain"),
+    *("agents", "masters", "jobs", "tasks", "audit", "debug", "prometheus"),
+}
+"""Frequent commands that can share the process of a test. Others may replace their process."""
 
 
 class JoinedCluster:
@@ -45,6 +54,9 @@ class JoinedCluster:
     Args:
         separates_users: Keep the default of agents. Otherwise tasks run as the user of the tests,
             so that they can use the private directory of their test.
+        in_process: Run `IN_PROCESS_COMMANDS` in the process of the test, which is much cheaper.
+            Only the main thread may then call `run`, outside any event loop, and only the timeout
+            of the test limits these commands.
 
     Attributes:
         variables: Additions to the environment of all commands.
@@ -52,7 +64,10 @@ class JoinedCluster:
         master_settings: The settings with which further masters start.
     """
 
-    def __init__(self, directory: Path, *, separates_users: bool = False) -> None:
+    def __init__(
+        self, directory: Path, *, separates_users: bool = False, in_process: bool = False
+    ) -> None:
+        self._in_process = in_process
         self.variables: dict[str, str] = {}
         self.agent_settings: dict[str, str | int | list[str]] = {}
         self.master_settings: dict[str, str | int | list[str]] = {}
@@ -94,17 +109,26 @@ class JoinedCluster:
         """
         chosen = {} if identity is None else {"TRIMAST_IDENTITY": str(identity)}
         shown = [STANDARD_INPUT if TOKEN.match(each) else each for each in arguments]
-        done = subprocess.run(
-            [sys.executable, "-P", "-m", "trimast.cli", *shown],
-            input="\n".join(filter(TOKEN.match, arguments)),
-            env=self._environment(user) | chosen,
-            capture_output=True,
-            text=True,
-            timeout=timeout_s or WAIT_MAX_S,
-            check=False,
-        )
-        assert done.returncode == code, done.stdout + done.stderr
-        return done.stdout if code == 0 else done.stderr
+        stdin = "\n".join(filter(TOKEN.match, arguments))
+        environment = self._environment(user) | chosen
+        if self._in_process and arguments[0] in IN_PROCESS_COMMANDS:
+            # Like a new process, each command must read its certificates from disk.
+            load_identity.cache_clear()
+            _context_of.cache_clear()
+            result = call_main(shown, environment, stdin)
+        else:
+            process = subprocess.run(
+                [sys.executable, "-P", "-m", "trimast.cli", *shown],
+                input=stdin,
+                env=environment,
+                capture_output=True,
+                text=True,
+                timeout=timeout_s or WAIT_MAX_S,
+                check=False,
+            )
+            result = CommandResult(process.returncode, process.stdout, process.stderr)
+        assert result.code == code, result.out + result.err
+        return result.out if code == 0 else result.err
 
     def python(self, program: str, *, user: str) -> str:
         """Return the output of a Python program of this user."""
