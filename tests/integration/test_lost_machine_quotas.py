@@ -115,7 +115,7 @@ def test_a_named_volume_survives_faults_and_stays_with_its_user(cluster: JoinedC
     cluster.kill(cluster.leader())
     cluster.kill(home, "agent")
     kill_tasks_under(home / "agent")
-    assert eventually(lambda: "unreachable" in cluster.run("agents"), within_s=60)
+    assert eventually(lambda: "unreachable" in cluster.run("agents"), within_s=60, every_s=1)
     assert "which has its data" in cluster.run("explain", "db", user="bob")
     cluster.run("volume", "delete", "db_data", "--user", "bob", "--yes", user="alice", code=1)
     cluster.run("start", "agent", "--dir", str(home))

@@ -66,7 +66,7 @@ def test_results_on_a_dead_agent_are_an_error_until_they_are_computed_again(
     [machine] = [e for e in cluster.machines if cluster.address(e) == agents()[dead]["hostname"]]
     cluster.kill(machine, "agent")
     cluster.restart_leader()
-    assert eventually(lambda: agents()[dead]["state"] == "unreachable", within_s=120)
+    assert eventually(lambda: agents()[dead]["state"] == "unreachable", within_s=120, every_s=1)
 
     target = str(cluster.directory / "fetched")
     for name in ("retried", "array"):

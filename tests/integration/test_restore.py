@@ -121,7 +121,7 @@ def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> Non
         ("rerun", "waiting"),
         ("resume", "kept"),
     }
-    assert eventually(lambda: held(cluster) == expected), held(cluster)
+    assert eventually(lambda: held(cluster) == expected, every_s=0.5), held(cluster)
     assert "trimast hold list" in cluster.run("explain", "job", "finished", user="new")
     assert "--yes" in cluster.run("hold", "release", user="new", code=2)
     assert all(map(identify_process, newer))
