@@ -45,14 +45,17 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
 def started_small_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterFile]:
     directory = tmp_path_factory.mktemp("small")
     with running_cluster(
-        directory, masters=1, agents=1, settings=SMALL_CLUSTER_SETTINGS
+        directory, masters=1, agents=1, settings=SMALL_CLUSTER_SETTINGS, allow_users=("nobody",)
     ) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def small_cluster(started_small_cluster: ClusterFile) -> ClusterFile:
-    """A shared master and agent. Tests may kill them, but must leave no task or reservation."""
+    """A shared master and agent, which also serve the user nobody.
+
+    Tests may kill them, but must leave no task or reservation.
+    """
     return revived(started_small_cluster)
 
 

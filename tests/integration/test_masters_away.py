@@ -12,8 +12,8 @@ from random import Random
 import pytest
 
 from tests.harness.cluster.ledger_tasks import Run, Writer, driver_for, ledger_of
-from tests.harness.cluster.local_cluster import StartCluster
 from trimast.framework import SchedulerDriver, StatusUpdate, TaskState
+from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 pytestmark = pytest.mark.timeout(600)
@@ -56,26 +56,25 @@ def check(name: str, run: Run, did: list[str]) -> None:
 
 
 def test_changes_without_a_master_are_reported_once_and_in_order(
-    start_cluster: StartCluster,
+    quorum: ClusterFile,
 ) -> None:
-    cluster = start_cluster(masters=3, agents=1)
-    ledger = cluster.directory / "ledger"
+    ledger = quorum.directory / "away.ledger"
 
     def ended() -> set[str]:
         return {name for name, did in ledger_of(ledger).items() if "end" in did}
 
     async def story() -> None:
         writer = UpdateCounter(ledger, Random(SEED), lasts_s=AWAY_S)
-        async with asyncio.timeout(90 + 2 * AWAY_S), driver_for(writer, cluster):
+        async with asyncio.timeout(90 + 2 * AWAY_S), driver_for(writer, quorum):
             while len(ledger_of(ledger)) < STARTED_MIN:  # noqa: ASYNC110 - tasks write it
                 await asyncio.sleep(0.01)
             writer.is_enough = True
-            for master in cluster_in(cluster.directory).masters:
-                kill_member(cluster_in(cluster.directory), master.id)
+            for master in cluster_in(quorum.directory).masters:
+                kill_member(cluster_in(quorum.directory), master.id)
             before = ended()
             await asyncio.sleep(AWAY_S)
             meanwhile = ended() - before
-            await revive(cluster.directory)
+            await revive(quorum.directory)
             await writer.until_over()
         assert len(meanwhile) >= FINISHED_MIN
         ledgers = ledger_of(ledger)

@@ -58,8 +58,8 @@ def test_each_port_serves_its_owner_and_refuses_others(shared_cluster: ClusterFi
     assert REFUSAL in run_as_nobody("-c", LISTEN_TO, master.raft.rpartition(":")[2]).stdout
 
 
-def test_an_allowed_user_is_served(start_cluster: StartCluster) -> None:
-    [master] = start_cluster(masters=1, agents=1, allow_users=("nobody",)).masters
+def test_an_allowed_user_is_served(small_cluster: ClusterFile) -> None:
+    [master] = small_cluster.masters
     allowed = run_as_nobody("-m", "trimast.cli", "run", "--master", master.grpc, "--", "id", "-u")
     assert allowed.returncode == 0, allowed.stderr
     assert run_as_nobody("-c", GET, f"http://{master.http}/state").stdout == "200 \n"

@@ -108,17 +108,20 @@ def test_a_busy_service_grows(start_cluster: StartCluster) -> None:
 
 
 def test_an_unschedulable_update_fails_at_its_deadline_despite_a_failover(
-    start_cluster: StartCluster, tmp_path: Path
+    quorum: ClusterFile, tmp_path: Path
 ) -> None:
-    cluster = start_cluster(masters=3, agents=1)
-    client = connect(cluster.master_addresses)
+    client = connect(quorum.master_addresses)
     program = f"exec {sys.executable} {SERVER} $PORT {tmp_path}/lives 1"
-    assert finish(deploy(cluster, tmp_path, program))[0] == 0
     mistake = ("--cpus", "999", "--update-progress-deadline", "10s")
-    waiting = deploy(cluster, tmp_path, program, *mistake)
-    assert eventually(lambda: client.show("web")["job"]["version"] == 2)
-    kill_leader(cluster)
-    code, errors = finish(waiting)
+    try:
+        assert finish(deploy(quorum, tmp_path, program))[0] == 0
+        waiting = deploy(quorum, tmp_path, program, *mistake)
+        assert eventually(lambda: client.show("web")["job"]["version"] == 2)
+        kill_leader(quorum)
+        code, errors = finish(waiting)
+    finally:
+        client.cancel("web")
+        client.wait(["web"])
     assert code == 1
     assert "`progress_deadline` of 10s" in errors
     assert "version 1 runs again" in errors

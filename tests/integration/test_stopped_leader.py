@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.cluster.long_task import TaskHolder, all_started, driver_for
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
@@ -39,19 +38,17 @@ async def other_leader(cluster: ClusterFile, old: Master) -> Master:
     return leader
 
 
-def test_a_leader_that_was_frozen_does_not_lead_afterwards(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=3, agents=2)
-
+def test_a_leader_that_was_frozen_does_not_lead_afterwards(quorum: ClusterFile) -> None:
     async def story() -> None:
-        holder = TaskHolder(4, cluster.directory / "long.ledger")
-        async with asyncio.timeout(60), driver_for(holder, cluster):
+        holder = TaskHolder(4, quorum.directory / "frozen.ledger")
+        async with asyncio.timeout(60), driver_for(holder, quorum):
             processes = await all_started(holder)
-            old = await leader_of(cluster, 10)
+            old = await leader_of(quorum, 10)
             assert old.process is not None
             epoch = health_of(old)["epoch"]
             send(old.process, signal.SIGSTOP)
             try:
-                new = await other_leader(cluster, old)
+                new = await other_leader(quorum, old)
                 await holder.again.wait()
                 earlier = len(holder.offers_seen)
                 await asyncio.sleep(FROZEN_S)
@@ -67,7 +64,7 @@ def test_a_leader_that_was_frozen_does_not_lead_afterwards(start_cluster: StartC
             assert (health["leading"], health["epoch"]) == (True, epoch + 1)
             # Its late messages had no effect: no second start, no exit, no offer.
             holder.assert_untouched(processes)
-            own = f"{cluster.name}-{epoch + 1}-"
+            own = f"{quorum.name}-{epoch + 1}-"
             assert all(offer_id.startswith(own) for offer_id in holder.offers_seen[earlier:])
 
     asyncio.run(story())

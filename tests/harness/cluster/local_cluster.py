@@ -63,7 +63,12 @@ def gpu_cluster(start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch) ->
 
 @contextmanager
 def running_cluster(
-    directory: Path, *, masters: int, agents: int, settings: str = ""
+    directory: Path,
+    *,
+    masters: int,
+    agents: int,
+    settings: str = "",
+    allow_users: tuple[str, ...] = (),
 ) -> Iterator[ClusterFile]:
     """Run a cluster in a new subdirectory, for a fixture that several tests share."""
     cluster_directory = directory / "cluster"
@@ -71,7 +76,13 @@ def running_cluster(
     if settings:
         (cluster_directory / SETTINGS_NAME).write_text(settings)
     cluster = asyncio.run(
-        bring_up(cluster_directory, masters=masters, agents=agents, resources=RESOURCES)
+        bring_up(
+            cluster_directory,
+            masters=masters,
+            agents=agents,
+            resources=RESOURCES,
+            allow_users=allow_users,
+        )
     )
     try:
         yield cluster
