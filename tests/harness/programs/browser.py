@@ -9,6 +9,8 @@ import pytest
 from playwright.sync_api import Page, sync_playwright
 
 CHROMIUM = shutil.which("chromium")
+HEADLESS_CHROMIUM = shutil.which("chromium-headless-shell") or CHROMIUM
+"""The headless shell has the same engine, and does not start the user interface of a browser."""
 RELOAD_IF_ABORTED = (
     "addEventListener('error', (event) => event.target.tagName && location.reload(), true)"
 )
@@ -21,7 +23,9 @@ def a_page(address: str) -> Iterator[Page]:
     """Open the web UI of a master. Fail on script errors, and on requests to other hosts."""
     faults: list[str] = []
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        browser = playwright.chromium.launch(
+            executable_path=HEADLESS_CHROMIUM, args=["--no-sandbox", "--disable-gpu"]
+        )
         page = browser.new_context().new_page()
         # Chromium aborts all requests whenever another test creates a network interface.
         page.add_init_script(RELOAD_IF_ABORTED)
