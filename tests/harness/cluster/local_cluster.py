@@ -33,7 +33,6 @@ def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
         agents: int = 1,
         resources: str = RESOURCES,
         settings: str = "",
-        allow_users: tuple[str, ...] | None = None,
     ) -> ClusterFile:
         if settings:
             directory.mkdir(exist_ok=True)
@@ -44,7 +43,6 @@ def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
                 masters=masters,
                 agents=agents,
                 resources=resources,
-                allow_users=allow_users,
             )
         )
 
