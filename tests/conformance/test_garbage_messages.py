@@ -65,7 +65,8 @@ def test_12_invalid_numbers_and_strings_are_refused(lone: Served, value: bytes) 
     body = b'{"type":"READ_FILE","read_file":{"path":"x","offset":%b}}' % value
     with unharmed(lone):
         status, _ = ask(lone.leader, post(OPERATOR, body))
-    assert status == 400 if value != b"-0" else 501
+    expected_status = 501 if value == b"-0" else 400
+    assert status == expected_status
 
 
 def test_12_a_million_digits_are_refused_before_their_conversion(lone: Served) -> None:
