@@ -13,7 +13,7 @@ FUZZ_SECONDS ?= 60
 # Selects tests by name, and files by shard, such as 2/10.
 SELECTION = $(if $(ONLY),-k '$(ONLY)') $(if $(SHARD),--shard=$(SHARD))
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types rest-tier compiled-tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs dist lock pictures protos clean
+.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types rest-tier bytecode test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
@@ -68,6 +68,7 @@ setup: .venv/ready
 			echo "    apt-get install python3-venv"; \
 			exit 1; \
 		fi
+	@echo "Installing Trimast and its dependencies in .venv"
 	$(PYTHON) -m venv --clear .venv
 	$(PIP) install -q --no-cache-dir --no-compile --disable-pip-version-check uv
 	@$(call install,-e .)
@@ -140,10 +141,15 @@ mutants: setup
 CI_TIERS := --tier=short --tier=rest
 PYTEST_OPTIONS := -q -n 3 --no-loadscope-reorder
 
-# Installs nothing outside the clone, and needs no root.
-test: .venv/installed
-	@$(MAKE) --no-print-directory --silent --jobs=2 .venv/pytest-ready .venv/pymesos/ready
-	$(BIN)/pytest $(PYTEST_OPTIONS) --tier=short
+# Installs nothing outside the clone, and needs no root. If each worker imported all test files, that would be a fifth of
+# this run. A new worker could not take over the shard of one that has crashed.
+test:
+	@$(MAKE) --no-print-directory --silent --jobs=3 .venv/pytest-ready .venv/pymesos/ready bytecode
+	$(BIN)/pytest $(PYTEST_OPTIONS) --shard=worker --max-worker-restart=0 --tier=short
+
+# Uses the core that the installation leaves idle. Otherwise, all workers would compile these modules at the same time.
+bytecode:
+	@$(PYTHON) -m compileall -qq -x '/test_' trimast $(addprefix trimast/,agent master protos replication) tests || true
 
 test-all: test
 	@$(MAKE) --no-print-directory test-rest
@@ -165,12 +171,8 @@ types: setup
 rest-tier: test-unprivileged
 	$(BIN)/pytest $(PYTEST_OPTIONS) --tier=rest
 
-# Otherwise, each of the workers would compile all modules at the same time. The main run reports errors.
-compiled-tests: setup
-	@$(BIN)/pytest -q --collect-only --tier=rest >/dev/null || true
-
 # As root, run the tests that depend on privileges as an ordinary user, too.
-test-unprivileged: compiled-tests
+test-unprivileged: setup bytecode
 	$(BIN)/python -m tests.unprivileged -q $(CI_TIERS)
 
 long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready .venv/stores/ready

@@ -30,7 +30,7 @@ from hypothesis import HealthCheck, find, settings, strategies
 from structlog.dev import ConsoleRenderer, plain_traceback
 from xdist import is_xdist_worker
 from xdist.remote import Producer
-from xdist.scheduler import LoadScopeScheduling
+from xdist.scheduler import EachScheduling, LoadScopeScheduling, Scheduling
 
 from tests.harness.orphans import reap_orphans
 from tests.harness.shards import Shard
@@ -54,6 +54,7 @@ _OF_PROCESSES = (
 """Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
 _NEEDS_PRIVILEGES = re.compile(r"Skipped: (only root|needs root|needs cgroups)")
 _LONG_TIMEOUT_S = 600
+_SHARD_PER_WORKER = "worker"
 _LEFT_TO_TEST_ALL = """
 Left to `make test-all`: formatting, lint and types, most tests with real processes, the conformance
 of the Mesos API, containers, the web UI and the packages. As root, it installs Debian packages.
@@ -88,8 +89,20 @@ class _ByFile(LoadScopeScheduling):  # type: ignore[misc]
         return next(directories, nodeid.split("::")[0])
 
 
+class _ByShard(EachScheduling):  # type: ignore[misc]
+    """Each worker runs the shard that it has collected."""
+
+    def schedule(self) -> None:
+        # xdist would report the progress relative to the tests of one worker.
+        session = self.config.pluginmanager.get_plugin("session")
+        session.testscollected = sum(map(len, self.node2collection.values()))
+        super().schedule()
+
+
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> LoadScopeScheduling:
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> Scheduling:
+    if config.getoption("--shard") == _SHARD_PER_WORKER:
+        return _ByShard(config, log)
     return _ByFile(config, log)
 
 
@@ -135,7 +148,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         default=[],
         help="run only the tests of this tier; may be repeated",
     )
-    parser.addoption("--shard", help="run a share of the files, such as 2/10")
+    parser.addoption(
+        "--shard",
+        help=f"run a share of the files, such as 2/10, or one share for each {_SHARD_PER_WORKER!r}",
+    )
     parser.addoption(
         "--root-runs-too",
         action="store_true",
@@ -147,12 +163,21 @@ def _selected_tiers(config: pytest.Config) -> set[Tier]:
     return set(map(Tier, config.getoption("--tier") or Tier))
 
 
+def _selected_shard(config: pytest.Config) -> Shard:
+    text = config.getoption("--shard") or "1/1"
+    if text != _SHARD_PER_WORKER:
+        return Shard.parse(text)
+    if not hasattr(config, "workerinput"):
+        return Shard(1, 1)
+    index = int(config.workerinput["workerid"].removeprefix("gw"))
+    return Shard(index + 1, config.workerinput["workercount"])
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Return None to collect a path, since False would override `--ignore`."""
     if not collection_path.match("test_*.py"):
         return None
-    shard = config.getoption("--shard")
-    if shard and not Shard.parse(shard).has_file(collection_path.name):
+    if not _selected_shard(config).has_file(collection_path.name):
         return True
     path = os.path.relpath(collection_path, config.rootpath)
     if not any(can_contain(path, tier) for tier in _selected_tiers(config)):
@@ -233,6 +258,9 @@ def _find_item_tier(item: pytest.Item) -> Tier:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     tiers = _selected_tiers(config)
     items[:] = [item for item in items if _find_item_tier(item) in tiers]
+    # pytest also collects the files of other shards, if they are arguments.
+    shard = _selected_shard(config)
+    items[:] = [item for item in items if shard.has_file(item.path.name)]
     # The largest scopes begin first, so that no worker is left with one of them at the end.
     first = (*_OF_PROCESSES, "tests/simulation/")
     items.sort(key=lambda item: not item.nodeid.startswith(first))
