@@ -30,6 +30,7 @@ MESOS_TASKS = 4
 INSTANCES = 4
 PARALLEL = 2
 KILLS = 2
+EPOCH = "trimast_master_epoch"
 
 ScrapeConfig = dict[str, Any]
 
@@ -151,6 +152,7 @@ def test_a_job_and_a_mesos_framework_outlive_killed_leaders(
     with cluster.proxy() as url, run_framework(url, ledger=ledger, events=events) as scheduler:
         assert eventually(lambda: starts.read_text() == "\n" * PARALLEL)
         assert eventually(lambda: len(list_tasks(events, "TASK_RUNNING")) == MESOS_TASKS)
+        first_epoch = max(scrape(scrape_config, EPOCH).values())
         for kill in range(KILLS):
             leader = machines[wait_for_healthy_leader(scrape_config)]
             cluster.kill(leader)
@@ -171,5 +173,4 @@ def test_a_job_and_a_mesos_framework_outlive_killed_leaders(
     assert len({event["framework_id"] for event in read_events(events, "registered")}) == 1
     assert read_events(events, "error") == []
     wait_for_healthy_leader(scrape_config)
-    leader_changes = scrape(scrape_config, "trimast_master_leader_changes_total")
-    assert max(leader_changes.values()) >= KILLS
+    assert max(scrape(scrape_config, EPOCH).values()) >= first_epoch + KILLS
