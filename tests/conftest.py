@@ -175,9 +175,8 @@ def _selected_shard(config: pytest.Config) -> Shard:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Return None to collect a path, since False would override `--ignore`."""
-    if not collection_path.match("test_*.py"):
-        return None
-    if not _selected_shard(config).has_file(collection_path.name):
+    is_test_file = collection_path.match("test_*.py")
+    if is_test_file and not _selected_shard(config).has_file(collection_path.name):
         return True
     path = os.path.relpath(collection_path, config.rootpath)
     if not any(can_contain(path, tier) for tier in _selected_tiers(config)):

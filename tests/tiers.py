@@ -17,56 +17,67 @@ class Tier(StrEnum):
     """`make test-long`, before a release."""
     CONTAINERS = "containers"
     """`make test-containers`, before a release."""
+    TEST_BED = "test-bed"
+    """`make test-machines` and `make test-kubernetes`, before a release."""
 
 
 CI_TIERS: Final = (Tier.SHORT, Tier.REST)
 
 REST_PATHS: Final = (
     # These start clusters of processes.
-    "tests/conformance/",
-    "tests/consistency/",
-    "tests/fuzz/",
-    "tests/incident/",
-    "tests/integration/",
-    "tests/trimast/local/",
+    "tests/conformance",
+    "tests/consistency",
+    "tests/fuzz",
+    "tests/incident",
+    "tests/integration",
+    "tests/trimast/local",
     # These start a master, an agent, a launcher or uv for each test, or change the system as root.
-    "tests/agent/environments/",
-    "tests/agent/launcher/",
+    "tests/agent/environments",
+    "tests/agent/launcher",
     "tests/agent/mesos/test_nested_calls.py",
-    "tests/agent/runtime/",
+    "tests/agent/runtime",
     "tests/agent/server/test_exec_routes.py",
     "tests/agent/server/test_stall_monitor.py",
     "tests/agent/test_assembly.py",
     "tests/agent/test_main.py",
     "tests/master/test_main.py",
     "tests/trimast/cli/machines/test_service_account.py",
-    "tests/trimast/jobs/environments/",
+    "tests/trimast/jobs/environments",
     # These check the packages, the source and the tools of developers.
-    "tests/deploy/",
-    "tests/mutants/",
-    "tests/protos/",
-    "tests/release_check/",
+    "tests/deploy",
+    "tests/mutants",
+    "tests/protos",
+    "tests/release_check",
     "tests/test_guarantees.py",
     "tests/test_tidy.py",
 )
 """The files and directories that `make test` leaves out, relative to the root of the checkout."""
+_TEST_BED_PATHS: Final = ("tests/kubernetes", "tests/machines")
 
 
 def find_tier(path: str, marks: Container[str]) -> Tier:
     """Return the tier of a test with these marks, in the file with this relative path."""
+    if any(_is_within(path, bed_path) for bed_path in _TEST_BED_PATHS):
+        return Tier.TEST_BED
     if "containers" in marks:
         return Tier.CONTAINERS
     if "long" in marks:
         return Tier.LONG
-    if path.startswith(REST_PATHS):
+    if any(_is_within(path, rest_path) for rest_path in REST_PATHS):
         return Tier.REST
     return Tier.SHORT
 
 
 def can_contain(path: str, tier: Tier) -> bool:
-    """Return whether a file can have a test of this tier, without importing the file.
+    """Return whether a file or directory can have a test of this tier, without importing it.
 
     A mark can only take a test out of CI. So each run of CI imports only its own files, which
     saves time, and the short one does without the packages that the other files import.
     """
-    return tier not in CI_TIERS or find_tier(path, marks=()) is tier
+    if tier not in CI_TIERS or find_tier(path, marks=()) is tier:
+        return True
+    return tier is Tier.REST and any(_is_within(rest_path, path) for rest_path in REST_PATHS)
+
+
+def _is_within(path: str, ancestor: str) -> bool:
+    return path == ancestor or path.startswith(f"{ancestor}/")
