@@ -120,6 +120,7 @@ def test_a_change_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
             members = Members(master)
             master.api.remembers_requests = False
             members.changes_to_lose = 2
+            members.lags = {}  # After any progress, the command would try a third leader.
             result = await invoke("master", "remove", "m2", "--master", master.address)
             assert "m2" in members.addresses
         assert result.code == 1
