@@ -4,7 +4,7 @@
 through this module and `replication/raft/core.py`, which use these names:
 
 * the module globals `createJournal` and `PIPE_NOTIFIER_ENABLED`;
-* the methods `doTick`, `_applyCommand`, `_isLeader` and `_getLeader`;
+* the methods `doTick`, `_applyCommand` and `_getLeader`;
 * the properties `raftCommitIndex`, `raftLastApplied` and `raftCurrentTerm`;
 * `__serializer`, `__raftLastApplied` and `__raftCommitIndex`, to install snapshots;
 * `_poller`, which is never polled;
@@ -15,6 +15,7 @@ through this module and `replication/raft/core.py`, which use these names:
 import _socket
 import hashlib
 import socket
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -53,7 +54,7 @@ class PysyncobjNotAudited(Exception):
 def prepare() -> None:
     """Check the release, and replace the two globals for which pysyncobj has no setting."""
     path = Path(syncobj.__file__)
-    found_sha256 = hashlib.sha256(path.read_bytes()).hexdigest()
+    found_sha256 = _hash_source(path)
     if found_sha256 != SHA256_PINNED:
         raise PysyncobjNotAudited(
             f"{path} is release {VERSION} with sha256 {found_sha256}; the engine needs release "
@@ -63,6 +64,12 @@ def prepare() -> None:
     syncobj.createJournal = _our_journal
     # S7e: pysyncobj's pipe blocks after 65,536 proposals. We wake the event loop ourselves.
     syncobj.PIPE_NOTIFIER_ENABLED = False
+
+
+@cache
+def _hash_source(path: Path) -> str:
+    """Return the SHA-256 of a module's file. Later changes do not affect the loaded module."""
+    return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
 def _our_journal(journal: Any) -> Any:

@@ -5,6 +5,7 @@ After `wake`, the driver calls `step`, runs what `take_flush` and `take_job` ret
 `step` again at `next_deadline_s`. It also calls `process_sampled` several times per second.
 """
 
+import math
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -293,7 +294,7 @@ class Engine:
     def next_deadline_s(self) -> float:
         """Return the latest time at which to call `step` again, or infinity after a stop."""
         if self._has_stopped or self._participation.is_waiting_for_disk:
-            return float("inf")
+            return math.inf
         return min(
             self._instance.next_deadline_s(),
             self._proposals.next_deadline_s(),

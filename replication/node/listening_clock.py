@@ -9,6 +9,7 @@ Safety does not depend on this clock. A leader that was frozen for a minute may 
 leader for one more election timeout, but it commits nothing and serves no read without a quorum.
 """
 
+import math
 from collections.abc import Callable
 
 
@@ -30,7 +31,9 @@ class ListeningClock:
 
     def __call__(self) -> float:
         now_s = self._now_s()
-        self._missed_s += max(0.0, now_s - self._polled_s - self._gap_max_s)
+        gap_s = now_s - self._polled_s
+        if gap_s > self._gap_max_s:
+            self._missed_s += gap_s - self._gap_max_s
         self._polled_s = now_s
         return now_s - self._missed_s
 
@@ -40,6 +43,6 @@ class ListeningClock:
         Args:
             deadline_s: A time on this clock. If it is infinite, so is the result.
         """
-        if deadline_s == float("inf"):
+        if deadline_s == math.inf:
             return deadline_s
         return min(deadline_s + self._missed_s, self._polled_s + self._poll_interval_s)

@@ -1,6 +1,7 @@
 """The replicated log of a real process: connects the engine to the event loop, disk and network."""
 
 import asyncio
+import math
 import time
 import uuid
 from collections.abc import Callable
@@ -326,7 +327,7 @@ class RaftLog:
                 return
             self._timer.cancel()
             self._timer = None
-        if deadline_s != float("inf"):
+        if deadline_s != math.inf:
             self._timer = self._loop.call_at(deadline_s, self._on_timer)
 
     def _on_timer(self) -> None:

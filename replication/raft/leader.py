@@ -7,6 +7,7 @@ win an election and overwrite it (Ongaro, "Consensus: Bridging Theory and Practi
 3.6.2 and figure 3.7). This module decides which acknowledgements pysyncobj may count.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -55,7 +56,7 @@ class Progress:
     matched_index: int = 0
     counted_index: int = 0
     sent_index: int | None = None
-    append_sent_s: float = float("-inf")
+    append_sent_s: float = -math.inf
     sent_commit_index: int = 0
     inflight: deque[tuple[int, int]] = field(default_factory=deque)
     inflight_bytes: int = 0
@@ -63,7 +64,7 @@ class Progress:
     probe_sent_s: float | None = None
     is_paused: bool = False
     paused_s: float = 0.0
-    resumes_s: float = float("inf")
+    resumes_s: float = math.inf
 
     def record_response(self, sequence: int, now_s: float) -> None:
         """Record a response. A message's sequence is also its send time in microseconds."""
@@ -138,7 +139,7 @@ class Replicator:
         self._learners: set[str] = set()
         self._followers = {peer: Progress() for peer in self._voters}
         self.next_heartbeat_s = 0.0
-        self._commit_index_due_s = float("inf")
+        self._commit_index_due_s = math.inf
         self._last_append: Append | None = None
         self.has_work = True
         """Whether a response or a sync has made progress that the next tick must process."""
@@ -158,8 +159,11 @@ class Replicator:
 
     @property
     def deadline_s(self) -> float:
-        resumes_s = min((f.resumes_s for f in self._followers.values()), default=float("inf"))
-        return min(self.next_heartbeat_s, self._commit_index_due_s, resumes_s)
+        deadline_s = min(self.next_heartbeat_s, self._commit_index_due_s)
+        for follower in self._followers.values():
+            if follower.resumes_s < deadline_s:
+                deadline_s = follower.resumes_s
+        return deadline_s
 
     def on_elected(self) -> None:
         """Reset all progress after an election, which proves recent contact with a majority."""
@@ -267,7 +271,7 @@ class Replicator:
                 self._resume(peer, follower)
                 self._send_soon()
         if self._now_s() >= self._commit_index_due_s:
-            self._commit_index_due_s = float("inf")
+            self._commit_index_due_s = math.inf
             self._send_commit_index()
         if self._now_s() < self.next_heartbeat_s:
             return
@@ -307,7 +311,7 @@ class Replicator:
     def send_snapshot(self, peer: str) -> None:
         follower = self._followers[peer]
         follower.is_paused = True
-        follower.resumes_s = float("inf")
+        follower.resumes_s = math.inf
         self._core.disconnected(peer)
         if peer in self._outbox.open_sessions:
             self.snapshot_sender.begin(peer)
@@ -414,7 +418,7 @@ class Replicator:
         follower = self._followers[peer]
         follower.forget_session()
         follower.is_paused = False
-        follower.resumes_s = float("inf")
+        follower.resumes_s = math.inf
         self.snapshot_sender.end(peer)
         if peer in self._learners and peer not in self._voters:
             del self._followers[peer]
@@ -515,7 +519,7 @@ class Replicator:
         if follower.matched_index + _FAR_BEHIND_ENTRIES < self._core.commit_index:
             # The follower is far behind, so no commit waits for it. Pause for as long as the last
             # batch took, to leave CPU time to other replicas on this machine.
-            if not follower.inflight and follower.resumes_s == float("inf"):
+            if not follower.inflight and follower.resumes_s == math.inf:
                 now_s = self._now_s()
                 rest_s = min(now_s - follower.paused_s, self._heartbeat_s)
                 follower.resumes_s = now_s + rest_s
@@ -529,6 +533,6 @@ class Replicator:
 
     def _resume(self, peer: str, follower: Progress) -> None:
         follower.is_paused = False
-        follower.resumes_s = float("inf")
+        follower.resumes_s = math.inf
         if peer in self._outbox.open_sessions:
             self._core.connected(peer)

@@ -5,6 +5,7 @@ proposals meanwhile. The target skips the pre-vote, and the others vote for it a
 is alive (`on_timeout_now` and `on_vote_request` in `elections.py`).
 """
 
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -97,7 +98,7 @@ class LeadershipTransfer:
     @property
     def deadline_s(self) -> float:
         if self._transfer is None:
-            return float("inf")
+            return math.inf
         return self._transfer.deadline_s
 
     def begin(

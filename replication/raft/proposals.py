@@ -1,5 +1,6 @@
 """Batches proposals into entries, and reports the outcome of each proposal exactly once."""
 
+import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -70,7 +71,7 @@ class Proposals:
         while self._by_age and self._by_age[0].is_resolved:
             self._by_age.popleft()
         if not self._by_age:
-            return float("inf")
+            return math.inf
         return self._by_age[0].proposed_s + self._deadline_s
 
     def add(

@@ -6,6 +6,7 @@ state machine has applied that index. Without the heartbeats, a deposed leader w
 data. There is no lease, because no timeout would protect it after a leadership transfer.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -71,7 +72,7 @@ class Reads:
 
     def next_deadline_s(self) -> float:
         if self._round is None:
-            return float("inf")
+            return math.inf
         return self._round.deadline_s
 
     def add(self, on_outcome: ReadListener, *, is_leading: bool) -> None:

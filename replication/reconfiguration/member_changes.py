@@ -9,6 +9,7 @@ configuration, such as an emptied disk, is readmitted in the same way (N13). See
 `docs/decisions/0006`.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -77,7 +78,7 @@ class _Change:
     term: int
     progress_s: float
     on_outcome: ChangeListener
-    lacking: float = float("inf")
+    lacking: float = math.inf
     probe_index: int | None = None
     probe_s: float = 0.0
     is_handed_over: bool = False
@@ -104,7 +105,7 @@ class MembershipChanger:
     peer_infos: Mapping[str, ReplicaInfo]
     now_s: Callable[[], float]
     _change: _Change | None = None
-    _readmit_not_before_s: float = float("-inf")
+    _readmit_not_before_s: float = -math.inf
     _outcomes: deque[tuple[ChangeListener, ChangeOutcome]] = field(default_factory=deque)
     _started_s: float = field(init=False)
 
@@ -127,7 +128,7 @@ class MembershipChanger:
     @property
     def deadline_s(self) -> float:
         if self._change is None or self._change.is_sealed:
-            return float("inf")
+            return math.inf
         if self._change.probe_index is not None:
             return self._change.probe_s + _PROBE_TIMEOUT_S
         return self._change.progress_s + self.config.change_timeout_ms / 1000
@@ -331,7 +332,7 @@ class MembershipChanger:
         excess = 0
         for lag in lags:
             if lag is None:
-                return float("inf")
+                return math.inf
             excess = max(excess, lag - _LAG_MAX)
         return excess
 

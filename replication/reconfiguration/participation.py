@@ -1,5 +1,6 @@
 """Runs the Raft instance of the newest configuration, and replaces it after a seal."""
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final
@@ -151,7 +152,7 @@ class Participation:
 
     def next_deadline_s(self) -> float:
         if self._sealed is None:
-            return float("inf")
+            return math.inf
         return self._seal_deadline_s
 
     def _command_versions(self) -> Mapping[str, int | None]:

@@ -273,8 +273,12 @@ class RaftInstance:
 
     def next_deadline_s(self) -> float:
         timers = self.replicator if self.core.is_leader else self.elections
-        others = (self.transfer.deadline_s, self.reads.next_deadline_s())
-        return min(timers.deadline_s, *others, self.member_changer.next_step_s)
+        return min(
+            timers.deadline_s,
+            self.transfer.deadline_s,
+            self.reads.next_deadline_s(),
+            self.member_changer.next_step_s,
+        )
 
     def run_timers(self) -> None:
         self.replicator.run_timer()

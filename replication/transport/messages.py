@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from trimast.model.value import Value
 from trimast.replication.config import PeerAddress
 from trimast.replication.health import ElectionCause
 from trimast.replication.membership import Configuration
@@ -39,23 +40,20 @@ class ReplicaInfo:
     is_voter: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class NewerConfiguration:
+class NewerConfiguration(Value):
     """Sent to a replica that knows an older configuration, or none."""
 
     configuration: Configuration
 
 
-@dataclass(frozen=True, slots=True)
-class StaleDisk:
+class StaleDisk(Value):
     """Sent to a replica that runs from a stale copy of its disk: the sender saw a later start."""
 
     disk_id: str
     starts: int
 
 
-@dataclass(frozen=True, slots=True)
-class Append:
+class Append(Value):
     """Raft's AppendEntries request.
 
     Attributes:
@@ -71,32 +69,27 @@ class Append:
     entries: tuple[tuple[bytes, int, int], ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Matched:
+class Matched(Value):
     """Acknowledges that all entries below this index equal the leader's, and are on disk."""
 
     matched_below: int
 
 
-@dataclass(frozen=True, slots=True)
-class Retry:
+class Retry(Value):
     """Rejects an append whose previous entry is missing, and requests entries from `retry_from`."""
 
     retry_from: int
 
 
-@dataclass(frozen=True, slots=True)
-class Heartbeat:
+class Heartbeat(Value):
     sequence: int
 
 
-@dataclass(frozen=True, slots=True)
-class HeartbeatResponse:
+class HeartbeatResponse(Value):
     pass
 
 
-@dataclass(frozen=True, slots=True)
-class VoteRequest:
+class VoteRequest(Value):
     """Raft's RequestVote request.
 
     Attributes:
@@ -108,13 +101,11 @@ class VoteRequest:
     is_transfer: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Vote:
+class Vote(Value):
     pass
 
 
-@dataclass(frozen=True, slots=True)
-class PreVoteRequest:
+class PreVoteRequest(Value):
     """Asks whether the receiver would vote for the sender in this term. Changes no state."""
 
     proposed_term: int
@@ -122,18 +113,15 @@ class PreVoteRequest:
     last_term: int
 
 
-@dataclass(frozen=True, slots=True)
-class PreVote:
+class PreVote(Value):
     proposed_term: int
 
 
-@dataclass(frozen=True, slots=True)
-class Stale:
+class Stale(Value):
     """Refuses a message of an older term, or a pre-vote. The envelope carries the newer term."""
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotPart:
+class SnapshotPart(Value):
     """A chunk of the leader's snapshot file, or an offer of the snapshot if `data` is empty.
 
     Attributes:
@@ -147,8 +135,7 @@ class SnapshotPart:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotProgress:
+class SnapshotProgress(Value):
     """Reports how many leading bytes of a snapshot were received.
 
     Attributes:
@@ -162,15 +149,13 @@ class SnapshotProgress:
     resume: bool
 
 
-@dataclass(frozen=True, slots=True)
-class TimeoutNow:
+class TimeoutNow(Value):
     """Asks a follower that has the leader's whole log to start an election immediately."""
 
     cause: ElectionCause = ElectionCause.REQUESTED
 
 
-@dataclass(frozen=True, slots=True)
-class StateDigest:
+class StateDigest(Value):
     """The digest of the sender's state after entry `index`.
 
     Attributes:
@@ -200,8 +185,7 @@ Body = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Envelope:
+class Envelope(Value):
     """A message with the header that every message carries.
 
     Attributes:

@@ -4,6 +4,7 @@ from bisect import insort
 from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
+from operator import itemgetter
 from random import Random
 from typing import Protocol
 
@@ -14,6 +15,8 @@ SESSION_TIMEOUT_S = 3.0
 
 DISORDER_S = 0.4
 """The longest delay of a frame that overtakes none."""
+
+_DUE_S = itemgetter(0)
 
 
 class Host(Protocol):
@@ -234,7 +237,7 @@ class Network:
         self._arrive(sender, receiver, link.last_due_s, frame)
 
     def _arrive(self, sender: str, receiver: str, due_s: float, frame: bytes | None) -> None:
-        insort(self.links[sender, receiver].queue, (due_s, frame), key=lambda each: each[0])
+        insort(self.links[sender, receiver].queue, (due_s, frame), key=_DUE_S)
         self._at(due_s - self._now_s(), lambda: self._pump(sender, receiver))
 
     def _pump(self, sender: str, receiver: str) -> None:

@@ -1,5 +1,6 @@
 """A replica of a simulated cluster: the real engine with a simulated disk and network."""
 
+import math
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import TYPE_CHECKING
@@ -116,7 +117,7 @@ class Replica(RecordedState):
         self._due_while_paused: list[Callable[[], None]] = []
         self._asked_while_paused: list[ReadListener] = []
         self._step_is_due = False
-        self._ring_s = float("inf")
+        self._ring_s = math.inf
         self.begin_state()
 
     def crash(self, *, power: bool, with_word: bool = True) -> None:
@@ -274,7 +275,7 @@ class Replica(RecordedState):
 
     def _ring(self, due_s: float) -> None:
         if due_s == self._ring_s:  # Otherwise an earlier alarm has replaced this one.
-            self._ring_s = float("inf")
+            self._ring_s = math.inf
             self._step()
 
     def _after(self) -> None:
