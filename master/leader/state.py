@@ -169,7 +169,8 @@ class LeaderState:
     def schedule_by(self, periodic_task: PeriodicTask, due_ms: int, now_ms: int) -> None:
         """Schedule a periodic task for `due_ms` or earlier, but not for this iteration."""
         due_ms = max(now_ms + 1, due_ms)
-        self.due_ms[periodic_task] = min(due_ms, self.due_ms.get(periodic_task, due_ms))
+        if periodic_task not in self.due_ms or due_ms < self.due_ms[periodic_task]:
+            self.due_ms[periodic_task] = due_ms
 
     def reschedule(self, periodic_task: PeriodicTask, now_ms: int, *, is_more: bool) -> None:
         """Schedule a periodic task for the next tick, or almost at once if work is left."""
