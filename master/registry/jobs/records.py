@@ -593,6 +593,8 @@ def size_of_info(info: JobInfo) -> int:
 
 def size_of_strings(value: Any) -> int:
     """Return the estimated memory of the strings in any value, in bytes."""
+    if value is None or type(value) in (int, bool):  # Most fields of a job are of these types.
+        return 0
     if isinstance(value, tuple) and set(map(type, value)) == {str}:
         return _STRING_BYTES * len(value) + _length("".join(value))  # There may be 200,000 items.
     if type(value) is str:  # Enum members are excluded, because they need no extra memory.
