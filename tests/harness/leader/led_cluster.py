@@ -126,7 +126,10 @@ class LedCluster:
 
     def feed(self, event: ev.LeaderEvent) -> list[fx.LeaderEffect]:
         """Handle an event, and return all visible effects, including those of its proposals."""
-        return self._perform(self.leader.handle(event, self.now_ms))
+        effects = self.leader.handle(event, self.now_ms)
+        if not effects:
+            return []
+        return self._perform(effects)
 
     def _perform(self, effects: list[fx.LeaderEffect]) -> list[fx.LeaderEffect]:
         seen: list[fx.LeaderEffect] = []
@@ -161,16 +164,14 @@ class LedCluster:
         """Let time pass from deadline to deadline."""
         end_ms = self.now_ms + ms
         seen: list[fx.LeaderEffect] = []
-        while True:
-            deadline_ms = self.leader.next_deadline_ms()
-            assert deadline_ms is not None
-            if deadline_ms > end_ms:
-                break
+        deadline_ms = self.leader.next_deadline_ms()
+        assert deadline_ms is not None
+        while deadline_ms <= end_ms:
             self.now_ms = max(self.now_ms, deadline_ms)
             seen += self.feed(ev.DeadlinePassed())
-            following_ms = self.leader.next_deadline_ms()
-            assert following_ms is not None
-            assert following_ms > self.now_ms
+            deadline_ms = self.leader.next_deadline_ms()
+            assert deadline_ms is not None
+            assert deadline_ms > self.now_ms
         self.now_ms = end_ms
         return seen
 

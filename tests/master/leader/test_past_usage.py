@@ -30,6 +30,7 @@ def a_cluster_after_a_week(role: str, client: str, *, half_life_ms: int = WEEK_M
     return cluster
 
 
+@pytest.mark.usefixtures("rare_ticks")
 def test_a_role_that_was_busy_comes_after_one_that_was_not() -> None:
     cluster = a_cluster_after_a_week("a", "")
     cluster.submit(name="a", role="a")
@@ -38,6 +39,7 @@ def test_a_role_that_was_busy_comes_after_one_that_was_not() -> None:
     assert cluster.all_running == ["b.0.0"]
 
 
+@pytest.mark.usefixtures("rare_ticks")
 def test_past_use_can_be_ignored() -> None:
     cluster = a_cluster_after_a_week("a", "", half_life_ms=0)
     cluster.submit(name="a", role="a")
@@ -46,6 +48,7 @@ def test_past_use_can_be_ignored() -> None:
     assert cluster.all_running == ["a.0.0"]
 
 
+@pytest.mark.usefixtures("rare_ticks")
 def test_a_week_at_full_use_counts_like_half_of_it_now() -> None:
     cluster = a_cluster_after_a_week("a", "ann")
     [(key, past)] = cluster.leader.state.past_usage.items()
@@ -64,6 +67,7 @@ def test_usage_is_forgotten_after_several_half_lives(days: int, counts: bool) ->
 
 
 @pytest.mark.parametrize("error_days", [-5, 7, 10_000])
+@pytest.mark.usefixtures("rare_ticks")
 def test_a_wrong_clock_changes_neither_usage_nor_its_decay(error_days: int) -> None:
     plain = a_cluster_after_a_week("a", "ann")
     skewed = a_cluster_after_a_week("a", "ann")

@@ -125,8 +125,12 @@ def test_a_large_minority_is_given_up_at_a_limited_rate() -> None:
 @pytest.mark.heavy
 def test_pings_per_second_do_not_grow_with_the_cluster() -> None:
     cluster, size = LedCluster(), 1_000
-    for number in range(size):
-        cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number))
+    with pytest.MonkeyPatch.context() as patch:
+        # Checking all accounts after each registration would take quadratic time.
+        patch.setattr(LedCluster, "assert_sums_balance", lambda _cluster: None)
+        for number in range(size):
+            cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number))
+    cluster.assert_sums_balance()
     cluster.wait(2_000)
     seconds = [orders_in(cluster.wait(1_000), Ping) for _ in range(7)]
     assert all(190 <= len(pings) <= 210 for pings in seconds)

@@ -41,12 +41,6 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import DAY_MS
 
 
-@pytest.fixture
-def rare_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make simulated hours cheap: most of their cost is in periodic tasks with nothing to do."""
-    monkeypatch.setattr(LeaderSettings, "tick_ms", 10_000)
-
-
 def runs(cluster: JobCluster) -> list[str]:
     found = (name.partition("@") for name in cluster.registry.jobs.records)
     return [due.removeprefix("1970-01-01T") for _, at, due in found if at]
