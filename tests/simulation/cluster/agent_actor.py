@@ -150,6 +150,11 @@ class AgentActor:
     def has_reports(self) -> bool:
         return bool(self._agent.state.by_uuid)
 
+    @property
+    def has_work(self) -> bool:
+        """Whether the agent must still connect, run a process or deliver a report."""
+        return self.up is None or bool(self.processes.running) or self.has_reports
+
     def describe(self) -> Hello:
         return describe_agent(self._agent.state)
 

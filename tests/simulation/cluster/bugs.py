@@ -1,8 +1,7 @@
 """Lets the cores of masters raise at random places, as a bug would."""
 
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import wraps
 from inspect import getmembers, isclass, isfunction
@@ -41,15 +40,13 @@ class Bugs:
     found: int = 0
     _calls_left: int = -1
 
-    @contextmanager
-    def perhaps(self) -> Iterator[None]:
-        """One of the next calls raises, with the probability `share`."""
+    def __enter__(self) -> None:
+        """Let one of the calls within this context raise, with the probability `share`."""
         if self.random.random() < self.share:
             self._calls_left = self.random.randint(1, CALLS_MOST)
-        try:
-            yield
-        finally:
-            self._calls_left = -1
+
+    def __exit__(self, *_exception: object) -> None:
+        self._calls_left = -1
 
     def install(self, patch: pytest.MonkeyPatch) -> None:
         """Wrap all functions and methods of the cores, wherever they are imported."""

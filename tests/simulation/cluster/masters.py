@@ -115,7 +115,7 @@ class Masters:
             # registry, so it would subtract tasks from its ledger that it has never added.
             leader.leader.state.agents.to_exclude.clear()
         try:
-            with self.bugs.perhaps():
+            with self.bugs:
                 effects = leader.leader.handle(event, self.world.now_ms)
         except Bug:
             self._start_again(leader)
@@ -166,7 +166,7 @@ class Masters:
         def apply() -> None:
             self.committed.append(data)
             index = len(self.committed)
-            with self.bugs.perhaps():
+            with self.bugs:
                 outcome = self.registry_log.apply(index, data)
             decided(index, outcome)
 

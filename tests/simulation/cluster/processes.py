@@ -28,6 +28,7 @@ class Processes:
     Attributes:
         tell: receives events while the agent is up.
         starts: how often each task was started, by key and fence, for the check of rule T2.
+        unchecked_starts: the tasks that have started since the invariants were last checked.
         running: running tasks with their resources.
         ends: tasks that have exited; never forgotten.
         last_forever: tasks run until they are killed.
@@ -41,6 +42,7 @@ class Processes:
     world: World
     tell: Callable[[AgentEvent], None]
     starts: dict[Launch, int] = field(default_factory=dict)
+    unchecked_starts: list[Launch] = field(default_factory=list)
     running: dict[Launch, Resources] = field(default_factory=dict)
     ends: dict[Launch, ProcessExited] = field(default_factory=dict)
     last_forever: bool = False
@@ -72,6 +74,7 @@ class Processes:
             self._return(order)
             return
         self.starts[launch] = self.starts.get(launch, 0) + 1
+        self.unchecked_starts.append(launch)
         self.running[launch] = order.task.resources
         self._pids[launch] = len(self._pids) + 1
         lasts_ms = self.world.random.randint(30, self.most_ms_of(order))

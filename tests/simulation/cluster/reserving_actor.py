@@ -73,7 +73,7 @@ class ReservingActor(FrameworkActor):
                 pass
 
     @property
-    def is_done(self) -> bool:
+    def is_content(self) -> bool:
         return len(self.begun) >= self.wanted and not self.pending
 
     @property

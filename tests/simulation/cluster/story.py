@@ -8,6 +8,7 @@ from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.bugs import Bugs, no_bugs
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import ActiveLeader, Masters
+from tests.simulation.cluster.processes import Launch
 from tests.simulation.cluster.world import Pipe, World
 from trimast.master.leader import effects as fx
 from trimast.master.leader.events import AgentDisconnected, FrameworkDisconnected, StreamDrained
@@ -24,6 +25,9 @@ from trimast.protos.trimast.v1 import agent_link_pb2
 TOTAL = Resources.of({"cpus": 4_000, "mem": 4_096_000}, {"ports": [(1, 9)]})
 TROUBLE_MS = 25_000
 PEACE_MS = 60_000
+"""The time after the last fault in which all work must finish."""
+IDLE_MS = 6_000
+"""How long a run continues without work. It exceeds the timeouts of agents, offers and reports."""
 TRANSFER_AFTER_MS = 1_000
 """The time after the last fault in which users release the jobs that were set aside."""
 MASTER_INFO = mesos_pb2.MasterInfo(id="m", ip=0, port=1)
@@ -65,7 +69,7 @@ class Story:
         self.world.run_until(end_ms)
         self._make_peace()
         self.world.after(TRANSFER_AFTER_MS, self._replace_stuck_leader)
-        self.world.run_until(self.world.now_ms + PEACE_MS)
+        self._run_until_idle()
         return self
 
     def begin(self) -> None:
@@ -87,6 +91,27 @@ class Story:
 
     def wait(self, for_ms: int) -> None:
         self.world.run_until(self.world.now_ms + for_ms)
+
+    def _run_until_idle(self) -> None:
+        """Run until there has been no work for `IDLE_MS`, but no longer than `PEACE_MS`."""
+        end_ms = self.world.now_ms + PEACE_MS
+        busy_ms = self.world.now_ms
+        while self.world.now_ms < min(end_ms, busy_ms + IDLE_MS):
+            self.wait(100)
+            if self._has_work():
+                busy_ms = self.world.now_ms
+
+    def _has_work(self) -> bool:
+        registry = self.masters.registry_log.state
+        if registry.tasks or registry.operations or not self.framework.is_content:
+            return True
+        if any(agent.has_work for agent in self.agents):
+            return True
+        return self._has_open_jobs()
+
+    def _has_open_jobs(self) -> bool:
+        jobs = self.masters.registry_log.state.jobs.records.values()
+        return any(job.ended_at_ms is None for job in jobs)
 
     def _some_masters(self) -> Masters:
         return Masters(self.world, self, bugs=self.bugs)
@@ -318,13 +343,8 @@ class Story:
 
     def _check(self) -> None:
         for agent in self.agents:
-            starts, running = agent.processes.starts, agent.processes.running
-            if self._is_news(agent.name, *starts.values(), *running.values()):
-                for launch, times in starts.items():
-                    assert times == 1, f"seed {self.seed}: {launch} was started {times} times (T2)"
-                assert agent.total.covers(agent.processes.held), (
-                    f"seed {self.seed}: {agent.name} is overfull (O2)"
-                )
+            while agent.processes.unchecked_starts:
+                self._check_start(agent, agent.processes.unchecked_starts.pop())
         registry = self.masters.registry_log.state
         if self._is_news("log", len(self.masters.committed)):
             for agent_id in registry.agents:
@@ -334,9 +354,16 @@ class Story:
         newest = self.masters.newest
         if newest is not None and not self.masters.electing:
             for account in newest.leader.state.ledger.accounts.values():
-                parts = (account.free, account.offered, account.promised, account.used)
-                if self._is_news(id(account), *parts, account.total):
+                sums = account.free, account.offered, account.promised, account.used, account.total
+                if self._checked.get(id(account)) != sums:
+                    self._checked[id(account)] = sums
                     account.assert_balanced()
+
+    def _check_start(self, agent: AgentActor, launch: Launch) -> None:
+        times = agent.processes.starts[launch]
+        assert times == 1, f"seed {self.seed}: {launch} was started {times} times (T2)"
+        held = agent.processes.held
+        assert agent.total.covers(held), f"seed {self.seed}: {agent.name} is overfull (O2)"
 
     def _is_news(self, subject: Hashable, *values: object) -> bool:
         """Whether they have changed since the last check: most events change nothing."""

@@ -44,7 +44,7 @@ def test_20_operation_update_during_failover(first_seed: int) -> None:
     for seed in seeds_from(first_seed, until="a failover"):
         story = ReservingStory(seed).tell()
         framework = framework_of(story)
-        assert framework.is_done, f"seed {seed}: {framework.pending} never ended"
+        assert framework.is_content, f"seed {seed}: {framework.pending} never ended"
         for operation_id, outcomes in framework.outcomes.items():
             assert len(outcomes) == 1, f"seed {seed}: {operation_id} ended as {outcomes}"
         assert reserved_in_registry(story) == framework.has_reserved, f"seed {seed}"

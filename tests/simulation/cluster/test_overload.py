@@ -149,6 +149,9 @@ class StoryWithOverloads(Story):
             self.world.after(begin_ms, partial(masters.overload, duration_ms))
         return masters
 
+    def _has_work(self) -> bool:
+        return self.world.now_ms < self.masters.overloaded_until_ms or Story._has_work(self)
+
 
 @pytest.mark.parametrize("seed", with_long(ALL_SEEDS, short=1))
 def test_an_overload_loses_only_the_machine_that_dies(seed: int) -> None:

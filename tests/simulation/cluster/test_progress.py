@@ -34,6 +34,8 @@ from trimast.master.registry.records import AgentState
 _SEED = os.environ.get("SEED")
 _SEEDS = [int(_SEED)] if _SEED else range(int(os.environ.get("SEEDS", "4")))
 RECOVERY_MS = 30_000
+IDLE_REFUSE_S = 5.0
+"""The default of Mesos. Once the jobs are done, frequent offers compete with nothing."""
 VARIATIONS = {flapping_link, hung_launcher, hung_sync, killed, paused, slow_link}
 """Each is a part of another fault, or looks like another one to the leader."""
 
@@ -58,6 +60,8 @@ def test_work_goes_on_beside_a_faulty_agent(fault: Fault, seed: int) -> None:
             assert story.listed_state(victim) in TRUE_STATES[fault], "(P2)"
         assert {story.listed_state(agent) for agent in healthy} == {"active"}, "(P2)"
         story.run_for(1_000)
+        if story.is_done(ARRAY) and story.is_done(LATER):
+            story.framework.refuse_s = IDLE_REFUSE_S
     assert story.is_done(ARRAY), "(P1)"
     assert story.is_done(LATER), "(P1)"
 

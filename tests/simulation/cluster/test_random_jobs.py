@@ -80,6 +80,13 @@ class RandomJobs(Story):
             world.run_until(world.now_ms + 1_000)
         invariants.check_completion(state, state.clock_ms(world.now_ms))
 
+    def _has_open_jobs(self) -> bool:
+        """Ignore the jobs that can never run, since they stay open."""
+        assert self.masters.newest is not None
+        state = self.masters.newest.leader.state
+        unfinished = invariants.find_unfinished(state, state.clock_ms(self.world.now_ms))
+        return bool(unfinished or invariants.list_rollouts(state.registry))
+
     def _some_agents(self) -> list[AgentActor]:
         random, agents = self.world.random, []
         for number, rack in enumerate("aba"):
