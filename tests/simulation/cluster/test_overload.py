@@ -125,7 +125,7 @@ class OverloadStory(Story):
 
     def _check(self) -> None:
         Story._check(self)
-        if not self._is_news("log", len(self.masters.committed)):
+        if not self._is_news("losses", len(self.masters.committed)):
             return
         registry = self.masters.registry_log.state
         if self.framework.launched:
