@@ -14,6 +14,7 @@ CORES: Final = tuple(f"trimast.master.{part}" for part in ("leader", "registry")
 SPARED: Final = (
     "trimast.master.leader.takeover",
     "trimast.master.registry.apply",
+    "trimast.master.registry.clock",
     "trimast.master.registry.epochs",
     "trimast.master.registry.collections",
 )
