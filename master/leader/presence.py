@@ -179,7 +179,7 @@ class AgentPresence:
         lost_at_ms: The listening time at which each disconnected or stalled agent becomes
             unreachable.
         awaited: Those of them that have not connected to this leader yet.
-        skipped: The number of overdue agents that the current pass over them has left unmarked.
+        skipped: The number of absent agents that the current pass over them has left unmarked.
         past_brake, confirmed_lost, next_give_up_ms: The state of `brake.py`.
         braking_since_ms: The listening time at which the brake engaged, or None.
         is_brake_reported: Whether operators are told that the brake is engaged.
@@ -283,10 +283,6 @@ class AgentPresence:
         free_ms = max(earliest_ms, min(self._last_ping_ms + MS_PER_AGENT, latest_ms))
         link.ping_at_ms = self._last_ping_ms = max(self._last_ping_ms, free_ms)
         self.links.move_to_end(link.link_id)
-
-    def lost_by(self, listening_ms: int) -> list[AgentId]:
-        """Return the agents that did not reconnect in time."""
-        return [agent_id for agent_id, due_ms in self.lost_at_ms.items() if due_ms <= listening_ms]
 
     def short_of_space(self) -> frozenset[AgentId]:
         """Return the agents that accept no new tasks because their disk is nearly full."""

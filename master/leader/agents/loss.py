@@ -46,7 +46,7 @@ MARKED_AGAIN_MS: Final = 25
 """Limits for marking agents as unreachable. A failed switch may disconnect a thousand agents at
 once. These let the leader work through a million tasks in a minute, without missing a heartbeat."""
 EXAMINED_MAX: Final = 1_000
-"""The most overdue agents to examine in one iteration. The brake may hold all agents."""
+"""The most absent agents to examine in one iteration. The brake may hold all agents."""
 
 
 def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[LeaderEffect]:
@@ -116,11 +116,14 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         due_ms = now_ms + MARKED_AGAIN_MS
     brake.extend_stall_hold(state, now_ms)
     is_held = brake.holds_marking(state)
-    # Agents that the brake holds stay in the list, so continue behind those already examined.
-    overdue = state.agents.lost_by(state.listening_ms(now_ms))[state.agents.skipped :]
+    listening_ms = state.listening_ms(now_ms)
+    # Agents that are not marked keep their deadlines, so continue behind those already examined.
+    batch_end = state.agents.skipped + EXAMINED_MAX
+    batch = list(islice(state.agents.lost_at_ms.items(), state.agents.skipped, batch_end))
+    has_more = len(state.agents.lost_at_ms) > batch_end
     skipped = 0
-    for agent_id in overdue[:EXAMINED_MAX]:
-        if brake.holds_stalled(state, agent_id, now_ms):
+    for agent_id, lost_at_ms in batch:
+        if listening_ms < lost_at_ms or brake.holds_stalled(state, agent_id, now_ms):
             skipped += 1
             continue
         task_count = state.registry.number_holding_on(agent_id)
@@ -138,7 +141,7 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             state.agents.marking.add(agent_id)
             effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
     else:
-        if len(overdue) > EXAMINED_MAX:
+        if has_more:
             state.agents.skipped += skipped
             due_ms = now_ms + MARKED_AGAIN_MS
         else:
