@@ -27,6 +27,7 @@ from trimast.master.leader.effects import (
 from trimast.master.leader.events import AgentDisconnected, CommandDecided
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.frameworks.status_updates import announce_tasks
+from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import AgentLink
 from trimast.master.leader.state import LeaderState
@@ -68,7 +69,10 @@ def on_agent_disconnected(
     link = state.agents.links.get(event.link_id)
     if link is None:
         return []
-    return disconnect(state, link, "its connection was closed", now_ms)
+    effects = disconnect(state, link, "its connection was closed", now_ms)
+    # Otherwise one later iteration would do this for all agents behind a failed switch.
+    update_agent_index(state)
+    return effects
 
 
 def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEffect]:
