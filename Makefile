@@ -255,6 +255,7 @@ release-table: setup
 
 fuzz: setup
 	@$(call install,'atheris>=3$(comma)<4')
+	$(BIN)/python -m tests.fuzz.linear_time
 	$(BIN)/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
 
 fuzz-api: setup

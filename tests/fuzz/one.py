@@ -7,6 +7,8 @@ from typing import Final
 
 import atheris
 
+from tests.fuzz.budgets import cpu_budget
+
 BYTES_MAX: Final = 65_536
 
 with atheris.instrument_imports(include=["trimast"]):
@@ -16,10 +18,15 @@ with atheris.instrument_imports(include=["trimast"]):
 
 def main() -> None:
     name, seconds = sys.argv[1:]
+
+    def run_target(data: bytes) -> None:
+        with cpu_budget(len(data)):
+            TARGETS[name](data)
+
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "sound").write_bytes(SOUND[name])
         options = [f"-max_total_time={seconds}", f"-max_len={BYTES_MAX}", "-verbosity=0"]
-        atheris.Setup([sys.argv[0], directory, *options], TARGETS[name])
+        atheris.Setup([sys.argv[0], directory, *options], run_target)
         atheris.Fuzz()
 
 

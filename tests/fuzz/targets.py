@@ -10,7 +10,6 @@ from typing import Final
 from dns.message import from_wire
 from google.protobuf.message import DecodeError, Message
 
-from tests.fuzz.cpu_budget import cpu_budget
 from tests.harness.master.applied_log import FakeAppliedLog
 from trimast.agent.core.records import records_from_bytes
 from trimast.agent.launcher.journal_format import JournalDamagedError, read_frames
@@ -212,15 +211,7 @@ def log_lines(data: bytes) -> None:
     select_lines(data.decode("utf-8", "replace"), 0, "error", 20)
 
 
-def _within_budget(target: Target) -> Target:
-    def run(data: bytes) -> None:
-        with cpu_budget(len(data)):
-            target(data)
-
-    return run
-
-
-_PARSERS: Final[Mapping[str, Target]] = {
+TARGETS: Final[Mapping[str, Target]] = {
     "json_scheduler_call": json_call(scheduler_pb2.Call),
     "json_executor_call": json_call(executor_pb2.Call),
     "json_master_call": json_call(master_pb2.Call),
@@ -245,4 +236,3 @@ _PARSERS: Final[Mapping[str, Target]] = {
     "traefik_rule": traefik_rule,
     "log_lines": log_lines,
 }
-TARGETS: Final = {name: _within_budget(target) for name, target in _PARSERS.items()}

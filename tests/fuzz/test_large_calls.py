@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.fuzz.cpu_budget import cpu_budget
+from tests.fuzz.costly_inputs import create_container
 from tests.harness.leader.led_cluster import STREAM, LedCluster, a_task, updates_in
 from trimast.master.leader import events as ev
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
@@ -52,14 +52,9 @@ def test_the_limits_of_resources_cover_all_parts(amounts: dict[str, int], messag
 
 
 def test_the_volumes_of_a_container_are_not_compared_in_pairs() -> None:
-    container = mesos_pb2.ContainerInfo(type=mesos_pb2.ContainerInfo.DOCKER)
-    container.docker.image = "alpine"
-    for number in range(30_000):
-        volume = container.volumes.add(container_path=f"/{number}", mode=mesos_pb2.Volume.RW)
-        volume.source.type = mesos_pb2.Volume.Source.DOCKER_VOLUME
-        volume.source.docker_volume.name = "data"
-    with cpu_budget(container.ByteSize(), per_byte_s=3e-6):
-        container_from_proto(container)
+    """Protobuf compares in C, where no lines count. So many pairs would exceed the timeout."""
+    container = container_from_proto(create_container(volume_count=100_000))
+    assert container.image is not None
 
 
 def test_the_executor_of_a_group_is_converted_once() -> None:

@@ -17,14 +17,21 @@ from typing import Any, Final
 
 import pytest
 
-from tests.fuzz.cpu_budget import OverBudget, cpu_budget
+from tests.fuzz.regular_expressions import (
+    REVIEW,
+    Expression,
+    check_cpu_time,
+    list_linear_expressions,
+    read_review,
+)
+from tests.harness.line_counter import OverBudget
 
 ROOT: Final = Path(__file__).parents[2]
-REVIEW: Final = Path(__file__).with_name("regular_expressions.txt")
 _FUNCTIONS: Final = "compile match fullmatch search sub subn split findall finditer".split()  # noqa: SIM905
-_REPEATS: Final = 50_000
+LENGTH: Final = 250_000
+"""Matching happens in C, where no lines count. At this length, a linear expression takes
+milliseconds, and a quadratic expression exceeds the timeout of the test."""
 _parser: Any = import_module("re._parser")
-_compiler: Any = import_module("re._compiler")
 
 
 def find_expressions() -> Iterator[tuple[str, str]]:
@@ -61,72 +68,23 @@ def _evaluate(pattern: ast.expr, file: str) -> str:
         return f"built from {', '.join(sorted(names))}"
 
 
-def read_review() -> list[list[str]]:
-    return [line.split(maxsplit=2) for line in REVIEW.read_text(encoding="ascii").splitlines()]
-
-
-def _samples(nodes: Any, *, optional_count: int) -> list[str]:
-    """Return a short match, and one long match for each unbounded repetition or alternative."""
-    parts = [_samples_of_node(node, optional_count=optional_count) for node in nodes]
-    short = [samples[0] for samples in parts]
-    variants = [
-        "".join([*short[:position], sample, *short[position + 1 :]])
-        for position, samples in enumerate(parts)
-        for sample in samples[1:]
-    ]
-    return ["".join(short), *variants]
-
-
-def _samples_of_node(node: Any, *, optional_count: int) -> list[str]:
-    kind, arguments = node
-    match str(kind):
-        case "MAX_REPEAT" | "MIN_REPEAT" | "POSSESSIVE_REPEAT":
-            least, most, body = arguments
-            short, *variants = _samples(body, optional_count=optional_count)
-            if most is _parser.MAXREPEAT:
-                return [short * max(least, 1), short * (_REPEATS // len(short or "x")), *variants]
-            return [short * max(least, optional_count), *variants]
-        case "SUBPATTERN":
-            return _samples(arguments[-1], optional_count=optional_count)
-        case "BRANCH":
-            branches = (_samples(body, optional_count=optional_count) for body in arguments[1])
-            return [sample for samples in branches for sample in samples]
-        case _:
-            single = _compiler.compile(_parser.SubPattern(_parser.State(), [node]))
-            return [next(filter(single.fullmatch, "a1 " + "".join(map(chr, range(128)))), "")]
-
-
-def check_linear(pattern: str | bytes, *, is_anchored: bool) -> None:
-    """Apply an expression to long strings that almost match. Raises `OverBudget`."""
-    text = pattern if isinstance(pattern, str) else pattern.decode("latin-1")
-    expression = re.compile(text)
-    for optional_count in (0, 1):
-        short, *variants = _samples(_parser.parse(text), optional_count=optional_count)
-        for sample in [short[:-1] * (_REPEATS // len(short or "x")), *variants]:
-            broken = sample[: len(sample) * 9 // 10] + "\0\n\0"
-            with cpu_budget(len(broken), per_byte_s=1e-6):
-                expression.fullmatch(broken)
-                if not is_anchored:
-                    expression.findall(broken)
-
-
 def test_every_expression_has_been_reviewed() -> None:
     reviewed = {(file, expression) for _, file, expression in read_review()}
     assert set(find_expressions()) == reviewed, f"review the changes, and update {REVIEW.name}"
 
 
-def test_the_expressions_for_untrusted_text_take_linear_time() -> None:
-    for verdict, file, expression in read_review():
-        if verdict not in ("bounded", "trusted"):
-            try:
-                check_linear(ast.literal_eval(expression), is_anchored=verdict == "anchored")
-            except OverBudget as error:
-                pytest.fail(f"{file}: {expression}: {error}")
+@pytest.mark.timeout(20)
+@pytest.mark.parametrize("expression", list_linear_expressions())
+def test_the_expressions_for_untrusted_text_take_linear_time(expression: Expression) -> None:
+    for string in expression.generate_near_matches(LENGTH):
+        expression.apply(string)
 
 
 def test_the_expression_that_stopped_release_1_0_is_noticed() -> None:
+    """It takes exponential time, so no machine is fast enough to pass."""
+    pattern = r"!?\s*\w+\((?:\s*(?:`[^`]*`|\"[^\"\\]*\")\s*,?)*\)"
     with pytest.raises(OverBudget):
-        check_linear(r"!?\s*\w+\((?:\s*(?:`[^`]*`|\"[^\"\\]*\")\s*,?)*\)", is_anchored=True)
+        check_cpu_time(Expression(pattern, is_anchored=True))
 
 
 def test_the_registry_matches_only_short_names() -> None:

@@ -1,19 +1,29 @@
-"""A budget of CPU time that is linear in the size of an input."""
+"""Budgets that are linear in the size of an input.
+
+Tests count lines, which is the same on every machine. `make fuzz` limits the CPU time, which
+includes work in C.
+"""
 
 import gc
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, NoReturn
 
+from tests.harness.line_counter import OverBudget, count_lines
+
+BASE_LINES: Final = 1_000_000
+"""Enough for lazy imports."""
+LINES_PER_BYTE: Final = 100
 BASE_S: Final = 1.0
 """Enough for lazy imports."""
 PER_BYTE_S: Final = 20e-6
 """About ten times what the slowest linear parser needs."""
 
 
-class OverBudget(BaseException):
-    """The code needs more than linear time. No `except Exception` in it can hide that."""
+def call_with_line_budget(function: Callable[[], object], size_bytes: int) -> None:
+    """Call the function, and raise `OverBudget` when it has executed too many lines."""
+    count_lines(function, lines_max=BASE_LINES + LINES_PER_BYTE * size_bytes)
 
 
 @contextmanager

@@ -1,0 +1,48 @@
+"""Measures work in executed lines of Python, which do not depend on the speed of the machine.
+
+Each pass through a loop or a comprehension counts. Work in C does not, such as copying a dict or
+matching a regular expression, and neither does work in other threads.
+"""
+
+import gc
+import sys
+from collections.abc import Callable
+from types import FrameType
+from typing import Any, TypeVar
+
+_Result = TypeVar("_Result")
+
+
+class OverBudget(BaseException):
+    """The code has done more work than it may. No `except Exception` in it can hide that."""
+
+
+def count_lines(
+    function: Callable[[], _Result], *, lines_max: int = sys.maxsize
+) -> tuple[_Result, int]:
+    """Call the function, and return its result and the number of lines that it has executed.
+
+    Raises:
+        OverBudget: The function was interrupted after `lines_max` lines.
+    """
+    lines = 0
+
+    def trace(_frame: FrameType, event: str, _argument: object) -> Any:
+        nonlocal lines
+        if event == "line":
+            lines += 1
+            if lines > lines_max:
+                raise OverBudget(f"executed more than {lines_max} lines")
+        return trace
+
+    was_collecting = gc.isenabled()
+    gc.disable()  # A collection would run the finalizers of unrelated objects.
+    previous_trace = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        result = function()
+    finally:
+        sys.settrace(previous_trace)
+        if was_collecting:
+            gc.enable()
+    return result, lines
