@@ -40,22 +40,27 @@ class FailingAgents:
 
     Attributes:
         streaks: The failures since the last success, by job and agent.
+        long_streaks: The streaks that are long. A job may have a short streak on every agent.
         faulty_jobs: The jobs that fail on every agent.
     """
 
     streaks: dict[JobName, dict[AgentId, Streak]] = field(default_factory=dict)
+    long_streaks: dict[JobName, dict[AgentId, Streak]] = field(default_factory=dict)
     faulty_jobs: set[JobName] = field(default_factory=set)
 
     def record_success(self, job: JobName, agent_id: AgentId) -> None:
         streaks = self.streaks.get(job)
         if streaks is not None:
             streaks.pop(agent_id, None)
+            self.long_streaks.get(job, {}).pop(agent_id, None)
             self.faulty_jobs.discard(job)
 
     def record_failure(self, job: JobName, agent_id: AgentId, now_ms: int) -> bool:
         """Record a failure, and return True if it makes the agent count as failing."""
         streak = self.streaks.setdefault(job, {}).setdefault(agent_id, Streak())
         streak.failures += 1
+        if streak.is_long:
+            self.long_streaks.setdefault(job, {})[agent_id] = streak
         self.delay_next_try(streak, now_ms)
         return streak.failures == FAILURES_MAX
 
@@ -65,10 +70,11 @@ class FailingAgents:
 
     def of(self, job: JobName) -> Mapping[AgentId, Streak]:
         """Return the agents that fail the job, or {} if the job itself is broken."""
-        if job in self.faulty_jobs or job not in self.streaks:
+        if job in self.faulty_jobs or job not in self.long_streaks:
             return {}
-        return {agent: streak for agent, streak in self.streaks[job].items() if streak.is_long}
+        return dict(self.long_streaks[job])
 
     def forget(self, job: JobName) -> None:
         self.streaks.pop(job, None)
+        self.long_streaks.pop(job, None)
         self.faulty_jobs.discard(job)

@@ -307,7 +307,7 @@ def test_only_a_spreading_job_searches_beyond_its_own_agents(
 
 def test_a_gang_avoids_a_failing_agent() -> None:
     cluster = before_a_turn(2, 2, count=2, gang=True)
-    cluster.scheduler.failing.streaks[JOB] = {A1: Streak(FAILURES_MAX)}
+    cluster.scheduler.failing.long_streaks[JOB] = {A1: Streak(FAILURES_MAX)}
     assert starts_in_turn(cluster)
     assert A1 not in cluster.scheduler.starts.on_agents[JOB]
 
@@ -315,7 +315,7 @@ def test_a_gang_avoids_a_failing_agent() -> None:
 @pytest.mark.parametrize("due_in_ms", [0, 1])
 def test_a_failing_agent_is_probed_when_its_backoff_ends(due_in_ms: int) -> None:
     cluster = before_a_turn(1)
-    cluster.scheduler.failing.streaks[JOB] = {
+    cluster.scheduler.failing.long_streaks[JOB] = {
         AgentId("gone"): Streak(FAILURES_MAX),
         A1: Streak(FAILURES_MAX, cluster.now_ms + due_in_ms),
     }
