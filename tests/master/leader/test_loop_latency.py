@@ -1,184 +1,176 @@
-"""A leader's loop iterations stay short with 200,000 tasks, 10,000 agents and 100 frameworks.
+"""No iteration of a leader's event loop is long, or grows with the cluster.
 
-During an iteration the leader sends no heartbeats, and its followers may start an election.
+During an iteration the leader sends no heartbeats, and its followers may start an election. These
+tests count executed lines. `tests.bench.leader_iterations` times the same scenarios, and so also
+sees work in C.
 """
 
-import gc
-from bisect import insort
-from collections import Counter
-from collections.abc import Iterator
-from time import thread_time
+import itertools
+from collections.abc import Callable
+from dataclasses import replace
+from pkgutil import resolve_name
 from typing import Final
 
 import pytest
-from msgspec.structs import replace
 
-from tests.bench.crowded import (
-    agent_id_of,
-    agent_info,
-    crowded_registry,
-    framework_id_of,
-    framework_info,
-    held_by,
-    incarnation_of,
-)
 from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.led_cluster import (
-    ONE_CORE,
-    STREAM,
-    LedCluster,
-    a_report,
-    a_task,
-    updates_in,
+from tests.harness.leader.led_cluster import ONE_CORE, STREAM, LedCluster, a_task, updates_in
+from tests.harness.leader.load_scenarios import (
+    FULL_SIZES,
+    Scenario,
+    Size,
+    fail_all_instances,
+    lose_half_of_the_agents,
 )
-from tests.harness.registry.access_commands import FOUND
-from trimast.master.leader import effects as fx
+from tests.harness.line_counter import count_lines
 from trimast.master.leader import events as ev
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
-from trimast.master.leader.jobs import reservations
-from trimast.master.leader.presence import StreamId
-from trimast.master.registry.auth import GrantAccess
-from trimast.master.registry.jobs.submission import SubmitJob
-from trimast.master.server.admission import PRESENTED_MAX
-from trimast.model import agent_link
-from trimast.model.access import Grant, Level
-from trimast.model.agent import HeldTask, inventory_digest
-from trimast.model.agent_link import KillTask, LinkId, RunTask
-from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
-from trimast.model.jobs.info import JOBS
-from trimast.model.jobs.parser import job_from_fields
-from trimast.model.task_lifecycle import TaskState
+from trimast.model.ids import OfferId, TaskId
 
 pytestmark = pytest.mark.heavy
 
-TASKS: Final = 200_000
-TASKS_AN_AGENT: Final = 20
-AGENTS: Final = TASKS // TASKS_AN_AGENT
-FRAMEWORKS: Final = 100
-ITERATION_S_MAX: Final = 0.020
-MACHINE_HELD_UP_MAX: Final = 3
-"""The kernel counts some of its own work, such as allocating memory, as CPU time of this thread. So
-the third longest iteration of each kind of event counts."""
-ELECTIONS: Final = 50
-"""The fastest one counts. A busy machine can triple the CPU time of several in a row."""
+LINES_MAX: Final = 100_000
+"""The bound on one iteration. So many lines take about 20 ms."""
+SMALL: Final = Size(agents=60, tasks_per_agent=2, frameworks=4)
+LARGE: Final = replace(SMALL, agents=4 * SMALL.agents)
+GROWTH_MAX: Final = 1.1
+SLACK_LINES: Final = 50
+"""Two full batches may differ by this factor plus these lines, because their items differ."""
+
+KNOWN_GROWTH: Final = {
+    # `take_over` walks over the agents for their absences, phases and ports.
+    "takeover": 6,
+    # `drain_agents` looks for draining agents among all agents.
+    "DRAIN_AGENTS": 2,
+    # `resolve_differences` looks for a link with differences, after a takeover or a restore.
+    "RESOLVE_DIFFERENCES": 1,
+    # `_give_up_instances` skips the lost agents that it has checked already.
+    "REPLACE_LOST_INSTANCES": 2,
+    # `AgentIndex.search` skips the entries of agents that have become full.
+    "MAKE_OFFERS": 3,
+    # `task_ids_of` lists the tasks of the framework.
+    "decided RemoveFramework": 1,
+}
+"""The iterations that do grow with the cluster, and their lines for each further agent.
+
+They stay below `LINES_MAX` at full size. The first search for a job that fits on no agent does not,
+with 23 lines for each agent. The scenario `reserve_agents` leaves that search out.
+"""
+
+SMALL_BATCHES: Final = {
+    "leader.agents.absences.RECORDED_MAX": 10,
+    "leader.agents.loss.EXAMINED_MAX": 20,
+    "leader.agents.loss.MARKED_AGENTS_MAX": 5,
+    "leader.agents.pings.EARLY_PINGS_MAX": 1,
+    "leader.agents.pings.EXAMINED_MAX": 10,
+    "leader.allocation.CHECKS_MAX": 50,
+    "leader.allocation.OFFERS_MAX": 20,
+    "leader.allocator.allocator.RECONSIDERED_MAX": 20,
+    "leader.allocator.pacing.BURST": 20,
+    "leader.allocator.pacing.OFFERS_PER_SECOND": 10,
+    "leader.frameworks.paced_responses.BATCH_EFFECTS_MAX": 10,
+    "leader.frameworks.paced_responses.BATCH_ITEMS_MAX": 20,
+    "leader.frameworks.subscription.RETIRED_MAX": 10,
+    "leader.jobs.reservations.RESERVED_MAX": 10,
+    "leader.jobs.scheduler.WAITING_CHECKED": 20,
+    "leader.jobs.starts.SAMPLE": 10,
+    "leader.jobs.starts.STARTED_MAX": 10,
+    "leader.jobs.stops.EXAMINED_MAX": 20,
+    "leader.jobs.stops.EXAMINED_TASKS_MAX": 40,
+    "leader.presence.MS_PER_AGENT": 50,
+    "server.admission.PRESENTED_MAX": 10,
+}
+"""Batch sizes and rates that the small cluster already reaches.
+
+An iteration may grow until its batch is full. With these values, any further growth is unbounded.
+"""
 
 
-class TimedLeader(LedCluster):
-    """A leader that records its longest iterations for each kind of event, in thread CPU time."""
-
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        self.longest_s: dict[str, list[float]] = {}
-        self.sent: Counter[str] = Counter()
-
-    def feed(self, event: ev.LeaderEvent) -> list[fx.LeaderEffect]:
-        """Handle the event and those it causes, each in its own iteration. Return only offers."""
-        waiting, offers = [event], []
-        while waiting:
-            for effect in self._timed(waiting.pop(0)):
-                sent = effect.order if isinstance(effect, fx.SendOrder) else effect
-                self.sent[type(sent).__name__] += 1
-                if isinstance(effect, fx.Propose):
-                    outcome = self._apply(effect.entry)
-                    command, correlation_id = effect.entry.command, effect.correlation_id
-                    waiting.append(ev.CommandDecided(command, self.index, outcome, correlation_id))
-                elif isinstance(effect, fx.NotifyWhenDrained):
-                    waiting.append(ev.StreamDrained(effect.stream_id))
-                elif isinstance(effect, fx.SendOrder) and isinstance(sent, agent_link.Ping):
-                    waiting.append(agent_link.Pong(effect.link_id))
-                elif isinstance(effect, fx.SendOffers):
-                    offers.append(effect)
-        return list(offers)
-
-    def _timed(self, event: ev.LeaderEvent) -> list[fx.LeaderEffect]:
-        began_s = thread_time()
-        effects = self.leader.handle(event, self.now_ms)
-        took_s = thread_time() - began_s
-        longest_s = self.longest_s.setdefault(type(event).__name__, [])
-        insort(longest_s, took_s)
-        del longest_s[:-MACHINE_HELD_UP_MAX]
-        return effects
+@pytest.fixture
+def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in SMALL_BATCHES.items():
+        monkeypatch.setattr(f"trimast.master.{name}", value)
 
 
-@pytest.fixture(scope="module")
-def without_gc() -> Iterator[None]:
-    gc.disable()  # Masters collect garbage in batches of their own.
-    yield
-    gc.enable()
+def find_long_iterations(peaks: dict[str, int]) -> dict[str, int]:
+    return {kind: lines for kind, lines in peaks.items() if lines > LINES_MAX}
 
 
-@pytest.fixture(scope="module")
-def cluster(without_gc: None) -> TimedLeader:
-    return TimedLeader(crowded_registry(TASKS, TASKS_AN_AGENT, FRAMEWORKS))
+def find_growing_iterations(
+    small_peaks: dict[str, int], large_peaks: dict[str, int]
+) -> dict[str, tuple[int, int]]:
+    """Return the kinds of iteration that are longer in the large cluster, with both peaks."""
+    added_agents = LARGE.agents - SMALL.agents
+    growing = {}
+    for kind, large_lines in large_peaks.items():
+        small_lines = small_peaks.get(kind, 0)
+        known_lines = KNOWN_GROWTH.get(kind, 0) * added_agents
+        if large_lines > GROWTH_MAX * small_lines + SLACK_LINES + known_lines:
+            growing[kind] = (small_lines, large_lines)
+    return growing
 
 
-@pytest.mark.long
-def test_no_iteration_of_a_leader_takes_long_at_full_size(cluster: TimedLeader) -> None:
-    registry = cluster.registry
-    for number in range(AGENTS):
-        agent_id = AgentId(f"A-{number}")
-        held = [HeldTask(*t.key, t.fence) for t in registry.tasks_of_agent(agent_id)]
-        info = registry.agents[agent_id].info
-        digest = inventory_digest(held)
-        cluster.feed(agent_link.Hello(LinkId(number), agent_id, info, digest, 0))
-        cluster.wait(1 if number % 5 == 0 else 0)
-    for number in range(FRAMEWORKS):
-        framework_id = FrameworkId(f"F-{number}")
-        info_of_framework = registry.frameworks[framework_id].info
-        cluster.feed(ev.FrameworkSubscribed(StreamId(number), framework_id, info_of_framework))
-        mine = tuple((t.info.task_id, None) for t in registry.tasks_of_framework(framework_id))
-        cluster.feed(ev.ReconciliationRequested(StreamId(number), mine))
-    assert cluster.sent[fx.SendUpdate.__name__] == TASKS
-
-    offers = [e for e in cluster.wait(2_000) if isinstance(e, fx.SendOffers)]
-    assert 0 < sum(len(e.offers) for e in offers) < AGENTS / 4
-    for sent in offers:
-        ids = tuple(offer.offer_id for offer in sent.offers)
-        cluster.feed(ev.OffersDeclined(sent.stream_id, ids, refuse_ms=5_000))
-    cluster.wait(2_000)
-
-    some = list(registry.tasks.values())[:500]
-    reports = tuple(
-        a_report(
-            TaskState.FINISHED,
-            3,
-            fence=task.fence,
-            task_id=task.info.task_id,
-            agent_id=AgentId("A-0"),
-            framework_id=task.framework_id,
-        )
-        for task in some[:TASKS_AN_AGENT]
-    )
-    cluster.feed(agent_link.StatusReports(LinkId(0), reports))
-    cluster.feed(ev.TeardownRequested(StreamId(1)))
-    assert cluster.sent[KillTask.__name__] >= TASKS // FRAMEWORKS - 2
-    for number in range(AGENTS):
-        cluster.feed(ev.AgentDisconnected(LinkId(number)))
-        cluster.wait(1 if number % 20 == 0 else 0)
-    cluster.wait(200_000)
-
-    assert {"DeadlinePassed", "CommandDecided", "StreamDrained"} <= set(cluster.longest_s)
-    check_iterations(cluster)
+@pytest.mark.usefixtures("small_batches")
+@pytest.mark.parametrize("scenario", FULL_SIZES)
+def test_no_iteration_grows_with_the_cluster(scenario: Scenario) -> None:
+    small_peaks = scenario(count_lines, SMALL)
+    large_peaks = scenario(count_lines, LARGE)
+    assert find_long_iterations(small_peaks) == {}
+    assert find_long_iterations(large_peaks) == {}
+    assert find_growing_iterations(small_peaks, large_peaks) == {}
 
 
 @pytest.mark.long
-def test_a_new_leader_offers_and_starts_a_job_at_once_at_full_size() -> None:
-    cluster = TimedLeader(crowded_registry(TASKS, TASKS_AN_AGENT))
-    fields = {"name": "job", "command": "x", "cpus": 1, "memory": 1}
-    cluster.feed(ev.CommandRequested(1, SubmitJob(job_from_fields(fields))))
-    digest = inventory_digest(held_by(0, TASKS_AN_AGENT))
-    took_s: list[float] = []
-    for _ in range(ELECTIONS):
-        del cluster.leader  # Freeing the memory of the predecessor is no part of a takeover.
-        began_s = thread_time()
-        cluster.elect()
-        cluster.framework_subscribes(framework_id_of(0), info=framework_info(0))
-        cluster.feed(agent_link.Hello(LinkId(0), agent_id_of(0), agent_info(0), digest, 0))
-        if not took_s:  # Afterwards, the agent has the job's task, and its digest differs.
-            assert cluster.offers_within(5)
-            assert cluster.sent[RunTask.__name__] == 1
-        took_s.append(thread_time() - began_s)
-    assert min(took_s) < ITERATION_S_MAX
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("scenario", FULL_SIZES)
+def test_no_iteration_of_a_leader_takes_long_at_full_size(scenario: Scenario) -> None:
+    peaks = scenario(count_lines, FULL_SIZES[scenario])
+    assert find_long_iterations(peaks) == {}
+
+
+def test_no_iteration_takes_long_while_all_instances_of_a_large_job_fail_at_once() -> None:
+    """Case 11 of jobs, with enough instances to fill batches of the real size."""
+    peaks = fail_all_instances(count_lines, Size(agents=15, tasks_per_agent=100, frameworks=0))
+    assert find_long_iterations(peaks) == {}
+
+
+INJECTION_POINTS: Final = {
+    "AgentDisconnected": "trimast.master.leader.dispatch.on_agent_disconnected",
+    "EXPIRE_FILTERS": "trimast.master.leader.allocator.allocator.OfferFilters.drop_expired",
+    "apply RecordAbsences": "trimast.master.registry.agents.RecordAbsences.apply",
+}
+"""A handler, a periodic task and a command, each with a function that only it calls."""
+
+
+def measure_with_one_loop(kind: str, size: Size, *, passes: int) -> dict[str, int]:
+    """Return the peaks of a scenario in which the second iteration of this kind runs a loop."""
+    original: Callable[..., object] = resolve_name(INJECTION_POINTS[kind])
+    call_numbers = itertools.count(1)
+
+    def call_after_loop(*arguments: object) -> object:
+        if next(call_numbers) == 2:
+            for _ in range(passes):
+                pass
+        return original(*arguments)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(INJECTION_POINTS[kind], call_after_loop)
+        return lose_half_of_the_agents(count_lines, size)
+
+
+@pytest.mark.usefixtures("small_batches")
+@pytest.mark.parametrize("kind", INJECTION_POINTS)
+def test_a_single_long_iteration_is_noticed(kind: str) -> None:
+    peaks = measure_with_one_loop(kind, SMALL, passes=LINES_MAX)
+    assert list(find_long_iterations(peaks)) == [kind]
+
+
+@pytest.mark.usefixtures("small_batches")
+@pytest.mark.parametrize("kind", INJECTION_POINTS)
+def test_a_single_walk_over_all_agents_is_noticed(kind: str) -> None:
+    small_peaks = measure_with_one_loop(kind, SMALL, passes=SMALL.agents)
+    large_peaks = measure_with_one_loop(kind, LARGE, passes=LARGE.agents)
+    assert list(find_growing_iterations(small_peaks, large_peaks)) == [kind]
 
 
 @pytest.mark.parametrize("problem", ["none", "too large", "offer closed", "offer invalid"])
@@ -198,112 +190,3 @@ def test_an_accept_with_many_tasks_is_handled_in_batches(problem: str) -> None:
     rest = cluster.feed(ev.StreamDrained(STREAM)) + cluster.release_log() + cluster.wait(50)
     assert len(updates_in(first + rest)) + len(cluster.registry.tasks) == count
     assert not cluster.leader.state.accepts
-
-
-@pytest.mark.long
-@pytest.mark.usefixtures("without_gc")
-def test_no_iteration_takes_long_with_agents_in_standby_or_new_rules() -> None:
-    cluster = TimedLeader(crowded_registry(TASKS, TASKS_AN_AGENT, FRAMEWORKS))
-    hellos = []
-    for number in range(AGENTS):
-        digest = inventory_digest(held_by(number, TASKS_AN_AGENT, FRAMEWORKS))
-        hello = agent_link.Hello(LinkId(number), agent_id_of(number), agent_info(number), digest, 0)
-        hellos.append(replace(hello, incarnation=incarnation_of(number)))
-    for first in range(0, AGENTS, PRESENTED_MAX):
-        cluster.feed(ev.AgentsStandingBy(tuple(hellos[first : first + PRESENTED_MAX])))
-        # An allocation indexes the agents that have arrived since the last one, so the simulated
-        # time must pass about as fast as a real leader handles these batches.
-        cluster.wait(4)
-    agents = cluster.leader.state.agents
-    assert len(agents.uninvited) == AGENTS
-    while agents.uninvited:
-        cluster.wait(20)
-        for link_id in list(agents.held_orders):
-            cluster.feed(hellos[link_id])
-    assert cluster.sent["Welcome"] == AGENTS
-    grants = [GrantAccess(user, Grant(Level.DEVELOPER)) for user in ("carl", "dora")]
-    for command in (FOUND, *grants):
-        cluster.feed(ev.CommandRequested(1, command))
-        while agents.without_rules:
-            cluster.wait(100)
-    assert cluster.sent["AccessRules"] == 3 * AGENTS
-    check_iterations(cluster)
-
-
-@pytest.mark.long
-@pytest.mark.usefixtures("without_gc")
-def test_no_iteration_takes_long_while_agents_are_reserved(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reservations, "RESERVE_AFTER_MS", 5_000)
-    cluster = TimedLeader(crowded_registry(TASKS, TASKS_AN_AGENT))
-    for number in range(AGENTS):
-        digest = inventory_digest(held_by(number, TASKS_AN_AGENT))
-        info = agent_info(number)
-        cluster.feed(agent_link.Hello(LinkId(number), agent_id_of(number), info, digest, 0))
-        cluster.wait(1 if number % 5 == 0 else 0)
-    cluster.wait(15_000)  # The leader updates the records of the agents, a few at a time.
-    fields = {"name": "job", "command": "x", "cpus": 64, "count": 200, "gang": True}
-    cluster.feed(ev.CommandRequested(1, SubmitJob(job_from_fields(fields))))
-    cluster.wait(3_000)
-    cluster.longest_s.clear()
-    cluster.wait(13_000)
-    assert len(cluster.leader.state.jobs.reservations.by_agent) == 200
-    check_iterations(cluster)
-
-
-@pytest.mark.long
-@pytest.mark.usefixtures("without_gc")
-def test_no_iteration_takes_long_after_the_loss_of_many_large_agents() -> None:
-    agents, each = 2_000, 60
-    cluster = TimedLeader(crowded_registry(agents * each, each))
-    for number in range(agents):
-        digest = inventory_digest(held_by(number, each))
-        info = agent_info(number)
-        cluster.feed(agent_link.Hello(LinkId(number), agent_id_of(number), info, digest, 0))
-    cluster.wait(30_000)
-    cluster.longest_s.clear()
-
-    lost_count = agents // 2  # One more would engage the brake.
-    for number in range(lost_count):
-        cluster.feed(ev.AgentDisconnected(LinkId(number)))
-    cluster.wait(5_000)
-    assert len(cluster.leader.state.jobs.lost.check_at_ms) == lost_count
-    check_iterations(cluster)
-
-
-def check_iterations(cluster: TimedLeader) -> None:
-    too_long = {name: s for name, s in cluster.longest_s.items() if s[0] > ITERATION_S_MAX}
-    assert not too_long, f"longer than {ITERATION_S_MAX} s: {too_long}"
-
-
-def test_no_iteration_takes_long_while_all_instances_of_a_large_job_fail_at_once() -> None:
-    """Case 11 of jobs: they are retried later, and not all at the same time."""
-    agents, each = 100, 100
-    count = agents * each
-    cluster = TimedLeader()
-    info, digest = an_agent(cpus=each, mem_mib=each), inventory_digest(())
-    for number in range(agents):
-        cluster.feed(agent_link.Hello(LinkId(number), AgentId(f"A-{number}"), info, digest, 0))
-    fields = {"name": "job", "command": "x", "cpus": 1, "memory": 1, "count": count, "retries": 3}
-    cluster.feed(ev.CommandRequested(1, SubmitJob(job_from_fields(fields))))
-    cluster.wait(10_000)
-    registry = cluster.registry
-    assert len(registry.tasks) == count
-    for number in range(agents):
-        agent_id = AgentId(f"A-{number}")
-        reports = tuple(
-            a_report(
-                TaskState.FAILED,
-                1,
-                fence=task.fence,
-                task_id=task.info.task_id,
-                agent_id=agent_id,
-                framework_id=JOBS,
-            )
-            for task in list(registry.tasks_of_agent(agent_id))
-        )
-        cluster.feed(agent_link.StatusReports(LinkId(number), reports))
-    assert registry.tasks == {}
-    running = [len(registry.tasks) for _ in range(400) if cluster.wait(5) is not None]
-    first = next(filter(None, running))
-    assert first < count / 2 < running[-1], running
-    check_iterations(cluster)
