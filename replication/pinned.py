@@ -4,7 +4,7 @@
 through this module and `replication/raft/core.py`, which use these names:
 
 * the module globals `createJournal` and `PIPE_NOTIFIER_ENABLED`;
-* the methods `doTick`, `_applyCommand` and `_getLeader`;
+* the methods `doTick`, `_applyCommand`, `_isLeader` and `_getLeader`;
 * the properties `raftCommitIndex`, `raftLastApplied` and `raftCurrentTerm`;
 * `__serializer`, `__raftLastApplied` and `__raftCommitIndex`, to install snapshots;
 * `_poller`, which is never polled;

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from itertools import islice
+from operator import itemgetter
 from typing import Final
 
 from trimast.master.leader.agents.absences import record_absences
@@ -49,14 +50,15 @@ RULES_AGAIN_MS: Final = 1_000
 
 def on_deadline_passed(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Run the most overdue periodic task. Others wait, so that events are handled in between."""
-    due_tasks = [task for task, due_ms in state.due_ms.items() if due_ms <= now_ms]
-    if not due_tasks:
+    periodic_task, due_ms = min(state.due_ms.items(), key=itemgetter(1))
+    if due_ms > now_ms:
         return []
-    periodic_task = min(due_tasks, key=state.due_ms.__getitem__)
-    for task in due_tasks:
-        state.due_ms[task] = now_ms + 1
     del state.due_ms[periodic_task]
-    return _PERIODIC_TASKS[periodic_task](state, now_ms)
+    effects = _PERIODIC_TASKS[periodic_task](state, now_ms)
+    for other, due_ms in state.due_ms.items():
+        if due_ms <= now_ms:
+            state.due_ms[other] = now_ms + 1
+    return effects
 
 
 def next_deadline_ms(state: LeaderState) -> int:

@@ -151,11 +151,7 @@ class _NoPoller:
 
 
 class RaftCore:
-    """Wraps one `SyncObj`. An exception leaves it partially updated, so the process must exit.
-
-    Attributes:
-        is_leader: Whether pysyncobj is in the leader state. It reports every change of its state.
-    """
+    """Wraps one `SyncObj`. An exception leaves it partially updated, so the process must exit."""
 
     def __init__(
         self,
@@ -167,7 +163,6 @@ class RaftCore:
         message_bytes: int,
     ) -> None:
         pinned.prepare()
-        self.is_leader = False
         self._transport = _Transport()
         self._voters: Final = {peer: Voter(peer) for peer in peers}
         self._any_peer: Final = min(peers, default=None)
@@ -225,6 +220,10 @@ class RaftCore:
         pysyncobj has "applied" these entries, which does nothing for NO_OP entries.
         """
         return int(self._sync_obj.raftLastApplied)
+
+    @property
+    def is_leader(self) -> bool:
+        return bool(self._sync_obj._isLeader())
 
     @property
     def leader_id(self) -> str | None:
@@ -359,8 +358,7 @@ class RaftCore:
         )
 
     def _state_changed(self, _old: int, new: int) -> None:
-        self.is_leader = new == pinned.syncobj._RAFT_STATE.LEADER
         # pysyncobj then appends an empty entry. A leader may consider older entries committed only
         # when an entry of its own term is on a majority of disks (section 3.6.2).
-        if self.is_leader:
+        if new == pinned.syncobj._RAFT_STATE.LEADER:
             self._transport.leader.on_elected()
