@@ -108,7 +108,7 @@ class JoinedCluster:
             timeout_s: None for `WAIT_MAX_S`, which a test may have raised.
         """
         chosen = {} if identity is None else {"TRIMAST_IDENTITY": str(identity)}
-        shown = [STANDARD_INPUT if TOKEN.match(each) else each for each in arguments]
+        shown = [STANDARD_INPUT if TOKEN.match(each) else str(each) for each in arguments]
         stdin = "\n".join(filter(TOKEN.match, arguments))
         environment = self._environment(user) | chosen
         if self._in_process and arguments[0] in IN_PROCESS_COMMANDS:
