@@ -65,7 +65,8 @@ def test_12_invalid_numbers_and_strings_are_refused(lone: Served, value: bytes) 
     body = b'{"type":"READ_FILE","read_file":{"path":"x","offset":%b}}' % value
     with unharmed(lone):
         status, _ = ask(lone.leader, post(OPERATOR, body))
-    expected_status = 501 if value == b"-0" else 400
+    # Negative zero is a valid offset, but the file does not exist.
+    expected_status = 404 if value == b"-0" else 400
     assert status == expected_status
 
 
