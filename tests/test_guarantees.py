@@ -31,12 +31,10 @@ def read_citations(page: str) -> dict[str, set[str]]:
 
 def collect_for_ci(references: Iterable[str]) -> set[str]:
     """Return the files and functions that CI runs, within the files of these references."""
-    cited_files = {ROOT / reference.partition("::")[0] for reference in references}
-    other_files = set(ROOT.glob("tests/**/test_*.py")) - cited_files
-    # pytest would collect a file that is named as an argument even if CI never finds it.
-    options = [f"--ignore={path}" for path in other_files]
-    options += [f"--tier={tier}" for tier in CI_TIERS]
-    command = [sys.executable, "-m", "pytest", "--collect-only", "--quiet", *options]
+    cited_files = {reference.partition("::")[0] for reference in references}
+    test_files = sorted(path for path in cited_files if "/test_" in path)
+    tiers = [f"--tier={tier}" for tier in CI_TIERS]
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--quiet", *tiers, *test_files]
     listing = subprocess.check_output(command, cwd=ROOT, text=True)
     functions = set(re.findall(r"(?m)^tests/[\w/.]+::\w+", listing))
     return functions | {function.partition("::")[0] for function in functions}
