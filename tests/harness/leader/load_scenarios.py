@@ -30,9 +30,9 @@ from trimast.master.registry.auth import GrantAccess
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import admission
-from trimast.model.access import Grant, Level
+from trimast.model.access import AccessRules, Grant, Level
 from trimast.model.agent import HeldTask, inventory_digest
-from trimast.model.agent_link import AccessRules, Hello, KillTask, LinkId, RunTask, Welcome
+from trimast.model.agent_link import Hello, KillTask, LinkId, RunTask, Welcome
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import TaskState
 
