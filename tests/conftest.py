@@ -56,9 +56,9 @@ _NEEDS_PRIVILEGES = re.compile(r"Skipped: (only root|needs root|needs cgroups)")
 _LONG_TIMEOUT_S = 600
 _SHARD_PER_WORKER = "worker"
 _LEFT_TO_TEST_ALL = """
-Left to `make test-all`: formatting, lint and types, most tests with real processes, the conformance
-of the Mesos API, containers, the web UI and the packages. As root, it installs Debian packages.
-`make test-rest` runs only what is left.
+Left to `make test-all`: formatting, lint and types, the largest simulations, most tests with real
+processes, the conformance of the Mesos API, containers, the web UI and the packages. As root, it
+installs Debian packages. `make test-rest` runs only what is left.
 """
 
 

@@ -31,7 +31,7 @@ REST_PATHS: Final = (
     "tests/incident",
     "tests/integration",
     "tests/trimast/local",
-    # These start a master, an agent, a launcher or uv for each test, or change the system as root.
+    # These start processes for most of their tests, or change the system as root.
     "tests/agent/environments",
     "tests/agent/launcher",
     "tests/agent/mesos/test_nested_calls.py",
@@ -42,7 +42,23 @@ REST_PATHS: Final = (
     "tests/agent/test_main.py",
     "tests/master/test_main.py",
     "tests/trimast/cli/machines/test_service_account.py",
+    "tests/trimast/cli/test_main.py",
+    "tests/trimast/jobs/calls/test_payload.py",
     "tests/trimast/jobs/environments",
+    "tests/trimast/process/test_lean_imports.py",
+    # These are the largest of the simulations and of the tests with generated loads.
+    "tests/master/leader/jobs/test_availability.py",
+    "tests/master/leader/jobs/test_invariants.py",
+    "tests/master/leader/test_loop_latency.py",
+    "tests/master/leader/test_restore_hold.py",
+    "tests/simulation/cluster/test_buggy_cores.py",
+    "tests/simulation/cluster/test_process_faults.py",
+    "tests/simulation/cluster/test_progress.py",
+    "tests/simulation/cluster/test_random_jobs.py",
+    "tests/simulation/raft/test_enumerated_faults.py",
+    "tests/simulation/raft/test_progress.py",
+    "tests/simulation/raft/test_snapshots.py",
+    "tests/trimast/net/test_grpc_server.py",
     # These check the packages, the source and the tools of developers.
     "tests/deploy",
     "tests/mutants",
@@ -50,6 +66,7 @@ REST_PATHS: Final = (
     "tests/release_check",
     "tests/test_guarantees.py",
     "tests/test_tidy.py",
+    "tests/test_time_assertions.py",
 )
 """The files and directories that `make test` leaves out, relative to the root of the checkout."""
 _TEST_BED_PATHS: Final = ("tests/kubernetes", "tests/machines")
