@@ -84,7 +84,8 @@ def test_only_frameworks_with_multi_role_see_allocation_info(
 def test_masters_show_the_container_of_a_task_as_its_agent_does(served: Served) -> None:
     async def story(client: Client) -> None:
         framework, task = await with_running_task(client, served.leader)
-        [container] = await page(client, served.cluster.agents[0].http, "/containers")
+        containers = await page(client, served.cluster.agents[0].http, "/containers")
+        [container] = [c for c in containers if c["framework_id"] == framework.framework_id]
         state = await page(client, served.leader, "/state")
         [shown] = [f for f in state["frameworks"] if f["id"] == framework.framework_id]
         listed = await page(client, served.leader, f"/tasks?task_id={task['name']}")
