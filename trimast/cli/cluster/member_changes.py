@@ -118,6 +118,8 @@ def _print_progress(api: ApiClient, printed: list[str], is_done: Event) -> None:
             if text and printed[-1:] != [text] and not is_done.is_set():
                 click.echo(text, err=True)
                 printed.append(text)
+    # The last request may have finished after the command has closed its connections.
+    api.close()
 
 
 def _wait_until_ready(masters: Masters, added: Iterable[Member], end_s: float) -> None:

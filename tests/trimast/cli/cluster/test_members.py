@@ -189,6 +189,11 @@ def test_each_new_state_of_a_learner_is_printed_once(monkeypatch: pytest.MonkeyP
     lags, printed, is_done = [None, 17_983_316_627_771, 7, 7], list[str](), Event()
 
     class Api:
+        is_closed = False
+
+        def close(self) -> None:
+            self.is_closed = True
+
         def get(self, _path: str) -> Any:
             if not lags:
                 is_done.set()
@@ -196,6 +201,7 @@ def test_each_new_state_of_a_learner_is_printed_once(monkeypatch: pytest.MonkeyP
 
     api: Any = Api()
     member_changes._print_progress(api, printed, is_done)
+    assert api.is_closed
     assert printed == [
         "m4 has not been reached yet",
         "m4 is waiting for a snapshot",
