@@ -38,7 +38,7 @@ ScrapeConfig = dict[str, Any]
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]:
     directory = tmp_path_factory.mktemp("main-uses")
-    with closing(JoinedCluster(directory, in_process=True)) as cluster:
+    with closing(JoinedCluster(directory)) as cluster:
         master_token, agent_token = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
         for token in (master_token, master_token, agent_token):
             cluster.set_up("join", token)
