@@ -100,7 +100,8 @@ TARS: dict[str, tuple[Callable[[], bytes], str]] = {
     ),
     "large header": (large_header, "one of its headers is larger than"),
     "long extended header": (lambda: tar(a_file("x" * 20_000)), "larger than 16384 bytes"),
-    "negative size": (negative_size, "one of its headers"),
+    # Recent updates of Python refuse this header before we see it.
+    "negative size": (negative_size, "one of its headers|invalid offset"),
     "garbage": (lambda: bytes(range(256)) * 20, "cannot be unpacked as tar"),
     "empty": (lambda: b"", "cannot be unpacked as tar"),
 }
