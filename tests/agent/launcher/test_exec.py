@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.host_features import needs_user_namespaces
 from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.exec_commands import begin, output, start
 from tests.harness.launcher.rig import Plain, Rig, await_that, is_alive, isolation_of, kept_rig
@@ -188,12 +189,6 @@ def start_in_own_mounts(rig: Rig, before: str, mounting: str, **more: Any) -> No
     pid = start(rig, f"exec {before} unshare --map-root-user --mount sh -c '{line}'", **more)["pid"]
     comm = Path(f"/proc/{pid}/comm")
     await_that(lambda: not is_alive(pid) or comm.read_text() == "sleep\n")
-
-
-needs_user_namespaces = pytest.mark.skipif(
-    subprocess.getstatusoutput("setpriv --reuid=65534 unshare -Urm true")[0] != 0,
-    reason="needs root, and user namespaces for other users",
-)
 
 
 @needs_user_namespaces

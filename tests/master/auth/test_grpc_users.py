@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.host_features import needs_ipv6
 from tests.harness.other_user import connected_as_nobody
 from trimast.auth.allowed_users import name_of
 from trimast.auth.local_users import LocalUsers
@@ -22,8 +23,8 @@ REFUSAL = "this cluster belongs to root; ask for --allow-users, or run as root"
     [
         ("127.0.0.1", "127.0.0.1", "ipv4:127.0.0.1:{}"),
         ("localhost", "127.0.0.1", "ipv4:127.0.0.1:{}"),
-        ("::", "::1", "ipv6:%5B::1%5D:{}"),
-        ("::", "127.0.0.1", "ipv6:%5B::ffff:127.0.0.1%5D:{}"),
+        pytest.param("::", "::1", "ipv6:%5B::1%5D:{}", marks=needs_ipv6),
+        pytest.param("::", "127.0.0.1", "ipv6:%5B::ffff:127.0.0.1%5D:{}", marks=needs_ipv6),
     ],
 )
 def test_users_are_found_by_the_peer_of_a_call(listens: str, dials: str, peer: str) -> None:

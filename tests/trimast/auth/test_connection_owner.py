@@ -5,6 +5,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
+from tests.harness.host_features import needs_ipv6
 from tests.harness.other_user import NOBODY, connected_as_nobody
 from trimast.auth.connection_owner import ConnectionOwners, SocketAddress, is_over_loopback
 
@@ -37,10 +38,10 @@ def ends_of(accepted: socket.socket) -> Ends:
     ("listens", "dials"),
     [
         ("127.0.0.1", "127.0.0.1"),
-        ("::1", "::1"),
-        ("::", "127.0.0.1"),
-        ("::", "::ffff:127.0.0.1"),
-        ("127.0.0.1", "::ffff:127.0.0.1"),
+        pytest.param("::1", "::1", marks=needs_ipv6),
+        pytest.param("::", "127.0.0.1", marks=needs_ipv6),
+        pytest.param("::", "::ffff:127.0.0.1", marks=needs_ipv6),
+        pytest.param("127.0.0.1", "::ffff:127.0.0.1", marks=needs_ipv6),
     ],
 )
 def test_the_user_of_the_peer_is_found(owners: ConnectionOwners, listens: str, dials: str) -> None:

@@ -9,6 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
+from tests.harness.host_features import needs_user_namespaces
 from tests.harness.other_user import connected_as_nobody, skip_unless_root
 from trimast.auth.allowed_users import UnknownUser, name_of
 from trimast.auth.connection_owner import SocketAddress
@@ -115,8 +116,8 @@ def test_refusals_are_counted_one_by_one_and_logged_together() -> None:
     assert registry.get_sample_value("trimast_users_refused_total", {"port": "http"}) == 3
 
 
+@needs_user_namespaces
 def test_users_without_a_uid_in_this_namespace_are_refused() -> None:
-    skip_unless_root()
     with subprocess.Popen(
         ["unshare", "--user", "--map-root-user", sys.executable, "-c", IN_A_CONTAINER],
         stdout=subprocess.PIPE,
