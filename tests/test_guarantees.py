@@ -33,8 +33,10 @@ def collect_for_ci(references: Iterable[str]) -> set[str]:
     """Return the files and functions that CI runs, within the files of these references."""
     cited_files = {reference.partition("::")[0] for reference in references}
     test_files = sorted(path for path in cited_files if "/test_" in path)
-    tiers = [f"--tier={tier}" for tier in CI_TIERS]
-    command = [sys.executable, "-m", "pytest", "--collect-only", "--quiet", *tiers, *test_files]
+    options = [f"--tier={tier}" for tier in CI_TIERS]
+    # A test that some machines skip does not count, since the machine of CI may be among them.
+    options += ["-m", "not (skip or skipif or xfail)"]
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--quiet", *options, *test_files]
     listing = subprocess.check_output(command, cwd=ROOT, text=True)
     functions = set(re.findall(r"(?m)^tests/[\w/.]+::\w+", listing))
     return functions | {function.partition("::")[0] for function in functions}
