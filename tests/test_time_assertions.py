@@ -1,4 +1,4 @@
-"""No test asserts on elapsed real time; see "Tests" in STYLE.md.
+"""No test asserts on elapsed real time or CPU time; see "Tests" in STYLE.md.
 
 The check follows names within one file. It allows deadlines, which stop a test that hangs, and the
 clock of an event loop, which may be virtual.
@@ -12,7 +12,8 @@ import pytest
 
 from tests.harness.sources import ROOT, name_of
 
-CLOCK = r"(time\.time|(time\.)?(monotonic|perf_counter)|wall_ms|datetime\.now)(_ms|_ns)?\(\w*\)"
+TIMERS = "monotonic|perf_counter|process_time|thread_time"
+CLOCK = rf"(time\.time|(time\.)?({TIMERS})|wall_ms|datetime\.now)(_ms|_ns)?\(\w*\)"
 STORED_READING = re.compile(rf"= {CLOCK}")
 
 
@@ -60,6 +61,9 @@ def find_time_assertions(source: str) -> list[int]:
     def is_duration(node: ast.AST) -> bool:
         if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Sub):
             return name_in(node.right) in readings
+        if isinstance(node, ast.Compare) and re.fullmatch(CLOCK, ast.unparse(node.left)):
+            limit = node.comparators[0]
+            return isinstance(limit, ast.BinOp) and name_in(limit.left) in readings
         return name_in(node) in durations
 
     def has_duration(expression: ast.AST) -> bool:
@@ -90,6 +94,8 @@ def test_only_benchmarks_assert_on_elapsed_time() -> None:
     "source",
     [
         "start = time.monotonic()\nassert time.monotonic() - start < 2",
+        "start = time.monotonic()\nassert time.monotonic() < start + 2",
+        "start = time.process_time()\nassert time.process_time() - start < 2",
         "start = monotonic_ms()\ntook = monotonic_ms() - start\nassert 500 <= took < 1500",
         "start = time.time()\nself.waits.append(time.time() - start)\nassert max(user.waits) < 5",
         "def run():\n start = perf_counter()\n return perf_counter() - start\nassert run() < 1",
