@@ -157,7 +157,9 @@ test-all: test
 check: lint types test
 
 # Types and tests run beside each other: many tests wait for processes, and leave a core to others.
-test-rest: lint test-tools web-lint .venv/pymesos/ready
+test-rest: lint test-tools .venv/pymesos/ready
+	@$(call install_tools,npm,npm)
+	@if command -v npm >/dev/null; then $(MAKE) --no-print-directory web-lint; fi
 	@$(MAKE) --no-print-directory --jobs=2 types rest-tier
 
 lint: setup
