@@ -56,6 +56,7 @@ def list_parts() -> list[Part]:
         Part("rest", "test-rest"),
         Part("docs", "docs"),
         Part("upgrade", "test-upgrade", {"FROM": LAST_RELEASE}),
+        Part("parsers", "fuzz"),
         Part("fuzz-api", "fuzz-api"),
         Part("mesos", "test-mesos"),
         Part("containers", "test-containers"),
