@@ -39,6 +39,8 @@ ScrapeConfig = dict[str, Any]
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]:
     directory = tmp_path_factory.mktemp("main-uses")
     with closing(JoinedCluster(directory)) as cluster:
+        # The agent would otherwise look for leftover containers in the storage of this machine.
+        cluster.agent_settings["podman"] = ""
         master_token, agent_token = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
         for token in (master_token, master_token, agent_token):
             cluster.set_up("join", token)
@@ -90,6 +92,7 @@ def run_framework(
     master_url: str, *, ledger: Path, events: Path
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Run a Mesos framework on pymesos, each of whose tasks appends a line to the ledger."""
+    assert install.DIRECTORY.exists(), "pymesos is missing; `make test` installs it"
     programs = Path(install.__file__).parent
     python = ["env", f"PYTHONPATH={install.DIRECTORY}", sys.executable]
     executor = shlex.join([*python, str(programs / "an_executor.py")])
@@ -158,7 +161,7 @@ def test_a_job_and_a_mesos_framework_outlive_killed_leaders(
             cluster.kill(leader)
             # The other two masters accept a change, without the help of the killed one.
             cluster.run("submit", "--name", f"after-{kill}", "--cpus", "0.1", "--", "true")
-            cluster.run("start", "master", "--dir", str(leader))
+            cluster.revive(leader)
         with open(os.open(ledger, os.O_RDONLY | os.O_NONBLOCK)) as reader:
             cluster.run("job", "wait", "array")
             assert scheduler.wait(WAIT_MAX_S) == 0

@@ -209,6 +209,10 @@ class JoinedCluster:
     def restart(self, machine: Path, kind: str = "master") -> None:
         """Kill a process, and start it again with the same settings and identity."""
         self.kill(machine, kind)
+        self.revive(machine, kind)
+
+    def revive(self, machine: Path, kind: str = "master") -> None:
+        """Start a process that was killed, once it has exited."""
         assert eventually(lambda: not is_running(directories.machine(machine, kind)))
         self.run("start", kind, "--dir", str(machine))
 
