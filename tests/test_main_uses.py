@@ -54,8 +54,8 @@ def scrape_config(cluster: JoinedCluster) -> ScrapeConfig:
     return config
 
 
-def fetch(url: str, tls_config: dict[str, str]) -> str:
-    """Return the body of a page, verifying its server as Prometheus does."""
+def request_page(url: str, tls_config: dict[str, str]) -> tuple[int, str]:
+    """Return the status and body of a page, verifying its server as Prometheus does."""
     context = ssl.create_default_context(cafile=tls_config["ca_file"])
     context.load_cert_chain(tls_config["cert_file"], tls_config["key_file"])
     parts = urlsplit(url)
@@ -66,9 +66,22 @@ def fetch(url: str, tls_config: dict[str, str]) -> str:
         connection.sock = context.wrap_socket(connection.sock, server_hostname=server_name)
         connection.request("GET", f"{parts.path}?{parts.query}")
         with connection.getresponse() as response:
-            body = response.read().decode()
-        assert response.status == 200, body
-        return body
+            return response.status, response.read().decode()
+
+
+def fetch(url: str, tls_config: dict[str, str]) -> str:
+    """Return the body of a page. A restarted master responds with 503 until it has caught up."""
+    status = 0
+    body = ""
+
+    def is_available() -> bool:
+        nonlocal status, body
+        status, body = request_page(url, tls_config)
+        return status != 503
+
+    eventually(is_available, every_s=0.2)
+    assert status == 200, body
+    return body
 
 
 def scrape(config: ScrapeConfig, metric: str) -> dict[str, float]:
