@@ -1,5 +1,6 @@
 """Marks for the tests of kernel features that containers often lack."""
 
+import os
 import socket
 import subprocess
 
@@ -16,6 +17,7 @@ def _has_ipv6_loopback() -> bool:
 
 needs_ipv6 = pytest.mark.skipif(not _has_ipv6_loopback(), reason="this machine has no IPv6")
 needs_user_namespaces = pytest.mark.skipif(
-    subprocess.getstatusoutput("setpriv --reuid=65534 unshare -Urm true")[0] != 0,
+    os.geteuid() != 0
+    or subprocess.getstatusoutput("setpriv --reuid=65534 unshare -Urm true")[0] != 0,
     reason="needs root, and user namespaces for other users",
 )
