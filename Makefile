@@ -142,10 +142,10 @@ CI_TIERS := --tier=short --tier=rest
 PYTEST_OPTIONS := -q -n 3 --no-loadscope-reorder
 
 # Installs nothing outside the clone, and needs no root. If each worker imported all test files, that would be a fifth of
-# this run. A new worker could not take over the shard of one that has crashed.
+# this run. With five shards, the cores stay busy although their sizes differ. No new worker can take over a shard.
 test:
 	@$(MAKE) --no-print-directory --silent --jobs=3 .venv/pytest-ready .venv/pymesos/ready bytecode
-	$(BIN)/pytest $(PYTEST_OPTIONS) --shard=worker --max-worker-restart=0 --tier=short
+	$(BIN)/pytest -q -n 5 --shard=worker --max-worker-restart=0 --tier=short
 
 # Uses the core that the installation leaves idle. Otherwise, all workers would compile these modules at the same time.
 bytecode:
