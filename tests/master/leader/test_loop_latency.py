@@ -9,7 +9,7 @@ import itertools
 from collections.abc import Callable
 from dataclasses import replace
 from pkgutil import resolve_name
-from typing import Final
+from typing import Final, NamedTuple
 
 import pytest
 
@@ -24,7 +24,9 @@ from tests.harness.leader.load_scenarios import (
 )
 from tests.harness.line_counter import count_lines
 from trimast.master.leader import events as ev
+from trimast.master.leader import presence
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
+from trimast.master.leader.settings import MS_PER_AGENT
 from trimast.model.ids import OfferId, TaskId
 
 pytestmark = pytest.mark.heavy
@@ -57,39 +59,49 @@ They stay below `LINES_MAX` at full size. The first search for a job that fits o
 with 23 lines for each agent. The scenario `reserve_agents` leaves that search out.
 """
 
-SMALL_BATCHES: Final = {
-    "leader.agents.absences.RECORDED_MAX": 10,
-    "leader.agents.loss.EXAMINED_MAX": 20,
-    "leader.agents.loss.MARKED_AGENTS_MAX": 5,
-    "leader.agents.pings.EARLY_PINGS_MAX": 1,
-    "leader.agents.pings.EXAMINED_MAX": 10,
-    "leader.allocation.CHECKS_MAX": 50,
-    "leader.allocation.OFFERS_MAX": 20,
-    "leader.allocator.allocator.RECONSIDERED_MAX": 20,
-    "leader.allocator.pacing.BURST": 20,
-    "leader.allocator.pacing.OFFERS_PER_SECOND": 10,
-    "leader.frameworks.paced_responses.BATCH_EFFECTS_MAX": 10,
-    "leader.frameworks.paced_responses.BATCH_ITEMS_MAX": 20,
-    "leader.frameworks.subscription.RETIRED_MAX": 10,
-    "leader.jobs.reservations.RESERVED_MAX": 10,
-    "leader.jobs.scheduler.WAITING_CHECKED": 20,
-    "leader.jobs.starts.SAMPLE": 10,
-    "leader.jobs.starts.STARTED_MAX": 10,
-    "leader.jobs.stops.EXAMINED_MAX": 20,
-    "leader.jobs.stops.EXAMINED_TASKS_MAX": 40,
-    "leader.presence.MS_PER_AGENT": 50,
-    "server.admission.PRESENTED_MAX": 10,
-}
-"""Batch sizes and rates that the small cluster already reaches.
 
-An iteration may grow until its batch is full. With these values, any further growth is unbounded.
-"""
+class BatchSize(NamedTuple):
+    """Two values for a constant that limits a batch or a rate.
+
+    Attributes:
+        small: A value that the small cluster already reaches. An iteration may grow until its
+            batch is full, so any growth with this value is unbounded.
+        verified: The largest real value with which the test at full size has passed.
+    """
+
+    small: int
+    verified: int
+
+
+BATCH_SIZES: Final = {
+    "leader.agents.absences.RECORDED_MAX": BatchSize(small=10, verified=200),
+    "leader.agents.loss.EXAMINED_MAX": BatchSize(small=20, verified=1_000),
+    "leader.agents.loss.MARKED_AGENTS_MAX": BatchSize(small=5, verified=50),
+    "leader.agents.pings.EARLY_PINGS_MAX": BatchSize(small=1, verified=5),
+    "leader.agents.pings.EXAMINED_MAX": BatchSize(small=10, verified=500),
+    "leader.allocation.CHECKS_MAX": BatchSize(small=50, verified=700),
+    "leader.allocation.OFFERS_MAX": BatchSize(small=20, verified=300),
+    "leader.allocator.allocator.RECONSIDERED_MAX": BatchSize(small=20, verified=250),
+    "leader.allocator.pacing.BURST": BatchSize(small=20, verified=500),
+    "leader.allocator.pacing.OFFERS_PER_SECOND": BatchSize(small=10, verified=250),
+    "leader.frameworks.paced_responses.BATCH_EFFECTS_MAX": BatchSize(small=10, verified=100),
+    "leader.frameworks.paced_responses.BATCH_ITEMS_MAX": BatchSize(small=20, verified=1_000),
+    "leader.frameworks.subscription.RETIRED_MAX": BatchSize(small=10, verified=100),
+    "leader.jobs.reservations.RESERVED_MAX": BatchSize(small=10, verified=200),
+    "leader.jobs.scheduler.WAITING_CHECKED": BatchSize(small=20, verified=1_000),
+    "leader.jobs.starts.SAMPLE": BatchSize(small=10, verified=64),
+    "leader.jobs.starts.STARTED_MAX": BatchSize(small=10, verified=50),
+    "leader.jobs.stops.EXAMINED_MAX": BatchSize(small=20, verified=500),
+    "leader.jobs.stops.EXAMINED_TASKS_MAX": BatchSize(small=40, verified=2_500),
+    "server.admission.PRESENTED_MAX": BatchSize(small=10, verified=100),
+}
 
 
 @pytest.fixture
 def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in SMALL_BATCHES.items():
-        monkeypatch.setattr(f"trimast.master.{name}", value)
+    for name, size in BATCH_SIZES.items():
+        monkeypatch.setattr(f"trimast.master.{name}", size.small)
+    monkeypatch.setattr(presence, "MS_PER_AGENT", 10 * MS_PER_AGENT)
 
 
 def find_long_iterations(peaks: dict[str, int]) -> dict[str, int]:
@@ -126,6 +138,12 @@ def test_no_iteration_grows_with_the_cluster(scenario: Scenario) -> None:
 def test_no_iteration_of_a_leader_takes_long_at_full_size(scenario: Scenario) -> None:
     peaks = scenario(count_lines, FULL_SIZES[scenario])
     assert find_long_iterations(peaks) == {}
+
+
+@pytest.mark.parametrize("name", BATCH_SIZES)
+def test_no_real_batch_is_larger_than_was_verified_at_full_size(name: str) -> None:
+    real_size = resolve_name(f"trimast.master.{name}")
+    assert real_size <= BATCH_SIZES[name].verified, "run the long tests, and then raise `verified`"
 
 
 def test_no_iteration_takes_long_while_all_instances_of_a_large_job_fail_at_once() -> None:
