@@ -19,21 +19,37 @@ from tests.bench.crowded import (
     incarnation_of,
 )
 from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.led_cluster import a_report
+from tests.harness.leader.led_cluster import a_report, a_task
 from tests.harness.leader.metered_cluster import Meter, MeteredCluster
 from tests.harness.registry.access_commands import FOUND
+from trimast.master.api.pool_routes import PoolSettings, change_pool
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
-from trimast.master.leader.jobs import reservations
+from trimast.master.leader.jobs import eviction, reservations
 from trimast.master.leader.presence import StreamId
+from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.auth import GrantAccess
-from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.pools import SetPool
+from trimast.master.registry.records import Drain, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import admission
 from trimast.model.access import AccessRules, Grant, Level
 from trimast.model.agent import HeldTask, inventory_digest
-from trimast.model.agent_link import Hello, KillTask, LinkId, RunTask, Welcome
+from trimast.model.agent_link import (
+    Hello,
+    Inventory,
+    KillTask,
+    LinkId,
+    RunTask,
+    VerifyResults,
+    Welcome,
+    WriteManifest,
+)
+from trimast.model.ids import JOBS, JobName, TaskId
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.resources import Resources
+from trimast.model.status_update import RunSummary, StatusUpdate, Upload
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -49,6 +65,7 @@ class Size:
 
 
 FULL_SIZE: Final = Size(agents=10_000, tasks_per_agent=20, frameworks=100)
+_JOB: Final = JobName("job")
 
 Scenario = Callable[[Meter, Size], dict[str, int]]
 
@@ -174,6 +191,124 @@ def fail_all_instances(meter: Meter, size: Size) -> dict[str, int]:
     return cluster.peaks
 
 
+def accept_an_offer(meter: Meter, size: Size) -> dict[str, int]:
+    """Launch as many tasks as there are agents in one ACCEPT, after as many that are too large."""
+    cluster = _create_connected_cluster(meter, size)
+    _subscribe(cluster, 0)
+    offer = cluster.offers_within(30)[0]
+    too_large = [offer.resources.times(2)] * size.agents
+    tiny = [Resources.of({"cpus": 1, "mem": 1_000})] * size.agents
+    tasks = [
+        a_task(TaskId(f"t{number}"), resources, offer.agent_id)
+        for number, resources in enumerate(too_large + tiny)
+    ]
+    cluster.accept(*tasks, offers=[offer.offer_id], stream_id=StreamId(0))
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == size.agents)
+    return cluster.peaks
+
+
+def cancel_a_job(meter: Meter, size: Size) -> dict[str, int]:
+    """Cancel a job that has an instance for each agent."""
+    cluster = _create_connected_cluster(meter, size)
+    _submit_job(cluster, cpus=40, count=size.agents)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == size.agents)
+    cluster.feed(ev.CommandRequested(1, ControlJob(_JOB, JobAction.CANCEL)))
+    _wait_until(cluster, lambda: cluster.sent[KillTask] == size.agents)
+    return cluster.peaks
+
+
+def update_a_service(meter: Meter, size: Size) -> dict[str, int]:
+    """Update an autoscaled service with an instance on every fourth agent, until a surge ends."""
+    cluster = _create_connected_cluster(meter, size)
+    count = size.agents // 4
+    fields = {
+        "service": True,
+        "cpus": 40,
+        "scale": {"min": count, "max": 2 * count, "cpu": 0.5},
+        "update": {"min_healthy_time": "0s"},
+    }
+    _submit_job(cluster, **fields)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == count)
+    _report_instances(cluster, TaskState.RUNNING)
+    _submit_job(cluster, command="y", **fields)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] > count)
+    _report_instances(cluster, TaskState.RUNNING)
+    _wait_until(cluster, lambda: cluster.sent[KillTask] > 0)
+    assert cluster.leader.state.jobs.scaling[_JOB].summary
+    return cluster.peaks
+
+
+def move_a_service(meter: Meter, size: Size) -> dict[str, int]:
+    """Drain the agent that runs the only instance of a service."""
+    cluster = _create_connected_cluster(meter, size)
+    _submit_job(cluster, service=True)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == 1)
+    _report_instances(cluster, TaskState.RUNNING)
+    agent_id = cluster.registry.task_of_instance(_JOB, 0).agent_id
+    cluster.feed(ev.CommandRequested(1, DrainAgent(agent_id, Drain(deadline_ms=None))))
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == 2)
+    return cluster.peaks
+
+
+def drain_all_agents(meter: Meter, size: Size) -> dict[str, int]:
+    """Drain all agents with the same deadline, at which their tasks are killed."""
+    cluster = _create_connected_cluster(meter, size)
+    drain = Drain(deadline_ms=cluster.leader.state.clock_ms(cluster.now_ms) + 100)
+    for number in range(size.agents):
+        cluster.feed(ev.CommandRequested(1, DrainAgent(agent_id_of(number), drain)))
+    _wait_until(cluster, lambda: cluster.sent[KillTask] == size.tasks)
+    return cluster.peaks
+
+
+def run_cron_jobs(meter: Meter, size: Size) -> dict[str, int]:
+    """Run a cron job for every fourth agent at once. The runs get manifests, and are evicted."""
+    cluster = _create_connected_cluster(meter, size)
+    count = size.agents // 4
+    for number in range(count):
+        _submit_job(cluster, name=f"job{number}", cpus=40, cron="* * * * *", results="s3://bucket")
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == count)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(eviction, "FINISHED_JOBS_MAX", 1)
+        _report_instances(cluster, TaskState.FINISHED, RunSummary(upload=Upload.STORED))
+        _wait_until(cluster, lambda: cluster.sent[WriteManifest] > 0)
+        _wait_until(cluster, lambda: len(cluster.registry.jobs.finished) == 1)
+    return cluster.peaks
+
+
+def grow_a_pool(meter: Meter, size: Size) -> dict[str, int]:
+    """Let a pool create all machines of the cluster for a job that waits."""
+    cluster = MeteredCluster(meter, RegistryState())
+    cluster.wait(2_000)  # Each periodic task runs once, however soon the pool is complete.
+    settings = PoolSettings(hook="local", resources="cpus:1;mem:4096", max=size.agents, delay="0s")
+    cluster.feed(ev.CommandRequested(1, SetPool(change_pool("pool", None, settings))))
+    _submit_job(cluster, cpus=1, count=size.agents)
+    _wait_until(cluster, lambda: cluster.sent[fx.RunHook] == size.agents)
+    return cluster.peaks
+
+
+def reboot_all_agents(meter: Meter, size: Size) -> dict[str, int]:
+    """Let all agents return from a reboot while their old links are open, and audit results."""
+    cluster = _create_connected_cluster(meter, size)
+    for number in range(size.agents):
+        _report_all_tasks(cluster, number, TaskState.FINISHED)
+        cluster.wait(1)
+    count = 10
+    _submit_job(cluster, cpus=40, count=count)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == count)
+    _report_instances(cluster, TaskState.FINISHED)
+    for number in range(size.agents):
+        incarnation = replace(incarnation_of(number), id=f"rebooted-{number}")
+        hello = _create_hello(cluster, number)
+        cluster.feed(replace(hello, link_id=LinkId(size.agents + number), incarnation=incarnation))
+    _wait_until(cluster, lambda: cluster.sent[Welcome] == 2 * size.agents)
+    cluster.wait(2_000)  # Each periodic task runs while all agents register.
+    for number in range(size.agents):
+        cluster.feed(Inventory(LinkId(size.agents + number), ()))
+        cluster.wait(1)
+    _wait_until(cluster, lambda: cluster.sent[VerifyResults] == count)
+    return cluster.peaks
+
+
 FULL_SIZES: Final[dict[Scenario, Size]] = {
     serve_frameworks: FULL_SIZE,
     start_job_after_takeover: FULL_SIZE,
@@ -181,14 +316,41 @@ FULL_SIZES: Final[dict[Scenario, Size]] = {
     reserve_agents: FULL_SIZE,
     lose_half_of_the_agents: Size(agents=2_000, tasks_per_agent=60, frameworks=10),
     fail_all_instances: Size(agents=100, tasks_per_agent=100, frameworks=0),
+    accept_an_offer: Size(agents=2_000, tasks_per_agent=2, frameworks=10),
+    cancel_a_job: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
+    run_cron_jobs: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
+    grow_a_pool: Size(agents=1_000, tasks_per_agent=0, frameworks=0),
+    reboot_all_agents: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
+    update_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),
+    move_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),
+    drain_all_agents: Size(agents=140, tasks_per_agent=20, frameworks=10),
 }
-"""All scenarios, each with the size at which its iterations must still be short."""
+"""All scenarios, each with the size at which its iterations must still be short.
+
+The sizes from `accept_an_offer` on are limited by the growth that `test_loop_latency.py` lists.
+"""
 
 
 def _create_cluster(meter: Meter, size: Size) -> MeteredCluster:
     registry = crowded_registry(size.tasks, size.tasks_per_agent, size.frameworks)
     registry.changes.commit()  # Otherwise the takeover would free an undo log of all tasks.
     return MeteredCluster(meter, registry)
+
+
+def _create_connected_cluster(meter: Meter, size: Size) -> MeteredCluster:
+    """Return a cluster whose agents have connected with the incarnations in their records."""
+    cluster = _create_cluster(meter, size)
+    for number in range(size.agents):
+        cluster.feed(replace(_create_hello(cluster, number), incarnation=incarnation_of(number)))
+        cluster.wait(1)
+    return cluster
+
+
+def _wait_until(cluster: MeteredCluster, condition: Callable[[], bool]) -> None:
+    deadline_ms = cluster.now_ms + 120_000
+    while not condition():
+        assert cluster.now_ms < deadline_ms, cluster.sent
+        cluster.wait(10)
 
 
 def _create_hello(cluster: MeteredCluster, number: int) -> Hello:
@@ -218,15 +380,27 @@ def _submit_job(cluster: MeteredCluster, **fields: object) -> None:
 
 
 def _report_all_tasks(cluster: MeteredCluster, agent_number: int, state: TaskState) -> None:
-    reports = [
-        a_report(
-            state,
-            task.sequence + 1,
-            fence=task.fence,
-            task_id=task.info.task_id,
-            agent_id=task.agent_id,
-            framework_id=task.framework_id,
-        )
-        for task in cluster.registry.tasks_of_agent(agent_id_of(agent_number))
-    ]
+    tasks = cluster.registry.tasks_of_agent(agent_id_of(agent_number))
+    reports = [_create_report(task, state) for task in tasks]
     cluster.report(*reports, link_id=LinkId(agent_number))
+
+
+def _report_instances(
+    cluster: MeteredCluster, state: TaskState, summary: RunSummary | None = None
+) -> None:
+    for task in list(cluster.registry.tasks_of_framework(JOBS)):
+        link = cluster.leader.state.agents.link_of[task.agent_id]
+        report = replace(_create_report(task, state), summary=summary)
+        cluster.report(report, link_id=link.link_id)
+        cluster.wait(1)
+
+
+def _create_report(task: TaskRecord, state: TaskState) -> StatusUpdate:
+    return a_report(
+        state,
+        task.sequence + 1,
+        fence=task.fence,
+        task_id=task.info.task_id,
+        agent_id=task.agent_id,
+        framework_id=task.framework_id,
+    )

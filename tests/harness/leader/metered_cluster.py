@@ -9,7 +9,7 @@ from tests.harness.leader.led_cluster import LedCluster
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
 from trimast.master.registry.state import RegistryState
-from trimast.model.agent_link import Ping, Pong
+from trimast.model.agent_link import Ping, Pong, ResultsVerified, VerifyResults
 
 _Result = TypeVar("_Result")
 
@@ -49,12 +49,16 @@ class MeteredCluster(LedCluster):
                         events.append(self._commit(effect))
                     case fx.NotifyWhenDrained():
                         events.append(ev.StreamDrained(effect.stream_id))
+                    case fx.RunHook():
+                        events.append(ev.HookFinished(effect.machine, ""))
                     case fx.SendOffers():
                         offers.append(effect)
                     case fx.SendOrder():
                         self.sent[type(effect.order)] += 1
                         if isinstance(effect.order, Ping):
                             events.append(Pong(effect.link_id))
+                        elif isinstance(effect.order, VerifyResults):
+                            events.append(ResultsVerified(effect.link_id, lost=()))
                     case _:
                         pass
         return offers

@@ -19,13 +19,22 @@ from tests.harness.leader.load_scenarios import (
     FULL_SIZES,
     Scenario,
     Size,
+    accept_an_offer,
+    drain_all_agents,
     fail_all_instances,
+    grow_a_pool,
+    invite_agents_and_share_rules,
     lose_half_of_the_agents,
+    move_a_service,
+    reboot_all_agents,
+    run_cron_jobs,
+    update_a_service,
 )
 from tests.harness.line_counter import count_lines
 from trimast.master.leader import events as ev
 from trimast.master.leader import presence
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
+from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.settings import MS_PER_AGENT
 from trimast.model.ids import OfferId, TaskId
 
@@ -59,6 +68,51 @@ They stay below `LINES_MAX` at full size. The first search for a job that fits o
 with 23 lines for each agent. The scenario `reserve_agents` leaves that search out.
 """
 
+KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
+    # The first batch of an ACCEPT walks over all of its tasks, as in `_record_waiting`.
+    accept_an_offer: {"OffersAccepted": 24},
+    run_cron_jobs: {
+        # `AgentIndex.search` examines the busy agents behind the first one that fits.
+        "MAKE_OFFERS": 14,
+        # `_trim_list` sorts all finished jobs.
+        "EVICT_JOBS": 1,
+    },
+    # Both walk over all machines of pools.
+    grow_a_pool: {"SCALE_POOLS": 15, "apply RequestMachines": 5},
+    reboot_all_agents: {
+        # `decide_challenges` looks for a hello that is due among all that wait.
+        "DECIDE_CHALLENGES": 3,
+        # `update_agent_index` handles all agents that have changed since its last call.
+        "RETRY_INSTANCES": 18,
+        # In `_give_up_instances`, agents without tasks do not count toward the batch.
+        "REPLACE_LOST_INSTANCES": 18,
+    },
+    update_a_service: {
+        # `find_replaceable` compares the service with all eligible agents.
+        "ADVANCE_ROLLING_UPDATES": 251,
+        # These walk over all instances of the service.
+        "SCALE_SERVICES": 3,
+        "apply SubmitJob": 4,
+        "apply SurgeInstances": 2,
+        "decided SurgeInstances": 3,
+    },
+    # A drain calls `find_replaceable` too.
+    move_a_service: {"DRAIN_AGENTS": 194},
+    drain_all_agents: {
+        # `drain.STOPPED_MAX` limits the kills on each agent, but not their sum.
+        "DRAIN_AGENTS": 86,
+        # An allocation calls `update_agent_index` too.
+        "MAKE_OFFERS": 15,
+    },
+}
+"""Like `KNOWN_GROWTH`, but for one scenario. Several exceed `LINES_MAX` in a large cluster."""
+
+KNOWN_LONG: Final[dict[Scenario, dict[str, int]]] = {
+    # A full batch of `CHECKS_MAX` takes 150,000 lines if each job has only one instance.
+    run_cron_jobs: {"MAKE_OFFERS": 200_000},
+}
+"""The iterations that exceed `LINES_MAX` with the real batch sizes, and their own bounds."""
+
 
 class BatchSize(NamedTuple):
     """Two values for a constant that limits a batch or a rate.
@@ -77,22 +131,30 @@ BATCH_SIZES: Final = {
     "leader.agents.absences.RECORDED_MAX": BatchSize(small=10, verified=200),
     "leader.agents.loss.EXAMINED_MAX": BatchSize(small=20, verified=1_000),
     "leader.agents.loss.MARKED_AGENTS_MAX": BatchSize(small=5, verified=50),
+    "leader.agents.manifests.COST_MAX": BatchSize(small=20, verified=2_000),
     "leader.agents.pings.EARLY_PINGS_MAX": BatchSize(small=1, verified=5),
     "leader.agents.pings.EXAMINED_MAX": BatchSize(small=10, verified=500),
+    "leader.agents.result_audit.EXAMINED_MAX": BatchSize(small=10, verified=200),
     "leader.allocation.CHECKS_MAX": BatchSize(small=50, verified=700),
     "leader.allocation.OFFERS_MAX": BatchSize(small=20, verified=300),
     "leader.allocator.allocator.RECONSIDERED_MAX": BatchSize(small=20, verified=250),
     "leader.allocator.pacing.BURST": BatchSize(small=20, verified=500),
     "leader.allocator.pacing.OFFERS_PER_SECOND": BatchSize(small=10, verified=250),
+    "leader.frameworks.accept_steps.STEPS_MAX": BatchSize(small=10, verified=100),
     "leader.frameworks.paced_responses.BATCH_EFFECTS_MAX": BatchSize(small=10, verified=100),
     "leader.frameworks.paced_responses.BATCH_ITEMS_MAX": BatchSize(small=20, verified=1_000),
     "leader.frameworks.subscription.RETIRED_MAX": BatchSize(small=10, verified=100),
+    "leader.jobs.eviction.EVICTED_MAX": BatchSize(small=5, verified=50),
+    "leader.jobs.eviction.STEPS_MAX": BatchSize(small=5, verified=1_000),
     "leader.jobs.reservations.RESERVED_MAX": BatchSize(small=10, verified=200),
     "leader.jobs.scheduler.WAITING_CHECKED": BatchSize(small=20, verified=1_000),
     "leader.jobs.starts.SAMPLE": BatchSize(small=10, verified=64),
     "leader.jobs.starts.STARTED_MAX": BatchSize(small=10, verified=50),
     "leader.jobs.stops.EXAMINED_MAX": BatchSize(small=20, verified=500),
     "leader.jobs.stops.EXAMINED_TASKS_MAX": BatchSize(small=40, verified=2_500),
+    "leader.jobs.stops.STOPPED_MAX": BatchSize(small=20, verified=500),
+    "leader.pools.machines.COST_MAX": BatchSize(small=50, verified=500),
+    "leader.pools.machines.REQUESTED_MAX": BatchSize(small=50, verified=100),
     "server.admission.PRESENTED_MAX": BatchSize(small=10, verified=100),
 }
 
@@ -109,14 +171,15 @@ def find_long_iterations(peaks: dict[str, int]) -> dict[str, int]:
 
 
 def find_growing_iterations(
-    small_peaks: dict[str, int], large_peaks: dict[str, int]
+    scenario: Scenario, small_peaks: dict[str, int], large_peaks: dict[str, int]
 ) -> dict[str, tuple[int, int]]:
     """Return the kinds of iteration that are longer in the large cluster, with both peaks."""
     added_agents = LARGE.agents - SMALL.agents
+    known_growth = KNOWN_GROWTH | KNOWN_GROWTH_UNDER_LOAD.get(scenario, {})
     growing = {}
     for kind, large_lines in large_peaks.items():
         small_lines = small_peaks.get(kind, 0)
-        known_lines = KNOWN_GROWTH.get(kind, 0) * added_agents
+        known_lines = known_growth.get(kind, 0) * added_agents
         if large_lines > GROWTH_MAX * small_lines + SLACK_LINES + known_lines:
             growing[kind] = (small_lines, large_lines)
     return growing
@@ -129,7 +192,16 @@ def test_no_iteration_grows_with_the_cluster(scenario: Scenario) -> None:
     large_peaks = scenario(count_lines, LARGE)
     assert find_long_iterations(small_peaks) == {}
     assert find_long_iterations(large_peaks) == {}
-    assert find_growing_iterations(small_peaks, large_peaks) == {}
+    assert find_growing_iterations(scenario, small_peaks, large_peaks) == {}
+
+
+@pytest.mark.usefixtures("small_batches")
+def test_every_periodic_task_is_measured() -> None:
+    kinds: set[str] = set()
+    for scenario in (invite_agents_and_share_rules, reboot_all_agents, run_cron_jobs):
+        assert scenario in FULL_SIZES
+        kinds.update(scenario(count_lines, replace(SMALL, agents=30)))
+    assert {task.name for task in PeriodicTask} - kinds == set()
 
 
 @pytest.mark.long
@@ -137,6 +209,9 @@ def test_no_iteration_grows_with_the_cluster(scenario: Scenario) -> None:
 @pytest.mark.parametrize("scenario", FULL_SIZES)
 def test_no_iteration_of_a_leader_takes_long_at_full_size(scenario: Scenario) -> None:
     peaks = scenario(count_lines, FULL_SIZES[scenario])
+    for kind, lines_max in KNOWN_LONG.get(scenario, {}).items():
+        lines = peaks.pop(kind)
+        assert lines <= lines_max
     assert find_long_iterations(peaks) == {}
 
 
@@ -188,7 +263,8 @@ def test_a_single_long_iteration_is_noticed(kind: str) -> None:
 def test_a_single_walk_over_all_agents_is_noticed(kind: str) -> None:
     small_peaks = measure_with_one_loop(kind, SMALL, passes=SMALL.agents)
     large_peaks = measure_with_one_loop(kind, LARGE, passes=LARGE.agents)
-    assert list(find_growing_iterations(small_peaks, large_peaks)) == [kind]
+    growing = find_growing_iterations(lose_half_of_the_agents, small_peaks, large_peaks)
+    assert list(growing) == [kind]
 
 
 @pytest.mark.parametrize("problem", ["none", "too large", "offer closed", "offer invalid"])
