@@ -8,6 +8,8 @@ PIP := $(BIN)/python -m pip
 install = if $(PIP) config list | grep -q '\.index-url' || ! $(BIN)/uv pip install -q --system-certs --cache-dir .venv/cache $(1); then \
 	$(PIP) install -q --no-cache-dir --no-compile --disable-pip-version-check $(1); fi
 comma := ,
+# Many containers set this, and every worker of pytest would compile the same modules.
+unexport PYTHONDONTWRITEBYTECODE
 SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 # Selects tests by name, and files by shard, such as 2/10.
@@ -144,12 +146,17 @@ PYTEST_OPTIONS := -q -n 3 --no-loadscope-reorder
 # Installs nothing outside the clone, and needs no root. If each worker imported all test files, that would be a fifth of
 # this run. With five shards, the cores stay busy although their sizes differ. No new worker can take over a shard.
 test:
-	@$(MAKE) --no-print-directory --silent --jobs=3 .venv/pytest-ready .venv/pymesos/ready bytecode
+	@$(MAKE) --no-print-directory --silent --jobs=3 .venv/pytest-ready .venv/pymesos/ready bytecode .venv/compiled
 	$(BIN)/pytest -q -n 5 --shard=worker --max-worker-restart=0 --tier=short
 
 # Uses the core that the installation leaves idle. Otherwise, all workers would compile these modules at the same time.
 bytecode:
 	@$(PYTHON) -m compileall -qq -x '/test_' trimast $(addprefix trimast/,agent master protos replication) tests || true
+
+# Importing compiles only those modules of the dependencies that we use. The tests report any error.
+.venv/compiled: .venv/installed
+	@$(BIN)/python -c 'import trimast.master.assembly, trimast.auth.authority, rich.traceback' 2>/dev/null || true
+	@touch $@
 
 test-all: test
 	@$(MAKE) --no-print-directory test-rest
