@@ -9,6 +9,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
+from random import Random
 from typing import Any, cast
 
 import aiohttp
@@ -29,6 +30,7 @@ from trimast.cli.errors import Failed
 from trimast.cli.job import forward as subject
 from trimast.cli.job.forward import LOOPBACK, ServicePort
 from trimast.jobs.api import JobApi
+from trimast.local.lifecycle import free_ports
 from trimast.model.ids import LaunchId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.net.errors import NoLeader
@@ -101,9 +103,11 @@ class Site:
             with closing(writer), suppress(OSError, asyncio.CancelledError):
                 await respond(reader, writer)
 
-        server = await asyncio.start_server(serve, host, 0)
+        # A port that the kernel picks for one address may be in use on another.
+        [port] = free_ports(1, Random())
+        server = await asyncio.start_server(serve, host, port)
         self.cleanup.callback(server.close)
-        return int(server.sockets[0].getsockname()[1])
+        return port
 
     def create_port(self, to: int | None = None) -> ServicePort:
         return ServicePort(cast(JobApi, self), "web", lambda *_: HttpPeer(self.agent.address), to)
