@@ -20,6 +20,7 @@ from trimast.master.auth.interceptor import CallCounts, Caller, CallLimits, call
 from trimast.master.server.streams import IdleStreamError, IdleStreams
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.net.coroutine_thread import run_on_new_loop
 from trimast.net.grpc_channel import open_channel
 from trimast.net.grpc_server import new_grpc_server, start_grpc_server
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
@@ -150,7 +151,7 @@ def test_many_agents_do_not_lock_out_frameworks_or_operators() -> None:
             who = await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             assert who.master_id == "m1"
 
-    asyncio.run(main())
+    run_on_new_loop(main())
 
 
 def test_finished_calls_are_counted_by_method_and_status() -> None:
@@ -166,7 +167,7 @@ def test_finished_calls_are_counted_by_method_and_status() -> None:
             assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) == 1
             assert registry.get_sample_value(timed, {"method": "AgentLink/Connect"}) is None
 
-    asyncio.run(main())
+    run_on_new_loop(main())
 
 
 @pytest.mark.parametrize(
@@ -190,7 +191,7 @@ def test_a_malformed_message_is_refused_without_a_traceback(
             assert refused.value.code().name == code
         assert _ended(registry, method, code) == 1
 
-    asyncio.run(main())
+    run_on_new_loop(main())
     assert caplog.records == []
 
 
@@ -213,7 +214,7 @@ def test_idle_streams_are_displaced_by_agents() -> None:
                 with pytest.raises(grpc.aio.AioRpcError, match="serves at most 3 agents"):
                     await _greet(client)
 
-    asyncio.run(main())
+    run_on_new_loop(main())
 
 
 def test_clients_waiting_for_the_next_leader_do_not_block_lookups() -> None:
@@ -228,7 +229,7 @@ def test_clients_waiting_for_the_next_leader_do_not_block_lookups() -> None:
             who = await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             assert who.master_id == "m1"
 
-    asyncio.run(main())
+    run_on_new_loop(main())
 
 
 def test_a_disconnected_agent_frees_its_place() -> None:
@@ -243,7 +244,7 @@ def test_a_disconnected_agent_frees_its_place() -> None:
             assert _open(registry, Caller.AGENT) == 0
             assert (await _first(client.agents.Connect())).epoch == 1
 
-    asyncio.run(main())
+    run_on_new_loop(main())
 
 
 def test_refusals_are_counted_one_by_one_and_logged_together() -> None:
@@ -264,7 +265,7 @@ def test_refusals_are_counted_one_by_one_and_logged_together() -> None:
             )
             assert refused == 3
 
-    asyncio.run(main())
+    run_on_new_loop(main())
 
 
 @pytest.mark.parametrize(
@@ -292,7 +293,7 @@ def test_refused_users_receive_the_reason_from_every_kind_of_call(
                 assert refused.value.code() is code
                 assert refused.value.details() == "not you"
 
-    asyncio.run(main())
+    run_on_new_loop(main())
 
 
 def test_refused_calls_are_noted_with_what_they_ask_for(tmp_path: Path) -> None:
@@ -309,7 +310,7 @@ def test_refused_calls_are_noted_with_what_they_ask_for(tmp_path: Path) -> None:
             with pytest.raises(grpc.aio.AioRpcError, match="does not allow run"):
                 await _first(client.frameworks.SubscribeBatched())
 
-    asyncio.run(main())
+    run_on_new_loop(main())
     entries = [json.loads(line) for line in log.file.lines()]
     assert [(each["by"], each["from"], each["action"]) for each in entries] == [
         ("vera", "127.0.0.1", 'Cluster/Teardown framework_id: "f"'),
@@ -336,7 +337,7 @@ def test_one_client_cannot_use_up_the_calls_of_all() -> None:
             assert refused.value.details() == "ann has reached the limit of open calls (2)"
             assert (await _first(client.frameworks.SubscribeBatched())).events
 
-    asyncio.run(main())
+    run_on_new_loop(main())
 
 
 @pytest.mark.parametrize(
@@ -476,7 +477,7 @@ def test_a_client_learns_that_its_stream_was_closed_for_its_credentials(
             with pytest.raises(grpc.aio.AioRpcError, match="it has expired"):
                 _ = [reply async for reply in call]
 
-    asyncio.run(main())
+    run_on_new_loop(main())
     assert caplog.records == []
 
 
@@ -507,5 +508,5 @@ def test_other_calls_with_outdated_credentials_get_one_status(
             with pytest.raises(grpc.aio.AioRpcError, match=details):
                 await call(b"", timeout=20)
 
-    asyncio.run(main())
+    run_on_new_loop(main())
     assert caplog.records == []
