@@ -123,6 +123,8 @@ install_tools = for tool in $(1); do command -v $$tool >/dev/null || missing=1; 
 	elif [ -n "$$missing" ]; then \
 		echo "SKIPPED: tests that need one of these Debian packages, which root can install: $(2)."; \
 	fi
+require_npm = if [ "$$(id -u)" = 0 ]; then $(call install_tools,npm,npm); fi; \
+	command -v npm >/dev/null || { echo "npm is missing. Install it as root (apt-get install npm), then run make again."; exit 1; }
 test-tools:
 	@$(call install_tools,$(TEST_TOOLS),$(TEST_PACKAGES))
 
@@ -146,17 +148,12 @@ PYTEST_OPTIONS := -q -n 3 --no-loadscope-reorder
 # Installs nothing outside the clone, and needs no root. If each worker imported all test files, that would be a fifth of
 # this run. With five shards, the cores stay busy although their sizes differ. No new worker can take over a shard.
 test:
-	@$(MAKE) --no-print-directory --silent --jobs=3 .venv/pytest-ready .venv/pymesos/ready bytecode .venv/compiled
+	@$(MAKE) --no-print-directory --silent --jobs=3 .venv/pytest-ready .venv/pymesos/ready bytecode
 	$(BIN)/pytest -q -n 5 --shard=worker --max-worker-restart=0 --tier=short
 
 # Uses the core that the installation leaves idle. Otherwise, all workers would compile these modules at the same time.
 bytecode:
 	@$(PYTHON) -m compileall -qq -x '/test_' trimast $(addprefix trimast/,agent master protos replication) tests || true
-
-# Importing compiles only those modules of the dependencies that we use. The tests report any error.
-.venv/compiled: .venv/installed
-	@$(BIN)/python -c 'import trimast.master.assembly, trimast.auth.authority, rich.traceback' 2>/dev/null || true
-	@touch $@
 
 test-all: test
 	@$(MAKE) --no-print-directory test-rest
@@ -293,8 +290,7 @@ bench-setup: setup .venv/pymesos/ready .venv/nomad
 MERMAID_VERSION := 11.12.1
 MERMAID := .venv/mermaid/mermaid-$(MERMAID_VERSION).tgz
 $(MERMAID): | .venv/installed
-	@if [ "$$(id -u)" = 0 ]; then $(call install_tools,npm,npm); fi
-	@command -v npm >/dev/null || { echo "npm is missing. Install it as root (apt-get install npm), then run make again."; exit 1; }
+	@$(require_npm)
 	mkdir -p $(@D)
 	npm pack --loglevel error --pack-destination $(@D) mermaid@$(MERMAID_VERSION)
 
@@ -317,8 +313,7 @@ WEB_TOOLS := @biomejs/biome@2.6.12 typescript@5.9.3 uplot@1.6.32
 WEB_SCRIPTS = $(filter-out %/uplot.js,$(wildcard master/api/web/page/*.js))
 .PHONY: web-lint
 web-lint: .venv/installed
-	@if [ "$$(id -u)" = 0 ]; then $(call install_tools,npm,npm); fi
-	@command -v npm >/dev/null || { echo "npm is missing. Install it as root (apt-get install npm), then run make again."; exit 1; }
+	@$(require_npm)
 	@grep -sqxF '$(WEB_TOOLS)' .venv/web/versions || \
 		npm install --prefix .venv/web --cache .venv/cache/npm --save-exact --ignore-scripts --no-audit --no-fund --loglevel error $(WEB_TOOLS)
 	@echo '$(WEB_TOOLS)' >.venv/web/versions
