@@ -4,6 +4,9 @@ python -m tests.bench.one_agent [--count 5000] [--rounds 3] [--against BUILD] [-
 
 The agent is a real process. Its master and its launcher are simulated: the launcher reports each
 task as exited at once, so that neither programs nor other parts of a cluster limit the agent.
+
+The master speaks the current link. In release 1.1, this benchmark used the link of release 1.0, so
+a comparison with that build includes the difference between the links.
 """
 
 import argparse
