@@ -200,7 +200,6 @@ def test_a_cluster_is_restored_from_a_bucket(
 
 
 @pytest.mark.long
-@pytest.mark.long
 def test_a_store_with_two_clusters_of_one_name_is_ambiguous(cluster: JoinedCluster) -> None:
     store = cluster.directory / "store"
     store.mkdir()
