@@ -13,6 +13,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -86,7 +87,8 @@ def test_a_pymesos_framework_survives_two_failovers(
                     # only address that pymesos knows.
                     asyncio.run(revive(cluster.directory))
     # An idle executor outlives its framework by a minute, and later tests share the agent.
-    os.kill(int(pid_file.read_text()), signal.SIGKILL)
+    with suppress(FileNotFoundError, ProcessLookupError):
+        os.kill(int(pid_file.read_text()), signal.SIGKILL)
     assert scheduler.returncode == 0
     assert kills == []
     assert len(ids) == 1
