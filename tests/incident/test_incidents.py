@@ -88,7 +88,7 @@ def test_twenty_drills_in_a_row_lose_nothing_and_alert_nobody(site: Site) -> Non
     site.settle()
 
 
-def test_a_frozen_master_hardly_delays_commands(site: Site) -> None:
+def test_commands_work_beside_a_frozen_master(site: Site) -> None:
     def measure_s() -> float:
         started_s = time.monotonic()
         site.laptop.read("trimast jobs")

@@ -27,7 +27,7 @@ def replacement_time_s(cluster: MachineCluster, victim: Machine, name: str) -> f
     return replacement.time_s - died_s
 
 
-def test_a_machine_that_dies_with_the_leader_is_replaced_as_fast(cluster: MachineCluster) -> None:
+def test_a_machine_that_dies_with_the_leader_is_replaced(cluster: MachineCluster) -> None:
     cluster.start(masters=3)
     for machine in cluster.masters:
         cluster.join(machine)
