@@ -1,0 +1,65 @@
+"""Who uses the disk of an agent, as the agent reports it to the leader."""
+
+import heapq
+from collections.abc import Iterable
+from typing import Final
+
+from trimast.model.value import Value
+
+REPORTED_USERS_MAX: Final = 16
+REPORTED_VOLUMES_MAX: Final = 2_000
+
+
+class UserDiskUse(Value):
+    """All that one user keeps on the disk of an agent.
+
+    Attributes:
+        user: The name of the user, or "" if the owner is unknown.
+        is_over_share: Whether the user exceeds their share, or cannot be measured.
+    """
+
+    user: str
+    used_bytes: int
+    used_inodes: int
+    is_over_share: bool = False
+
+
+class VolumeDiskUse(Value):
+    """The measured size of a named volume.
+
+    Attributes:
+        volume_id: Its persistence id, which is also the name of its directory.
+    """
+
+    volume_id: str
+    used_bytes: int
+    used_inodes: int
+
+
+class DiskUse(Value):
+    """The use of an agent's disk. `summarize_disk_use` keeps it within its bounds.
+
+    Attributes:
+        users: Those over their share come first, and then those who use the most.
+        volumes: They are sorted by id. A volume whose size is unknown is absent.
+    """
+
+    users: tuple[UserDiskUse, ...] = ()
+    volumes: tuple[VolumeDiskUse, ...] = ()
+
+
+def summarize_disk_use(users: Iterable[UserDiskUse], volumes: Iterable[VolumeDiskUse]) -> DiskUse:
+    """Return a report of the largest users and volumes, from measurements in any order."""
+    all_users = list(users)
+    total_bytes = max(1, sum(use.used_bytes for use in all_users))
+    total_inodes = max(1, sum(use.used_inodes for use in all_users))
+
+    def rank(use: UserDiskUse) -> tuple[bool, float]:
+        # Many empty files fill a disk as well as a few large ones.
+        dominant_share = max(use.used_bytes / total_bytes, use.used_inodes / total_inodes)
+        return use.is_over_share, dominant_share
+
+    largest_users = heapq.nlargest(REPORTED_USERS_MAX, all_users, key=rank)
+    largest_volumes = heapq.nlargest(REPORTED_VOLUMES_MAX, volumes, key=lambda use: use.used_bytes)
+    largest_volumes.sort(key=lambda use: use.volume_id)
+    return DiskUse(tuple(largest_users), tuple(largest_volumes))
