@@ -171,7 +171,9 @@ def test_a_disk_that_lies_about_a_write_loses_nothing_acknowledged(
             victim = await chosen(cluster)
             async with injected(victim, tmp_path / "trace", "pwrite64:retval=1:when=3"):
                 await writer.until_more(20)
-            kill_member(cluster_in(cluster.directory), victim.id)
+            # A master exits by itself after a short write to a file that it overwrites in place.
+            if is_alive(victim.process):
+                kill_member(cluster_in(cluster.directory), victim.id)
             start_one(cluster_in(cluster.directory), victim.id)
 
     asyncio.run(story())
