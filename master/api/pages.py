@@ -14,7 +14,8 @@ import msgspec
 from trimast.process.event_loop import Slice, rest
 
 ITEMS_MAX: Final = 10_000
-_RECORDS_PER_STEP: Final = 500
+PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The total size of the items of a page. Users choose the size of an item, as with labels."""
 
 RowT = TypeVar("RowT")
 
@@ -57,16 +58,21 @@ class Listing(Generic[RowT]):
 async def encode_page(listing: Listing[Any], page: PageRequest) -> bytes:
     """Return `{"items": [...], "next": KEY}` as JSON. `next` is null on the last page."""
     chosen = await _select(listing, page)
-    following: str | None = None
-    if len(chosen) > page.limit:
-        following = chosen[page.limit - 1][0]
-    items = []
+    items: list[bytes] = []
+    size_bytes = 0
     part = Slice()
     for _, record in chosen[: page.limit]:
-        items.append(msgspec.json.encode(listing.row(record)))
+        item = msgspec.json.encode(listing.row(record))
+        size_bytes += len(item)
+        if items and size_bytes > PAGE_BYTES_MAX:
+            break
+        items.append(item)
         if part.is_over:
             await rest()
             part = Slice()
+    following: str | None = None
+    if len(chosen) > len(items):
+        following = chosen[len(items) - 1][0]
     return b'{"items":[%b],"next":%b}' % (b",".join(items), msgspec.json.encode(following))
 
 
@@ -89,7 +95,7 @@ async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, A
 
     async def scan(records: Iterable[Any], *, is_sorted: bool) -> None:
         nonlocal last, part
-        for number, record in enumerate(records, 1):
+        for record in records:
             key = listing.key(record)
             is_within = (not first or precedes(first, key)) and (not last or precedes(key, last))
             if is_within and listing.matches(record):
@@ -100,7 +106,7 @@ async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, A
                     # Trimming bounds each sort. Keys after `last` can no longer reach the page.
                     trim()
                     last = chosen[-1][0]
-            if number % _RECORDS_PER_STEP == 0 and part.is_over:
+            if part.is_over:  # Even one match can be slow, if a job has many labels.
                 await rest()
                 part = Slice()
 

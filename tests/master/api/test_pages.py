@@ -1,0 +1,40 @@
+"""The cost of a page of a listing does not depend on what users have put into its items."""
+
+import asyncio
+import json
+from functools import partial
+
+import pytest
+
+from trimast.master.api import pages
+from trimast.master.api.pages import Listing, PageRequest, encode_page
+from trimast.process.event_loop import Slice
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_large_items_are_spread_over_pages(monkeypatch: pytest.MonkeyPatch, reverse: bool) -> None:
+    monkeypatch.setattr(pages, "PAGE_BYTES_MAX", 100)
+    rows = ["a" * 40, "b" * 40, "c" * 40, "d" * 500, "e"]
+    listing = Listing(rows, key=lambda row: row[0], row=str)
+    listed = []
+    after: str | None = ""
+    while after is not None:
+        request = PageRequest(after=after, reverse=reverse)
+        page = json.loads(asyncio.run(encode_page(listing, request)))
+        assert len(page["items"]) == 1 or len("".join(page["items"])) <= 100
+        listed += page["items"]
+        after = page["next"]
+    assert listed == sorted(rows, reverse=reverse)
+
+
+def test_other_work_runs_between_two_slow_matches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pages, "Slice", partial(Slice, 0))
+    events = []
+
+    def matches(record: str) -> bool:
+        events.append(record)
+        asyncio.get_running_loop().call_soon(events.append, "other work")
+        return False
+
+    asyncio.run(encode_page(Listing("ab", key=str, row=str, matches=matches), PageRequest()))
+    assert events[:3] == ["a", "other work", "b"]
