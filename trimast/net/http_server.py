@@ -303,6 +303,8 @@ class HttpServer:
 async def _errors_as_json(request: web.Request, handler: Handler) -> web.StreamResponse:
     try:
         return await handler(request)
+    except web.HTTPRequestEntityTooLarge as error:
+        return json_error(error.status, f"the body has more than {request.client_max_size} bytes")
     except web.HTTPException as error:
         if error.status < 400:
             raise

@@ -109,8 +109,9 @@ def test_a_body_that_is_too_large_is_refused() -> None:
     async def main() -> None:
         async with serving(body_bytes_max=1000) as server:
             assert await ask(server, "POST", "/swallow", b"x" * 1000) == (200, "1000")
-            status, _ = await ask(server, "POST", "/swallow", b"x" * 1001)
+            status, body = await ask(server, "POST", "/swallow", b"x" * 1001)
             assert status == 413
+            assert "more than 1000 bytes" in body
 
     asyncio.run(main())
 
