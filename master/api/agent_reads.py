@@ -26,7 +26,7 @@ from trimast.output.reader import Reader
 from trimast.output.stored_job import StoredJob, read_verified_range
 from trimast.process.fair_threads import FairThreads
 from trimast.stores.confined_store import open_confined
-from trimast.stores.result_store import StoredFile, StoreReader
+from trimast.stores.result_store import Manifest, StoredFile, StoreReader, read_manifest
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -37,6 +37,8 @@ TIMEOUT_S: Final = 40.0
 THREADS_PER_USER: Final = 20
 VERIFIED_BYTES_MAX: Final = 256 * 1024 * 1024
 """The largest file of which a part is served. Its checksum requires reading all of it."""
+MANIFEST_BYTES_MAX: Final = 4 * 1024 * 1024
+"""As much as the body of a request, since the JSON parser blocks all threads while it runs."""
 CACHED_BYTES_MAX: Final = 64 * 1024
 
 ResultT = TypeVar("ResultT")
@@ -159,6 +161,9 @@ class _ConfinedJob(StoredJob):
     def _open_store(self) -> StoreReader:
         self.check_access()
         return open_confined(self.url)
+
+    def _read_manifest(self, store: StoreReader, prefix: str) -> Manifest:
+        return read_manifest(store, prefix, MANIFEST_BYTES_MAX)
 
     def _read_range(
         self, store: StoreReader, prefix: str, file: StoredFile, part: FileRange

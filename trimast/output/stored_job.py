@@ -109,7 +109,10 @@ class StoredJob:
     def _open_attempt(self, number: int, attempt: int) -> tuple[StoreReader, str, Manifest]:
         store = self._open_store()
         prefix = self._prefix_of(number, attempt)
-        return store, prefix, read_manifest(store, prefix)
+        return store, prefix, self._read_manifest(store, prefix)
+
+    def _read_manifest(self, store: StoreReader, prefix: str) -> Manifest:
+        return read_manifest(store, prefix)
 
     def _open_matching(self, number: int, attempt: int, query: FileQuery) -> Iterator[File]:
         with self._store_errors(self._prefix_of(number, attempt)):

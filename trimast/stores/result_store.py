@@ -132,13 +132,14 @@ def _digest_of(fields: object) -> str:
     return hashlib.sha256(json.dumps(fields, sort_keys=True).encode()).hexdigest()
 
 
-def read_manifest(store: StoreReader, prefix: str) -> Manifest:
-    """Return the manifest of an attempt. Raises StoreError."""
+def read_manifest(store: StoreReader, prefix: str, bytes_max: int = MANIFEST_BYTES_MAX) -> Manifest:
+    """Return the manifest of an attempt. Raises StoreError, also if it exceeds `bytes_max`."""
     data = bytearray()
     for chunk in store.read(prefix + MANIFEST_SUFFIX):
         data += chunk
-        if len(data) > MANIFEST_BYTES_MAX:
-            break
+        if len(data) > bytes_max:
+            message = f"the list of the attempt's files exceeds the limit of {bytes_max} bytes"
+            raise StoreError(message, is_permanent=True)
     try:
         manifest = json.loads(data)
         files = [StoredFile(**entry) for entry in manifest["files"]]

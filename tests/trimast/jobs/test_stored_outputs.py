@@ -253,3 +253,16 @@ def test_a_follower_continues_in_the_store(
     assert tail.read() == b"jo"
     served.down |= {A1, A2}
     assert b"".join(iter(tail.read, b"")) == b"b.0.0\n"
+
+
+@pytest.mark.usefixtures("stored")
+def test_a_master_leaves_a_large_manifest_to_the_client(
+    served: ServedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.master.api.agent_reads.MANIFEST_BYTES_MAX", 100)
+    for agent_id in (A1, A2):
+        served.lose(agent_id)
+    error = get(served, f"{INSTANCE}/1/file")["error"]
+    assert "limit of 100 bytes" in error
+    assert "trimast job fetch" in error
+    assert JOB.files("a") == {0: b"job.0.0", 1: b"job.1.1"}
