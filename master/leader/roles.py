@@ -122,7 +122,8 @@ def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         return []
     roles: dict[str, Counter[str]] = {}
     for (role, _), past in state.past_usage.items():
-        roles.setdefault(role, Counter()).update(past)
+        if role:  # Usage beyond `ROLES_PER_USER_MAX` has no role.
+            roles.setdefault(role, Counter()).update(past)
     state.allocator.order.set_past(roles)
     state.jobs.queue.set_past(state.past_usage)
     state.schedule_by(PeriodicTask.COUNT_PAST_USAGE, now_ms + RECOUNT_INTERVAL_MS, now_ms)

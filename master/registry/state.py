@@ -478,7 +478,14 @@ class RegistryState:
 
     def _record_usage(self, task: TaskRecord, used: Resources) -> None:
         key = self.usage_key_of(task)
-        record_usage(self.usage, key, used.amounts, task.launched_clock_ms, self.clock_ms)
+        record_usage(
+            self.usage,
+            key,
+            used.amounts,
+            task.launched_clock_ms,
+            self.clock_ms,
+            limits_roles=self.has_rules_of_1_2,
+        )
 
     def _index_reports(self, task: TaskRecord) -> None:
         owner, task_id = task.key

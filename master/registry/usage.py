@@ -12,6 +12,9 @@ USED_MAX: Final = 2**63 - 1
 USES_MAX: Final = 5_000
 """The maximum number of usage keys per day. Further usage is recorded by role and user
 only, so each of those pairs adds at most one more key."""
+ROLES_PER_USER_MAX: Final = 100
+"""The number of such pairs for each user, who may be able to invent roles. Further usage is
+recorded by user only."""
 
 
 class UsageKey(NamedTuple):
@@ -32,9 +35,19 @@ for an hour."""
 
 
 def record_usage(
-    usage: Usage, use: UsageKey, amounts: Resources, start_ms: int, end_ms: int
+    usage: Usage,
+    use: UsageKey,
+    amounts: Resources,
+    start_ms: int,
+    end_ms: int,
+    *,
+    limits_roles: bool = True,
 ) -> None:
-    """Record the resources that a task used between two times on the cluster clock."""
+    """Record the resources that a task used between two times on the cluster clock.
+
+    Args:
+        limits_roles: False under the rules of 1.0 and 1.1, which lack `ROLES_PER_USER_MAX`.
+    """
     for day, ms in _split_by_day(start_ms, end_ms):
         if day not in usage:
             for old in [recorded for recorded in usage if recorded <= day - RETENTION_DAYS]:
@@ -43,12 +56,20 @@ def record_usage(
         key = use
         if use not in uses and len(uses) >= USES_MAX:
             key = use._replace(work="")
+            if limits_roles and key not in uses and _has_too_many_roles(uses, use.user):
+                key = key._replace(role="")
         # Every master runs this for every task, so it builds only one `Resources`.
         totals = dict(uses.get(key, NOTHING).scalars)
         for name, milli in amounts.scalars:
             if used := milli * ms // 1000:
                 totals[name] = min(totals.get(name, 0) + used, USED_MAX)
         uses[key] = Resources(tuple(sorted(totals.items())))
+
+
+def _has_too_many_roles(uses: dict[UsageKey, Resources], user: str) -> bool:
+    if UsageKey(role="", user=user, work="") in uses:
+        return True  # So the keys are counted only once for each role that the user may add.
+    return sum(key.user == user and not key.work for key in uses) >= ROLES_PER_USER_MAX
 
 
 def _split_by_day(start_ms: int, end_ms: int) -> Iterator[tuple[int, int]]:

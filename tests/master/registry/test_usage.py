@@ -5,7 +5,14 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
 from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.registry.tasks import UpdateTaskStatus
-from trimast.master.registry.usage import RETENTION_DAYS, USES_MAX, Usage, UsageKey, record_usage
+from trimast.master.registry.usage import (
+    RETENTION_DAYS,
+    ROLES_PER_USER_MAX,
+    USES_MAX,
+    Usage,
+    UsageKey,
+    record_usage,
+)
 from trimast.model.ids import TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
@@ -55,3 +62,15 @@ def test_usage_is_counted_when_a_task_finishes() -> None:
     assert {use for use, _ in used} == {
         UsageKey("eng", FRAMEWORK_INFO.principal, FRAMEWORK_INFO.name)
     }
+
+
+def test_invented_roles_add_a_limited_number_of_keys_under_the_new_rules() -> None:
+    roles = USES_MAX + 2 * ROLES_PER_USER_MAX
+    for limits_roles, keys in ((False, roles), (True, USES_MAX + ROLES_PER_USER_MAX + 1)):
+        usage: Usage = {}
+        for number in range(roles):
+            use = UsageKey(str(number), "mal", "job")
+            record_usage(usage, use, CORE, 0, 1_000, limits_roles=limits_roles)
+        assert len(usage[0]) == keys
+        record_usage(usage, ANN, CORE, 0, 1_000, limits_roles=limits_roles)
+        assert ANN._replace(work="") in usage[0]
