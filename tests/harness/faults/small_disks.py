@@ -13,14 +13,18 @@ _FILL = "other-programs-fill-the-disk"
 
 
 @contextmanager
-def small_disk(path: Path, size_mib: int) -> Iterator[None]:
+def small_disk(path: Path, size_mib: int, *, inodes: int | None = None) -> Iterator[None]:
     """Mount a tmpfs of this size until the context exits.
 
     Args:
         path: Where it is mounted; created if it does not exist.
+        inodes: The number of its inodes, or None for the kernel's default.
     """
     path.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "x", path], check=True)
+    options = f"size={size_mib}m"
+    if inodes is not None:
+        options += f",nr_inodes={inodes}"
+    subprocess.run(["mount", "-t", "tmpfs", "-o", options, "x", path], check=True)
     try:
         yield
     finally:

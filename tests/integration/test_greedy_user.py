@@ -1,0 +1,299 @@
+"""One user consumes an agent's bytes, inodes and memory, and another user loses nothing.
+
+The ways of consuming follow each other in a random order on one agent, so each meets what the
+earlier ones have left. Every load stops at the size of the small disk, even if no limit works.
+"""
+
+import io
+import json
+import re
+import tarfile
+import tempfile
+import zipfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+import pytest
+
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.conditions import eventually
+from tests.harness.faults.small_disks import needs_small_disks, small_disk
+from trimast.model.units import MIB
+
+pytestmark = needs_small_disks
+
+GREEDY: Final = "mal"
+MODEST: Final = "bob"
+DISK_MIB: Final = 128
+DISK_INODES: Final = 16_000
+STEPS: Final = 32
+"""A job fills the disk in this many steps."""
+STEP_BYTES: Final = DISK_MIB * MIB // STEPS
+STEP_INODES: Final = DISK_INODES // STEPS
+GRADUAL_PAUSE_S: Final = 0.25
+MEMORY_GROWTH_MAX: Final = 1.5
+NAMED_LIMIT: Final = re.compile("disk|space|inode|memory|limit|share|more than|_max")
+WAITS_FOR_ROOM: Final = re.compile("waiting to start: .*(no room|do not fit)")
+
+_WRITE: Final = f"head -c {STEP_BYTES} /dev/zero"
+PLACES: Final = {
+    "sandbox": ".",
+    "volume": "data",
+    "cache": "$XDG_CACHE_HOME",
+    "tmp": "/tmp",
+    "var-tmp": "/var/tmp",
+    "shm": "/dev/shm",
+}
+SHAPES: Final = {
+    "files": f"{_WRITE} > $step",
+    "preallocated": f"touch $step; fallocate --keep-size -l {STEP_BYTES} $step",
+    "sparse": f"truncate -s {2 * STEP_BYTES} $step; {_WRITE} >> $step",
+    "deleted": f"[ $step = 1 ] && exec 3> open && rm open; {_WRITE} >&3",
+    "unreadable": f"mkdir $step; {_WRITE} > $step/file; chmod 0 $step",
+    "wide": f"seq -f $step-%g {STEP_INODES} | xargs touch",
+    "deep": f"mkdir -p $step/{'d/' * STEP_INODES}",
+}
+"""The shell command for one step of each kind of growth."""
+
+
+class Scene:
+    """An agent with a small disk, as its two users see it."""
+
+    def __init__(self, cluster: JoinedCluster) -> None:
+        self.cluster = cluster
+        self.directory = cluster.directory
+        self._job_count = 0
+        self._results: list[str] = []
+        # A job on a full disk cannot report its progress in its output.
+        self._markers = self.directory / "markers"
+        self._markers.mkdir()
+        self._markers.chmod(0o777)
+
+    def submit(self, user: str, script: str, *options: str) -> str:
+        """Submit a job, and return its name."""
+        self._job_count += 1
+        name = f"{user}-{self._job_count}"
+        common = ("--name", name, "--cpus", "0.5", "--project", "none")
+        self.cluster.run("submit", *common, *options, "--", "sh", "-c", script, user=user)
+        return name
+
+    def show(self, user: str, name: str) -> Any:
+        master = self.cluster.address(self.cluster.machines[0])
+        _, body = response_to(self.cluster, user, f"master {master}:5050 /v1/jobs/{name}")
+        return json.loads(body)
+
+    def has_finished(self, user: str, name: str) -> bool:
+        return self.show(user, name)["job"]["ended_at_ms"] is not None
+
+    def wait(self, user: str, name: str) -> None:
+        has_finished = eventually(partial(self.has_finished, user, name))
+        assert has_finished, self.cluster.run("explain", "job", name, user=user)
+
+    def consume(self, script: str, *options: str) -> str:
+        """Return the name of a greedy job once it has been stopped, or holds all that it got."""
+        marker = self._markers / str(self._job_count)
+        name = self.submit(GREEDY, f"{script}; touch {marker}; exec sleep 600", *options)
+        explain = partial(self.cluster.run, "explain", "job", name, user=GREEDY)
+
+        def has_consumed() -> bool:
+            if marker.exists() or self.has_finished(GREEDY, name):
+                return True
+            return WAITS_FOR_ROOM.search(explain()) is not None
+
+        assert eventually(has_consumed, every_s=0.2), explain()
+        return name
+
+    def stop_consuming(self, name: str) -> None:
+        """Stop a greedy job. Only its volume is deleted, since no agent may do that by itself."""
+        master = self.cluster.address(self.cluster.machines[0])
+        response_to(self.cluster, GREEDY, f"master {master}:5050 /v1/jobs/{name}/cancel", {})
+        self.wait(GREEDY, name)
+        _, body = response_to(self.cluster, GREEDY, f"master {master}:5050 /v1/volumes")
+        for volume in json.loads(body)["items"]:
+            self.cluster.run("volume", "delete", volume["name"], "--yes", user=GREEDY)
+
+    def add_result(self, size_bytes: int) -> None:
+        name = self.submit(MODEST, f"head -c {size_bytes} /dev/zero > result && wc -c < result")
+        self.wait(MODEST, name)
+        details = self.show(MODEST, name)
+        assert details["job"]["state"] == "done", details["failures"]
+        self._results.append(name)
+
+    def check_results(self) -> None:
+        for name in self._results:
+            size_bytes = int(self.cluster.run("logs", name, user=MODEST))
+            with tempfile.TemporaryDirectory() as copy:
+                self.cluster.run("job", "fetch", name, copy, user=MODEST)
+                [result] = Path(copy).rglob("result")
+                assert result.read_bytes() == bytes(size_bytes)
+
+    def read_peak_memory_kib(self) -> int:
+        pid = self.cluster.pid(self.cluster.machines[1], "agent")
+        [peak] = re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
+        return int(peak)
+
+
+def repeat(step: str, pause_s: float = 0) -> str:
+    return f"for step in $(seq {STEPS}); do {step}; sleep {pause_s}; done 2> /dev/null"
+
+
+def grow(place: str, shape: str, scene: Scene, random: Random) -> str:
+    pause_s = random.choice([0, GRADUAL_PAUSE_S])
+    options = []
+    if place == "volume":
+        # Without quotas of the kernel, a burst fills the disk before any agent can notice, and
+        # only the owner may delete a volume.
+        pause_s = GRADUAL_PAUSE_S
+        options = ["--volume", "v:data:1M"]
+    elif place == "shm":
+        options = ["--memory", "32M"]
+    enter = f"cd $(mktemp -d -p {PLACES[place]})"
+    return scene.consume(f"{enter}; {repeat(SHAPES[shape], pause_s)}", *options)
+
+
+def print_output(scene: Scene, random: Random) -> str:
+    stream = random.choice([1, 2])
+    return scene.consume(f"head -c {DISK_MIB}M /dev/zero | tr '\\0' x >&{stream}")
+
+
+def allocate_memory(scene: Scene, _random: Random) -> str:
+    return scene.consume(f"dd if=/dev/zero of=/dev/null bs={DISK_MIB}M count=1", "--memory", "32M")
+
+
+def leave_outputs(scene: Scene, random: Random) -> str:
+    step = SHAPES[random.choice(["files", "sparse", "wide"])]
+    name = scene.submit(GREEDY, f"mkdir out; cd out; {repeat(step)}", "--outputs", "out")
+    scene.wait(GREEDY, name)
+    return name
+
+
+def run_small_jobs(scene: Scene, random: Random) -> str:
+    step = SHAPES[random.choice(["files", "wide"])]
+    name = scene.submit(GREEDY, f"step=1; {step}; true", "--count", str(STEPS))
+    scene.wait(GREEDY, name)
+    return name
+
+
+def copy_inputs(scene: Scene, _random: Random) -> str:
+    source = scene.submit(GREEDY, f"head -c {DISK_MIB // 8}M /dev/zero > part")
+    scene.wait(GREEDY, source)
+    name = scene.submit(GREEDY, "sleep 1", "--input-from", source, "--count", "8")
+    scene.wait(GREEDY, name)
+    return name
+
+
+def unpack(paths: Sequence[str], file_bytes: int, scene: Scene, random: Random) -> str:
+    archive_path = scene.directory / "archives" / f"{random.getrandbits(32)}.tar.gz"
+    with tarfile.open(archive_path, "w:gz", compresslevel=1) as archive:
+        for path in paths:
+            member = tarfile.TarInfo(path)
+            member.size = file_bytes
+            archive.addfile(member, io.BytesIO(bytes(file_bytes)))
+    return scene.consume("true", "--uri", archive_path.as_uri())
+
+
+def upload_files(scene: Scene, _random: Random) -> str:
+    with tempfile.TemporaryDirectory() as directory:
+        for step in range(STEPS):
+            Path(directory, str(step)).write_bytes(bytes([step]) * STEP_BYTES)
+        return scene.consume("true", "--file", directory)
+
+
+def build_environment(scene: Scene, _random: Random) -> str:
+    wheel_path = scene.directory / "large-1-py3-none-any.whl"
+    metadata = {
+        "METADATA": "Metadata-Version: 2.1\nName: large\nVersion: 1\n",
+        "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        "RECORD": "",
+    }
+    with zipfile.ZipFile(wheel_path, "w", zipfile.ZIP_DEFLATED) as wheel:
+        for file_name, text in metadata.items():
+            wheel.writestr(f"large-1.dist-info/{file_name}", text)
+        for step in range(STEPS):
+            wheel.writestr(f"large/{step}", bytes(STEP_BYTES))
+    return scene.consume("true", "--requirements", str(wheel_path), "--python-version", ">=3.8")
+
+
+_DEEP_PATH: Final = "/".join(["d" * 60] * 60)
+WAYS: Final[dict[str, Callable[[Scene, Random], str]]] = {
+    **{f"{place}-{shape}": partial(grow, place, shape) for place in PLACES for shape in SHAPES},
+    "output": print_output,
+    "memory": allocate_memory,
+    "outputs": leave_outputs,
+    "small-jobs": run_small_jobs,
+    "inputs": copy_inputs,
+    "uploads": upload_files,
+    "environment": build_environment,
+    "archive-large": partial(unpack, [str(n) for n in range(STEPS)], STEP_BYTES),
+    "archive-wide": partial(unpack, [str(n) for n in range(DISK_INODES)], 0),
+    "archive-deep": partial(unpack, [f"{n}/{_DEEP_PATH}" for n in range(DISK_INODES // 80)], 0),
+}
+"""Each function lets the greedy user consume something, and returns the name of the job."""
+
+
+@pytest.fixture
+def scene() -> Iterator[Scene]:
+    # Tasks share /tmp with the machine if the work directory is below it.
+    with tempfile.TemporaryDirectory(prefix="trimast-test-", dir="/var/lib") as path:
+        directory = Path(path)
+        directory.chmod(0o755)
+        (directory / "archives").mkdir()
+        with (
+            small_disk(directory / "machine-2/agent/data", DISK_MIB, inodes=DISK_INODES),
+            closing(JoinedCluster(directory, separates_users=True, in_process=True)) as cluster,
+        ):
+            cluster.agent_settings |= {
+                "resources": "cpus:8;mem:4096;disk:1000",
+                "disk_reserve_bytes": 4 * MIB,
+                "container_disk_watch_interval_ms": 100,
+                "fetcher_file_roots": [str(directory / "archives")],
+            }
+            _, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+            cluster.set_up("join", for_agents)
+            cluster.log_in(GREEDY, "developer")
+            cluster.log_in(MODEST, "developer")
+            yield Scene(cluster)
+
+
+def check_way(scene: Scene, way: str, random: Random) -> None:
+    name = WAYS[way](scene, random)
+    scene.add_result(random.randrange(1, 4096))
+    scene.check_results()
+    scene.stop_consuming(name)
+    # This also notices a job that has failed before it could consume anything.
+    for failure in scene.show(GREEDY, name)["failures"]:
+        assert NAMED_LIMIT.search(failure["message"])
+
+
+def check_ways(scene: Scene, ways: Sequence[str], random: Random) -> None:
+    for _ in range(3):
+        scene.add_result(MIB)
+    service = scene.submit(MODEST, "exec sleep 3600")
+    scene.check_results()
+    memory_before_kib = scene.read_peak_memory_kib()
+
+    ways = random.sample(ways, len(ways))
+    for count, way in enumerate(ways, 1):
+        try:
+            check_way(scene, way, random)
+            assert not scene.has_finished(MODEST, service)
+            assert scene.read_peak_memory_kib() <= MEMORY_GROWTH_MAX * memory_before_kib
+        except AssertionError as error:
+            error.add_note(f"The greedy user has run: {ways[:count]}")
+            raise
+    scene.check_results()
+
+
+def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> None:
+    check_ways(scene, ["volume-files", "archive-deep", "tmp-wide"], Random(0))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("seed", [1, 2])
+def test_no_greedy_job_costs_another_user_anything(scene: Scene, seed: int) -> None:
+    check_ways(scene, list(WAYS), Random(seed))
