@@ -27,12 +27,12 @@ from urllib.parse import quote
 from zlib import crc32
 
 from trimast.agent.environments.activation import read_activation
-from trimast.agent.sandbox.collector.trash import TRASH, empty_trash
+from trimast.agent.sandbox.collector.trash import TRASH, empty_trash, remove_trees
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
 from trimast.model.ids import LaunchId
 from trimast.process.clock import monotonic_ms
-from trimast.process.durable_files import sync_directory
+from trimast.process.durable_files import DISK_FULL_ERRNOS, sync_directory
 from trimast.process.system_calls import sync_whole
 from trimast.process.user_paths import access_as, open_directory
 
@@ -265,12 +265,18 @@ class UserCache:
     def _move_to_trash(self, path: Path) -> None:
         if not os.path.lexists(path):
             return
-        trash = self.path / TRASH
-        trash.mkdir(PRIVATE, exist_ok=True)
-        if stat.S_ISDIR(path.lstat().st_mode):
-            path.rename(trash / os.urandom(8).hex())
-        else:
+        if not stat.S_ISDIR(path.lstat().st_mode):
             path.unlink()
+            return
+        trash = self.path / TRASH
+        try:
+            trash.mkdir(PRIVATE, exist_ok=True)
+            path.rename(trash / os.urandom(8).hex())
+        except OSError as error:
+            if error.errno in DISK_FULL_ERRNOS:  # There is no room even for another name.
+                remove_trees([str(path)])
+            if os.path.lexists(path):
+                raise
 
 
 class UserCaches:

@@ -190,8 +190,10 @@ class Preallocator:
 
 
 def free_bytes(path: str) -> int:
-    """Return the free space on the file system that contains `path`."""
+    """Return the room for a new file beside `path`, which is 0 if no inode is free."""
     disk = os.statvfs(os.path.dirname(path))
+    if disk.f_files and not disk.f_favail:
+        return 0
     return disk.f_bavail * disk.f_frsize
 
 

@@ -3,7 +3,7 @@
 Their directories are `volumes/roles/<role>/<persistence id>` in the work directory, as in Mesos,
 with spaces for the slashes of a role. For each, a file below `made/` records the fence of the
 volume that exists there. Destroyed volumes are moved to `trash/` first, and unexpected files to
-`aside/`.
+`aside/`. A volume is reported as destroyed only when its last file is gone.
 
 The task of a job gets only the directory `data` inside its volume. Whatever owner and mode an image
 gives that, the directory around it keeps other users out.
@@ -30,7 +30,7 @@ from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.jobs.process_options import VolumeMount
 from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
 from trimast.model.resource_kind import VolumeName
-from trimast.process.durable_files import replace_file, sync_directory
+from trimast.process.durable_files import DISK_FULL_ERRNOS, replace_file, sync_directory
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 from trimast.process.user_paths import change_owners, make_directory, open_beneath, open_directory
@@ -41,12 +41,17 @@ Owner = tuple[int, int]
 """A uid and a gid."""
 _Change = Future[tuple[HeldVolume, ...]]
 DATA: Final = "data"
+DELETION_RETRY_S: Final = 10.0
 _NEW: Final = ".new"
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class VolumeMissing(Exception):
     """A persistent volume does not exist. The message names the volume and its directory."""
+
+
+class _TrashFull(Exception):
+    """The disk has no room for the trash, or for another name in it."""
 
 
 class Volumes:
@@ -74,6 +79,7 @@ class Volumes:
         """Held for one short change, because volumes share parent directories and a draft file."""
         self._last_changes: dict[tuple[str, str], _Change] = {}
         """The last change of each role and persistence id, until it is reported."""
+        self._destroying: set[HeldVolume] = set()
         # With one thread for each share, the changes of a volume happen in order.
         self._changing = FairThreads("volumes", 1, current_user=current_user)
         self._removing = FairThreads("trash", 2, current_user=current_user)
@@ -85,22 +91,23 @@ class Volumes:
 
     def reconcile(self, records: tuple[VolumeRecord, ...]) -> None:
         """Create or destroy volumes, as each record says. Idempotent."""
-        changes: list[tuple[HeldVolume, _Change]] = []
         for record in records:
             volume = record.volume
+            if volume in self._destroying:
+                continue
             with working_for(_share_of(volume)):
                 change = self._changing.submit(self.reconcile_now, (record,))
-            self._last_changes[volume.role, volume.persistence_id] = change
-            changes.append((volume, change))
-        self._start_report(self._report_changes(changes))
+                self._last_changes[volume.role, volume.persistence_id] = change
+                if record.is_doomed:
+                    self._destroying.add(volume)
+                self._start_report(self._complete_change(record, change))
 
     def reconcile_now(self, records: tuple[VolumeRecord, ...]) -> tuple[HeldVolume, ...]:
         """Reconcile in a worker thread, and return the volumes that were destroyed."""
         destroyed: list[HeldVolume] = []
         for record in records:
             try:
-                with self._lock:
-                    self._reconcile_one(record)
+                self._reconcile_despite_full_disk(record)
             except (OSError, ValueError) as error:
                 # Masters repeat the order when the agent reconnects.
                 log.error("volume_not_reconciled", **_log_fields(record.volume), error=str(error))
@@ -170,18 +177,23 @@ class Volumes:
         self._reports.add(task)
         task.add_done_callback(self._reports.discard)
 
-    async def _report_changes(self, changes: list[tuple[HeldVolume, _Change]]) -> None:
-        destroyed: list[HeldVolume] = []
-        for volume, change in changes:
-            if await asyncio.wrap_future(change):
-                destroyed.append(volume)
-                with working_for(_share_of(volume)):
-                    self._removing.submit(self._empty_trash, f"{volume.fence}-*")
-            name = (volume.role, volume.persistence_id)
-            if self._last_changes.get(name) is change:
-                del self._last_changes[name]
-        if destroyed:
-            self._on_event(VolumesGone(tuple(destroyed)))
+    async def _complete_change(self, record: VolumeRecord, change: _Change) -> None:
+        """Await a change. Repeat a deletion until it has freed the space, and then report it."""
+        volume = record.volume
+        destroyed = await asyncio.wrap_future(change)
+        name = (volume.role, volume.persistence_id)
+        if self._last_changes.get(name) is change:
+            del self._last_changes[name]
+        if not record.is_doomed:
+            return
+        while not destroyed:
+            await asyncio.sleep(DELETION_RETRY_S)
+            destroyed = await self._changing.run(self.reconcile_now, (record,))
+        while not await self._removing.run(self._empty_trash, f"{volume.fence}-*"):
+            log.error("volume_not_deleted", **_log_fields(volume), path=str(self._root / "trash"))
+            await asyncio.sleep(DELETION_RETRY_S)
+        self._destroying.remove(volume)
+        self._on_event(VolumesGone((volume,)))
 
     async def _report_link(self, sandbox: Path, order: LinkVolumes) -> None:
         failure = None
@@ -220,6 +232,32 @@ class Volumes:
         # This comes last, so that an interrupted change is repeated.
         os.chown(volume_path, *owner, follow_symlinks=False)
 
+    def _reconcile_despite_full_disk(self, record: VolumeRecord) -> None:
+        try:
+            with self._lock:
+                self._reconcile_one(record)
+        except _TrashFull:
+            self._delete_in_place(record.volume)
+
+    def _delete_in_place(self, volume: HeldVolume) -> None:
+        """Delete a volume without creating anything. Only changes of the same share wait for it."""
+        volume_path = self._path("roles", volume.role, volume.persistence_id)
+        remove_trees([str(volume_path)])
+        if os.path.lexists(volume_path):
+            raise OSError(f"{volume_path} cannot be deleted")
+        sync_directory(volume_path.parent)
+        # This comes last, so that an interrupted deletion is repeated.
+        _remove(self._path("made", volume.role, volume.persistence_id))
+        log.info("volume_destroyed", **_log_fields(volume), path=str(volume_path))
+
+    def _move_to_trash(self, volume_path: Path, volume: HeldVolume) -> None:
+        try:
+            self._move(volume_path, "trash", volume)
+        except OSError as error:
+            if error.errno in DISK_FULL_ERRNOS:
+                raise _TrashFull from error
+            raise
+
     def _reconcile_one(self, record: VolumeRecord) -> None:
         volume = record.volume
         volume_path = self._path("roles", volume.role, volume.persistence_id)
@@ -230,7 +268,7 @@ class Volumes:
             case Step.MISS:
                 log.error("volume_missing", **_log_fields(volume), path=str(volume_path))
             case Step.REMOVE:
-                self._move(volume_path, "trash", volume)
+                self._move_to_trash(volume_path, volume)
                 _remove(marker)
                 log.info("volume_destroyed", **_log_fields(volume), path=str(volume_path))
             case Step.MAKE_ANEW:
@@ -271,9 +309,16 @@ class Volumes:
             path.mkdir(PASSABLE, exist_ok=True)
             sync_directory(path.parent)
 
-    def _empty_trash(self, pattern: str = "*") -> None:
-        if paths := [str(path) for path in (self._root / "trash").glob(pattern)]:
-            remove_trees(paths)
+    def _empty_trash(self, pattern: str = "*") -> bool:
+        """Delete the matching names in the trash, and return whether they are gone."""
+        try:
+            paths = [str(path) for path in (self._root / "trash").glob(pattern)]
+            if paths:
+                remove_trees(paths)
+        except OSError as error:
+            log.warning("volume_trash_not_emptied", error=str(error))
+            return False
+        return not any(map(os.path.lexists, paths))
 
     def _path(self, where: str, role: str, persistence_id: str) -> Path:
         return self._root / where / role.replace("/", " ") / persistence_id

@@ -1,7 +1,6 @@
 """Reads and writes the agent's journal. Records that arrive together share one fsync."""
 
 import asyncio
-import errno
 import os
 import time
 from collections.abc import Callable
@@ -22,13 +21,12 @@ from trimast.agent.launcher.journal_format import (
 )
 from trimast.agent.launcher.json_codec import DecodeError
 from trimast.agent.server.compat.records import upgrade_record
-from trimast.process.durable_files import sync_directory, write_all
+from trimast.process.durable_files import DISK_FULL_ERRNOS, sync_directory, write_all
 from trimast.process.fatal import abort_process, start_critical_task
 
 log = structlog.get_logger()
 
 FULL_DISK_WAIT_S: Final = 1.0
-DISK_FULL_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT}
 _NEW_SUFFIX: Final = ".new"
 
 
@@ -177,7 +175,12 @@ class JournalWriter:
         new_path = self._path.with_name(self._path.name + _NEW_SUFFIX)
         try:
             new_path.unlink(missing_ok=True)
-            new_file = _open_to_append(new_path)
+            try:
+                new_file = _open_to_append(new_path)
+            except OSError as error:
+                if error.errno not in DISK_FULL_ERRNOS:
+                    raise
+                return None
             try:
                 write_all(new_file, data)
             except OSError as error:

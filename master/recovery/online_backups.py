@@ -272,6 +272,8 @@ class BackupScheduler:
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory = BackupDirectory(self._directory)
         delete_drafts(directory, header)
+        # A lowered `backups_kept` must free space even if the disk is too full for this backup.
+        delete_oldest(directory, header, kept=self._config.backups_kept + 1)
         path = self._directory / name_backup(header)
         self._write_file(path, header, writer)
         location = self._upload(path, header)

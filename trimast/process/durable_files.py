@@ -1,6 +1,10 @@
 """Writes files that survive a crash. Imports only `os`, because the keeper must stay small."""
 
+import errno
 import os
+from typing import Final
+
+DISK_FULL_ERRNOS: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
 def write_all(file: int, data: "bytes | memoryview") -> None:

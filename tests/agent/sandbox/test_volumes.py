@@ -294,3 +294,24 @@ def test_a_named_volume_keeps_its_files_and_is_never_replaced_by_an_empty_one(
     volumes.reconcile_now((VolumeRecord(held),))
     with pytest.raises(VolumeMissing, match="trimast volume delete db --instance 0"):
         volumes.attach(mount, ME, None)
+
+
+def test_a_failed_deletion_is_repeated_instead_of_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    events: list[VolumesGone | VolumesLinked] = []
+    attempts: list[object] = []
+    monkeypatch.setattr(volumes_module, "DELETION_RETRY_S", 0.01)
+
+    async def story() -> None:
+        volumes = Volumes(tmp_path / "volumes", events.append)
+        with monkeypatch.context() as failing:
+            failing.setattr(volumes_module, "remove_trees", attempts.append)
+            volumes.reconcile((KEPT, DOOMED))
+            await conditions.until(lambda: len(attempts) > 1)
+            assert not events
+        await conditions.until(lambda: events == [VolumesGone((VOLUME,))])
+        volumes.close()
+
+    asyncio.run(story())
+    assert not os.listdir(tmp_path / "volumes" / "trash")

@@ -36,5 +36,12 @@ def fill_up(disk: Path) -> None:
     subprocess.run(["dd", "if=/dev/zero", f"of={disk / _FILL}", "bs=4k"], capture_output=True)
 
 
+def use_up_inodes(disk: Path) -> None:
+    """Leave no room for another file or directory, until one is deleted."""
+    usage = os.statvfs(disk)
+    options = f"remount,nr_inodes={usage.f_files - usage.f_ffree}"
+    subprocess.run(["mount", "-o", options, disk], check=True)
+
+
 def free_space(disk: Path) -> None:
     (disk / _FILL).unlink()
