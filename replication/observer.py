@@ -55,8 +55,8 @@ class LogObserver(Protocol):
     def snapshot_installed(self, index: int, size_bytes: int) -> None:
         """Record that a snapshot from the leader has replaced the state."""
 
-    def disk_space_seen(self, free_bytes: int) -> None:
-        """Record the free space on the disk of the data directory."""
+    def disk_space_seen(self, free_bytes: int, free_inodes: float) -> None:
+        """Record the free space of the data directory. Unlimited inodes are infinite."""
 
     def configuration_started(self, number: int, members: int) -> None:
         """Record the configuration that this replica now uses. Number 0 means none yet."""
@@ -90,7 +90,7 @@ class NullObserver:
 
     def snapshot_installed(self, index: int, size_bytes: int) -> None: ...
 
-    def disk_space_seen(self, free_bytes: int) -> None: ...
+    def disk_space_seen(self, free_bytes: int, free_inodes: float) -> None: ...
 
     def configuration_started(self, number: int, members: int) -> None: ...
 

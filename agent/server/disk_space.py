@@ -1,6 +1,7 @@
 """Watches the free space of the work directory, and informs the core when there is too little."""
 
 import asyncio
+import math
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -10,7 +11,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.agent.core.events import DiskSpaceChanged
-from trimast.model.units import format_mib
+from trimast.model.units import MIB, format_mib
 
 log = structlog.get_logger()
 
@@ -44,6 +45,16 @@ class DiskSpaceMonitor:
             "Free space on the disk of the work directory.",
             registry=registry,
         )
+        self._free_inodes = Gauge(
+            "trimast_agent_disk_free_inodes",
+            "Files that can still be created in the work directory; +Inf if there is no limit.",
+            registry=registry,
+        )
+        self._full = Gauge(
+            "trimast_agent_disk_full",
+            "1 while the disk of the work directory lacks the space or the inodes for new tasks.",
+            registry=registry,
+        )
 
     def is_short(self) -> bool:
         """Check the free space, and return whether there is a shortage."""
@@ -52,23 +63,28 @@ class DiskSpaceMonitor:
 
     def check(self) -> None:
         """Check the free space. Called periodically and before every launch."""
-        if not self._reserve_bytes:
-            return
         try:
             disk = os.statvfs(self._path)
         except OSError as error:
             log.error("disk_space_unknown", path=str(self._path), error=str(error))
             return
         free_bytes = disk.f_bavail * disk.f_frsize
+        free_inodes = disk.f_favail if disk.f_files else math.inf
         self._free.set(free_bytes)
+        self._free_inodes.set(free_inodes)
+        if not self._reserve_bytes:
+            # The agent keeps accepting tasks, but operators must still learn of a full disk.
+            self._full.set(free_bytes < MIB or free_inodes == 0)
+            return
         # A shortage ends only at twice the reserve, so that the state does not flap.
         factor = 2 if self._is_short else 1
-        lacks_files = disk.f_files > 0 and disk.f_favail < factor * FREE_INODES_MIN
+        lacks_files = free_inodes < factor * FREE_INODES_MIN
         is_short = lacks_files or free_bytes < factor * self._reserve_bytes
+        self._full.set(is_short)
         if is_short != self._is_short:
             self._is_short = is_short
-            free_inodes = disk.f_favail if lacks_files else None
-            self._notify(free_bytes, free_inodes)
+            free_files = disk.f_favail if lacks_files else None
+            self._notify(free_bytes, free_files)
 
     async def run_checks(self) -> None:
         while True:

@@ -393,6 +393,34 @@ tests:
               runbook_url: "docs/runbook.md#trimastjobswaittoolong"
   - interval: 1m
     input_series:
+      - {series: 'trimast_agent_disk_full{instance="a1"}', values: "0x4 1x85 0x10"}
+      - {series: 'trimast_agent_disk_free_bytes{instance="old"}', values: "1000000000x4 0x85 1000000000x10"}
+      - {series: 'trimast_log_disk_free_inodes{instance="h1"}', values: "5000x4 7x95"}
+      - {series: 'trimast_master_info{instance="h1", master="m1"}', values: "1x100"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TrimastAgentDiskFull}
+      - {eval_time: 4m, alertname: TrimastMasterInodesShort}
+      - eval_time: 90m
+        alertname: TrimastAgentDiskFull
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a1}
+            exp_annotations:
+              summary: "The disk of agent a1 is out of space or inodes."
+              runbook_url: "docs/runbook.md#trimastagentdiskfull"
+          - exp_labels: {severity: ticket, instance: old}
+            exp_annotations:
+              summary: "The disk of agent old is out of space or inodes."
+              runbook_url: "docs/runbook.md#trimastagentdiskfull"
+      - eval_time: 90m
+        alertname: TrimastMasterInodesShort
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: h1, master: m1}
+            exp_annotations:
+              summary: "The disk of master m1 has room for 7 more files."
+              runbook_url: "docs/runbook.md#trimastmasterinodesshort"
+      - {eval_time: 95m, alertname: TrimastAgentDiskFull}
+  - interval: 1m
+    input_series:
       - {series: 'trimast_agent_disk_free_bytes{role="agent", instance="a1"}', values: "10000000x60 10000000-100000x60"}
       - {series: 'trimast_build_info{role="agent", instance="a1"}', values: "1x120"}
     alert_rule_test:

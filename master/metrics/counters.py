@@ -130,6 +130,11 @@ class MasterMetrics:
             "Free disk space for the log. Below disk_reserve_bytes, new entries are refused.",
             registry=registry,
         )
+        self.disk_free_inodes = Gauge(
+            "trimast_log_disk_free_inodes",
+            "Free inodes for the log, or +Inf without a limit. Below 100, new entries are refused.",
+            registry=registry,
+        )
         self.configuration = Gauge(
             "trimast_log_configuration",
             "Number of the current cluster configuration; 0 before the first.",
@@ -356,8 +361,9 @@ class MasterMetrics:
         self.snapshot_index.set(index)
         self.snapshot_bytes.set(size_bytes)
 
-    def disk_space_seen(self, free_bytes: int) -> None:
+    def disk_space_seen(self, free_bytes: int, free_inodes: float) -> None:
         self.disk_free.set(free_bytes)
+        self.disk_free_inodes.set(free_inodes)
 
     def configuration_started(self, number: int, members: int) -> None:
         self.configuration.set(number)

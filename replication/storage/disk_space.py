@@ -1,7 +1,8 @@
 """Monitors the free disk space, so that the log stops growing before the disk is full."""
 
 import asyncio
-import shutil
+import math
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -15,6 +16,8 @@ from trimast.replication.observer import LogObserver
 log = structlog.get_logger(__name__)
 
 _INTERVAL_S: Final = 1.0
+_RESERVE_INODES: Final = 100
+"""New log segments and snapshots need inodes, which can run out before the bytes do."""
 
 
 class DiskSpaceMonitor:
@@ -42,20 +45,20 @@ class DiskSpaceMonitor:
 
     def start(self) -> None:
         """Measure once now, so that a full disk is known before the first election."""
-        self.update(shutil.disk_usage(self._path).free)
+        self._on_measured(os.statvfs(self._path))
         self._task = start_critical_task(self._poll())
 
     def stop(self) -> None:
         if self._task is not None:
             self._task.cancel()
 
-    def update(self, free_bytes: int) -> None:
+    def update(self, free_bytes: int, free_inodes: float = math.inf) -> None:
         """Decide whether the disk is short of space, and report a change."""
-        self._observer.disk_space_seen(free_bytes)
-        enough_bytes = self._reserve_bytes
-        if self._is_short:
-            enough_bytes *= 2  # Hysteresis: the state must not flap around the reserve.
-        is_short = free_bytes < enough_bytes
+        self._observer.disk_space_seen(free_bytes, free_inodes)
+        # Hysteresis: the state must not flap around the reserve.
+        factor = 2 if self._is_short else 1
+        lacks_inodes = self._reserve_bytes > 0 and free_inodes < factor * _RESERVE_INODES
+        is_short = lacks_inodes or free_bytes < factor * self._reserve_bytes
         if is_short == self._is_short:
             return
         self._is_short = is_short
@@ -65,6 +68,7 @@ class DiskSpaceMonitor:
                 path=str(self._path),
                 free_bytes=free_bytes,
                 needed_bytes=2 * self._reserve_bytes,
+                lacks_inodes=lacks_inodes,
                 hint="free space on this file system, or enlarge it; until then this replica adds "
                 "nothing to its log, and another one leads",
             )
@@ -78,8 +82,12 @@ class DiskSpaceMonitor:
         while True:
             await asyncio.sleep(_INTERVAL_S)
             try:
-                usage = await thread.run(shutil.disk_usage, self._path)
+                usage = await thread.run(os.statvfs, self._path)
             except OSError as error:
                 log.error("disk_space_unknown", error=str(error))
             else:
-                self.update(usage.free)
+                self._on_measured(usage)
+
+    def _on_measured(self, usage: os.statvfs_result) -> None:
+        free_inodes = usage.f_favail if usage.f_files else math.inf
+        self.update(usage.f_bavail * usage.f_frsize, free_inodes)

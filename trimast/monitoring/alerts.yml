@@ -224,6 +224,18 @@ groups:
           summary: "Master {{ $labels.master }} has {{ $value | humanize1024 }}B of disk left."
           runbook_url: "docs/runbook.md#trimastmasterdisknearlyfull"
       - record: trimast:problem
+        labels: {alertname: TrimastMasterInodesShort}
+        expr: >
+          (trimast_log_disk_free_inodes < 1000)
+          * on (cluster, instance) group_left (master) trimast_master_info
+      - alert: TrimastMasterInodesShort
+        expr: trimast:problem{alertname="TrimastMasterInodesShort"} or trimast:held{alertname="TrimastMasterInodesShort"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk of master {{ $labels.master }} has room for {{ $value }} more files."
+          runbook_url: "docs/runbook.md#trimastmasterinodesshort"
+      - record: trimast:problem
         labels: {alertname: TrimastOpenFilesShort}
         expr: >
           (trimast_master_open_files_short == 1)
@@ -436,6 +448,19 @@ groups:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are connected, but cannot start tasks."
           runbook_url: "docs/runbook.md#trimastagentstalled"
       - record: trimast:problem
+        labels: {alertname: TrimastAgentDiskFull}
+        # Agents before release 1.2 report only their free bytes.
+        expr: >
+          trimast_agent_disk_full == 1
+          or (trimast_agent_disk_free_bytes < 64 * 1024 * 1024 unless trimast_agent_disk_full)
+      - alert: TrimastAgentDiskFull
+        expr: trimast:problem{alertname="TrimastAgentDiskFull"} or trimast:held{alertname="TrimastAgentDiskFull"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk of agent {{ $labels.instance }} is out of space or inodes."
+          runbook_url: "docs/runbook.md#trimastagentdiskfull"
+      - record: trimast:problem
         labels: {alertname: TrimastAgentCutOff}
         expr: >
           trimast_agent_link_up == 0 and on (cluster) trimast_master_leading == 1
@@ -586,6 +611,8 @@ groups:
         labels: {alertname: TrimastDiskFillsUp}
         expr: >
           (predict_linear(trimast_log_disk_free_bytes[1h], 4 * 3600) < 0
+          or predict_linear(trimast_log_disk_free_inodes[1h], 4 * 3600) < 0
+          or predict_linear(trimast_agent_disk_free_inodes[1h], 4 * 3600) < 0
           or predict_linear(trimast_agent_disk_free_bytes[1h], 4 * 3600) < 0)
           * on (cluster, instance) group_left (master) trimast:process:info
       - alert: TrimastDiskFillsUp

@@ -67,3 +67,16 @@ def test_a_disk_without_inodes_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_without_a_reserve_there_is_no_shortage(monkeypatch: pytest.MonkeyPatch) -> None:
     assert Disk(monkeypatch, reserve_mib=0).check(free_mib=0) == []
+
+
+@pytest.mark.parametrize("reserve_mib", [0, 64])
+@pytest.mark.parametrize("exhausted", ["free_mib", "free_files"])
+def test_a_metric_shows_a_full_disk_with_any_reserve(
+    monkeypatch: pytest.MonkeyPatch, reserve_mib: int, exhausted: str
+) -> None:
+    disk = Disk(monkeypatch, reserve_mib)
+    disk.check(**{exhausted: 0})
+    assert disk.registry.get_sample_value("trimast_agent_disk_full") == 1
+    disk.check()
+    assert disk.registry.get_sample_value("trimast_agent_disk_full") == 0
+    assert disk.registry.get_sample_value("trimast_agent_disk_free_inodes") == 100_000

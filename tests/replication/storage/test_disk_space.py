@@ -36,6 +36,16 @@ def test_a_shortage_of_space_ends_when_twice_the_reserve_is_free() -> None:
     assert told == [True, False, True]
 
 
+def test_a_disk_without_inodes_is_short_of_space() -> None:
+    changes: list[bool] = []
+    space = DiskSpaceMonitor(
+        Path("."), reserve_bytes=100, observer=NullObserver(), on_change=changes.append
+    )
+    for free_inodes in (100, 99, 199, 99, 200):
+        space.update(10**9, free_inodes)
+    assert changes == [True, False]
+
+
 def test_a_nearly_full_disk_is_logged_with_its_path_and_a_remedy() -> None:
     space = DiskSpaceMonitor(
         Path("/data"), reserve_bytes=100, observer=NullObserver(), on_change=lambda is_short: None
