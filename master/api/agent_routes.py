@@ -14,7 +14,7 @@ from trimast.master.registry.records import AgentRecord, Drain
 from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.views.cluster_counts import agent_state_of
 from trimast.master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
-from trimast.master.views.rows import AgentRow, agent_row
+from trimast.master.views.rows import AgentRow, agent_row, disk_use_of
 from trimast.model.access import Verb
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text, format_attributes
@@ -136,7 +136,7 @@ class AgentRoutes:
         return AgentDetails(
             agent_row(registry, agent, agent_state_of(call.state)(agent), call.state),
             reservation_rows(registry, agent.agent_id),
-            volume_rows(registry, agent.agent_id),
+            volume_rows(registry, agent.agent_id, disk_use_of(call.state, agent.agent_id)),
             registry.jobs.count_unstored(agent.agent_id),
         )
 

@@ -25,10 +25,11 @@ from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.views.agent_addresses import AgentAddresses
-from trimast.master.views.cluster_counts import agent_state_of
+from trimast.master.views.cluster_counts import SHORT_OF_SPACE, agent_state_of
 from trimast.master.views.job_health import summarize_jobs
-from trimast.master.views.rows import machine_report_of
+from trimast.master.views.rows import disk_use_of, machine_report_of
 from trimast.model.access import Verb
+from trimast.model.disk_use import UserDiskUse
 from trimast.model.identity import IdentityKind
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
@@ -187,6 +188,7 @@ class StatusRoutes:
         versions = Counter[str]()
         missing: list[MissingAgent] = []
         distrusted: dict[str, str] = {}
+        over_disk_share: dict[str, list[UserDiskUse]] = {}
         without_limits = 0
         addresses = AgentAddresses()
         leader = self._leader_check.leadership.leader
@@ -203,16 +205,24 @@ class StatusRoutes:
             states[state] += 1
             if machine_report_of(leader_state, agent.agent_id).no_limits_reason:
                 without_limits += 1
+            disk_users = disk_use_of(leader_state, agent.agent_id).users
+            excessive = [use for use in disk_users if use.is_over_share]
+            if excessive and state != SHORT_OF_SPACE and len(over_disk_share) < MISSING_AGENTS_MAX:
+                over_disk_share[agent.agent_id] = excessive
             if state in {"active", "draining"}:
                 versions[agent.info.version] += 1
                 if len(distrusted) < MISSING_AGENTS_MAX and (claims := agent.distrusted):
                     distrusted[agent.agent_id] = claims
             elif is_missed and len(missing) < MISSING_AGENTS_MAX:
-                stall = stalls.get(agent.agent_id, "")
-                rejection = rejections.get(agent.agent_id, "")
                 missing.append(
                     MissingAgent(
-                        agent.agent_id, agent.info.hostname, state, stall, agent.name, rejection
+                        id=agent.agent_id,
+                        hostname=agent.info.hostname,
+                        state=state,
+                        stall=stalls.get(agent.agent_id, ""),
+                        name=agent.name,
+                        rejection=rejections.get(agent.agent_id, ""),
+                        disk_users=disk_users,
                     )
                 )
         return AgentSummary(
@@ -227,6 +237,7 @@ class StatusRoutes:
             successors=addresses.find_successors(agent.id for agent in missing),
             without_limits=without_limits,
             foreign=list_foreign(leader_state, monotonic_ms()),
+            over_disk_share=over_disk_share,
         )
 
     @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)

@@ -6,9 +6,11 @@ from trimast.master.api.pages import Listing
 from trimast.master.api.router import Call, route
 from trimast.master.registry.jobs.volume_commands import DeleteVolume
 from trimast.master.registry.records import JobVolume
-from trimast.master.views.volumes import JobVolumeRow, describe_volume
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.volumes import JobVolumeRow, describe_volume, find_pending_deletions
 from trimast.model.access import Verb
 from trimast.model.jobs.volumes import VolumeKey
+from trimast.process.event_loop import Slice, rest
 
 
 class VolumeRoutes:
@@ -16,7 +18,13 @@ class VolumeRoutes:
 
     @route("GET", "/v1/volumes", Verb.VIEW)
     async def list_volumes(
-        self, call: Call, *, user: str = "", mine: bool = False, agent_id: str = ""
+        self,
+        call: Call,
+        *,
+        user: str = "",
+        mine: bool = False,
+        agent_id: str = "",
+        deleting: bool = False,
     ) -> Listing[JobVolumeRow]:
         """List the volumes of jobs, ordered by user, name and instance.
 
@@ -24,6 +32,7 @@ class VolumeRoutes:
             user: Only the volumes of this user.
             mine: Only your own volumes.
             agent_id: Only the volumes on this agent.
+            deleting: List instead the deleted volumes whose agents have yet to free their data.
         """
         caller = current_principal().by
 
@@ -33,10 +42,14 @@ class VolumeRoutes:
                 return False
             return user in ("", owner) and agent_id in ("", volume.agent_id)
 
+        if deleting:
+            volumes = await _list_pending_deletions(call.registry)
+        else:
+            volumes = list(call.registry.job_volumes.values())
         return Listing(
-            list(call.registry.job_volumes.values()),
-            key=lambda volume: f"{volume.key.owner} {volume.key.name} {volume.key.number:09}",
-            row=lambda volume: describe_volume(call.registry, volume),
+            volumes,
+            key=_to_sort_key,
+            row=lambda volume: describe_volume(call.registry, volume, call.state),
             matches=matches,
         )
 
@@ -45,6 +58,8 @@ class VolumeRoutes:
         self, call: Call, name: str, *, instance: int = 0, user: str = "", fence: int = 0
     ) -> None:
         """Delete a volume and its data. This is refused while a reachable task uses it.
+
+        The agent frees the data afterwards. Until then, the volume is listed with `deleting`.
 
         Args:
             name: The name of the volume.
@@ -63,3 +78,19 @@ class VolumeRoutes:
             raise ApiError(404, f"there is no {key}; see: trimast volume list")
         if volume is not None and fence in (0, volume.held.fence):
             await call.commit(DeleteVolume(key, volume.agent_id, volume.held.fence))
+
+
+def _to_sort_key(volume: JobVolume) -> str:
+    # Several deletions of the same name may be pending.
+    return f"{volume.key.owner} {volume.key.name} {volume.key.number:09} {volume.held.fence}"
+
+
+async def _list_pending_deletions(registry: RegistryState) -> list[JobVolume]:
+    volumes: list[JobVolume] = []
+    part = Slice()
+    for agent_id in list(registry.volumes):
+        volumes += find_pending_deletions(registry, agent_id)
+        if part.is_over:
+            await rest()
+            part = Slice()
+    return volumes

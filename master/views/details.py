@@ -8,7 +8,9 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import FrameworkRecord, Participant
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.rows import FrameworkRow, framework_row
+from trimast.model.disk_use import DiskUse
 from trimast.model.ids import AgentId
+from trimast.model.jobs.volumes import VOLUME_ROLE
 from trimast.model.resource_kind import kind_of, kinds_in, plain, selected, without_volumes
 from trimast.model.resources import NOTHING, Resources
 
@@ -107,12 +109,14 @@ class VolumeRow:
         role: The role that owns it.
         disk_milli: The size in thousandths of a MiB, or 0 once the volume is destroyed.
         state: "kept", or "removing" until the agent confirms the removal.
+        used_bytes: The space that its files take, or null if that is not known.
     """
 
     id: str
     role: str
     disk_milli: int
     state: str
+    used_bytes: int | None = None
 
 
 def reservation_rows(registry: RegistryState, agent_id: AgentId) -> list[ReservationRow]:
@@ -125,7 +129,7 @@ def _of_role(reserved: Resources, role: str) -> Resources:
     return selected(reserved, lambda kind: kind.role == role)
 
 
-def volume_rows(registry: RegistryState, agent_id: AgentId) -> list[VolumeRow]:
+def volume_rows(registry: RegistryState, agent_id: AgentId, disk: DiskUse) -> list[VolumeRow]:
     sizes = {
         (kind.role, kind.volume.persistence_id): milli
         for text, milli in registry.reserved.get(agent_id, NOTHING).scalars
@@ -133,12 +137,14 @@ def volume_rows(registry: RegistryState, agent_id: AgentId) -> list[VolumeRow]:
     }
     for volume in registry.job_volumes_on(agent_id):
         sizes[volume.held.role, volume.held.persistence_id] = volume.size_mib * 1000
+    used_bytes = {(VOLUME_ROLE, use.volume_id): use.used_bytes for use in disk.volumes}
     return [
         VolumeRow(
             id=record.volume.persistence_id,
             role=record.volume.role,
             disk_milli=sizes.get((record.volume.role, record.volume.persistence_id), 0),
             state="removing" if record.is_doomed else "kept",
+            used_bytes=used_bytes.get((record.volume.role, record.volume.persistence_id)),
         )
         for record in registry.volumes.get(agent_id, ())
     ]

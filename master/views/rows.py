@@ -9,6 +9,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.agent import MachineUsage
 from trimast.model.agent_link import NO_MACHINE_REPORT, MachineReport
 from trimast.model.attributes import format_attributes
+from trimast.model.disk_use import DiskUse, UserDiskUse
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
 from trimast.model.resources import Resources
@@ -49,6 +50,7 @@ class AgentRow:
         resources: Its resources, such as `cpus:8;mem:16000`.
         used: The resources that its tasks and executors have requested.
         usage: What its machine really uses, or null if the leader has no measurement.
+        disk_users: Up to 16 users who keep the most on its disk, or null if that is not known.
         no_limits_reason: Why it enforces no limits on its tasks, or "".
         version: Its release and build.
         attributes: Its attributes, such as `rack:r1;zone:a`.
@@ -80,6 +82,7 @@ class AgentRow:
     key: str | None
     usage: MachineUsage | None
     no_limits_reason: str
+    disk_users: tuple[UserDiskUse, ...] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +194,7 @@ def agent_row(
         key=registry.access.key_of_agent(agent.agent_id),
         usage=machine.usage,
         no_limits_reason=machine.no_limits_reason,
+        disk_users=None if machine.disk is None else machine.disk.users,
     )
 
 
@@ -199,6 +203,11 @@ def machine_report_of(leader: LeaderState | None, agent_id: AgentId) -> MachineR
     if leader is None or agent_id not in leader.agents.link_of:
         return NO_MACHINE_REPORT
     return leader.agents.link_of[agent_id].machine
+
+
+def disk_use_of(leader: LeaderState | None, agent_id: AgentId) -> DiskUse:
+    """Return who uses an agent's disk. The result is empty if this master does not know."""
+    return machine_report_of(leader, agent_id).disk or DiskUse()
 
 
 def _total_on(registry: RegistryState, agent: AgentRecord) -> Resources:

@@ -11,7 +11,9 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.volumes import find_needs, find_writer
 from trimast.master.registry.records import JobVolume
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.rows import disk_use_of
 from trimast.model.ids import AgentId
+from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
 
 EXPLAINED_MAX: Final = 3
 
@@ -28,6 +30,8 @@ class JobVolumeRow:
         is_reachable: Whether that agent is reachable.
         role: The role toward whose disk quota it counts.
         size_mib: The size with which it counts.
+        used_bytes: The space that its files really take, or null if that is not known.
+        used_inodes: The number of its files and directories, or null if that is not known.
         job: The job that has used it last, or "".
         task_id: The task that may be using it, or "".
         fence: Distinguishes it from earlier and later volumes of the same name.
@@ -40,12 +44,17 @@ class JobVolumeRow:
     is_reachable: bool
     role: str
     size_mib: int
+    used_bytes: int | None
+    used_inodes: int | None
     job: str
     task_id: str
     fence: int
 
 
-def describe_volume(registry: RegistryState, volume: JobVolume) -> JobVolumeRow:
+def describe_volume(
+    registry: RegistryState, volume: JobVolume, leader: LeaderState | None
+) -> JobVolumeRow:
+    measured = disk_use_of(leader, volume.agent_id).find_volume(volume.held.persistence_id)
     writer = find_writer(registry, volume)
     agent = registry.agents.get(volume.agent_id)
     return JobVolumeRow(
@@ -56,10 +65,22 @@ def describe_volume(registry: RegistryState, volume: JobVolume) -> JobVolumeRow:
         is_reachable=agent is not None and agent.is_reachable,
         role=volume.role,
         size_mib=volume.size_mib,
+        used_bytes=None if measured is None else measured.used_bytes,
+        used_inodes=None if measured is None else measured.used_inodes,
         job="" if volume.last_user is None else volume.last_user.job,
         task_id="" if writer is None else writer.info.task_id,
         fence=volume.held.fence,
     )
+
+
+def find_pending_deletions(registry: RegistryState, agent_id: AgentId) -> Iterator[JobVolume]:
+    """Yield the deleted volumes that an agent has yet to free, under their original names."""
+    for record in registry.volumes.get(agent_id, ()):
+        if not record.is_doomed or record.volume.role != VOLUME_ROLE:
+            continue
+        if parsed := parse_volume_id(record.volume.persistence_id):
+            key, held = parsed
+            yield JobVolume(key, agent_id, held)
 
 
 def explain_volumes(state: LeaderState, job: JobRecord) -> Iterator[str]:

@@ -13,6 +13,12 @@ from trimast.link.values import REPORTED_RESOURCES
 from trimast.model import agent_link
 from trimast.model.agent import ANCESTORS_MAX, AgentInfo, BrokenGpu, Incarnation, ServiceTask
 from trimast.model.agent_link import Hello, LinkId
+from trimast.model.disk_use import (
+    REPORTED_USERS_MAX,
+    REPORTED_VOLUMES_MAX,
+    DiskUse,
+    summarize_disk_use,
+)
 from trimast.model.ids import validate_id
 from trimast.model.resources import Resources
 from trimast.model.strings import printable
@@ -25,6 +31,7 @@ _BROKEN_GPUS_MAX: Final = 256
 _INCARNATION_CHARS_MAX: Final = 64
 _GPU_CHARS_MAX: Final = 10
 _REASON_CHARS_MAX: Final = 200
+_VOLUME_ID_CHARS_MAX: Final = 255
 
 
 def _write_broken_gpus(gpus: Sequence[BrokenGpu]) -> list[pb.BrokenGpu]:
@@ -63,6 +70,24 @@ def _read_agent_id(text: str) -> str | None:
     return _read_id("agent", text)
 
 
+_DISK_USE: Final = MessageMap(
+    DiskUse,
+    pb.DiskUse,
+    {
+        "user": Converter(str, _displayable),
+        "volume_id": Converter(str, lambda volume_id: volume_id[:_VOLUME_ID_CHARS_MAX]),
+    },
+)
+
+
+def _read_disk_use(message: pb.DiskUse) -> DiskUse:
+    """Decode a report, without trusting the agent to have bounded and sorted it."""
+    del message.users[REPORTED_USERS_MAX:]
+    del message.volumes[REPORTED_VOLUMES_MAX:]
+    reported = _DISK_USE.read(message)
+    return summarize_disk_use(reported.users, reported.volumes)
+
+
 _CHECKED: Final[Converters] = {
     "agent_id": Converter(lambda agent_id: agent_id or "", _read_agent_id),
     "framework_id": Converter(str, partial(_read_id, "framework")),
@@ -73,6 +98,7 @@ _CHECKED: Final[Converters] = {
     "no_limits_reason": Converter(str, _displayable),
     float: Converter(float, _read_figure),
     tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),
+    DiskUse: Converter(_DISK_USE.write, _read_disk_use),
     Resources: REPORTED_RESOURCES,
 }
 """The fields that a master validates or bounds. It accepts any value of the others."""

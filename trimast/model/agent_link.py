@@ -18,6 +18,7 @@ from trimast.model.agent import (
     ServiceTask,
     VolumeRecord,
 )
+from trimast.model.disk_use import DiskUse
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import (
     AgentId,
@@ -410,11 +411,13 @@ class MachineReport(Value):
         usage: None if it is not known.
         no_limits_reason: Why the agent enforces no limits on its tasks, or "".
         starved_jobs: The jobs that were most recently starved there, including finished ones.
+        disk: Who uses its disk, or None if that is not known.
     """
 
     usage: MachineUsage | None = None
     no_limits_reason: str = ""
     starved_jobs: tuple[StarvedJob, ...] = ()
+    disk: DiskUse | None = None
 
 
 NO_MACHINE_REPORT: Final = MachineReport()

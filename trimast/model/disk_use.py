@@ -1,7 +1,9 @@
 """Who uses the disk of an agent, as the agent reports it to the leader."""
 
 import heapq
+from bisect import bisect_left
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
 from trimast.model.value import Value
@@ -10,11 +12,14 @@ REPORTED_USERS_MAX: Final = 16
 REPORTED_VOLUMES_MAX: Final = 2_000
 
 
-class UserDiskUse(Value):
+@dataclass(frozen=True, slots=True)
+class UserDiskUse:
     """All that one user keeps on the disk of an agent.
 
     Attributes:
         user: The name of the user, or "" if the owner is unknown.
+        used_bytes: The space that the user's files take.
+        used_inodes: The number of the user's files and directories.
         is_over_share: Whether the user exceeds their share, or cannot be measured.
     """
 
@@ -46,6 +51,13 @@ class DiskUse(Value):
 
     users: tuple[UserDiskUse, ...] = ()
     volumes: tuple[VolumeDiskUse, ...] = ()
+
+    def find_volume(self, volume_id: str) -> VolumeDiskUse | None:
+        """Return the measurement of a volume, or None if its size is unknown."""
+        index = bisect_left(self.volumes, volume_id, key=lambda use: use.volume_id)
+        if index < len(self.volumes) and self.volumes[index].volume_id == volume_id:
+            return self.volumes[index]
+        return None
 
 
 def summarize_disk_use(users: Iterable[UserDiskUse], volumes: Iterable[VolumeDiskUse]) -> DiskUse:

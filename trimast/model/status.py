@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
+from trimast.model.disk_use import UserDiskUse
 from trimast.model.jobs.results import is_in_store
 
 CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
@@ -170,6 +171,7 @@ class MissingAgent:
         stall: Why a stalled agent cannot start tasks, or "".
         name: The host name of its machine if that is known, and otherwise `hostname`.
         rejection: Why the leader has refused its latest registration, or "".
+        disk_users: The users who keep the most on its disk, if that is known.
     """
 
     id: str
@@ -178,6 +180,7 @@ class MissingAgent:
     stall: str = ""
     name: str = ""
     rejection: str = ""
+    disk_users: tuple[UserDiskUse, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,6 +217,8 @@ class AgentSummary:
         successors: For each missing agent whose machine was reinstalled, the agent that runs there.
         without_limits: The number of connected agents that enforce no limits on their tasks.
         foreign: The addresses or ids of up to 1,000 agents of another cluster that try to register.
+        over_disk_share: The users who exceed their share of the disk, by agent id, for up to 20
+            agents that are not `short_of_space`.
     """
 
     states: dict[str, int]
@@ -227,6 +232,7 @@ class AgentSummary:
     successors: dict[str, str] = field(default_factory=dict)
     without_limits: int = 0
     foreign: list[str] = field(default_factory=list)
+    over_disk_share: dict[str, list[UserDiskUse]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

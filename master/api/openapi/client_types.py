@@ -21,8 +21,8 @@ STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"accounts", "now_ms"},
     "AgentCount": {"agent_name"},
-    "AgentRow": {"key", "name", "no_limits_reason", "stall", "usage"},
-    "AgentSummary": {"copies", "foreign", "successors", "without_limits"},
+    "AgentRow": {"disk_users", "key", "name", "no_limits_reason", "stall", "usage"},
+    "AgentSummary": {"copies", "foreign", "over_disk_share", "successors", "without_limits"},
     "AttemptRow": {"agent_name"},
     "ClusterSummary": {
         "lost_results",
@@ -34,16 +34,18 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "InstanceRow": {"agent_key", "agent_name"},
     "JobRow": {"lost_results", "mixed_inputs", "modify_index"},
     "JobSummary": {"set_aside"},
+    "JobVolumeRow": {"used_bytes", "used_inodes"},
     "KnownName": {"expires_at_ms"},
     "KnownToken": {"author", "digest", "login_ms"},
     "Lane": {"agent_name"},
     "MasterStatus": {"can_commit", "files_error", "impairment"},
     "MemberHealth": {"impairment"},
-    "MissingAgent": {"name", "rejection", "stall"},
+    "MissingAgent": {"disk_users", "name", "rejection", "stall"},
     "OutputLocation": {"agent_key", "is_interrupted"},
     "Straggler": {"agent_name"},
     "Submission": {"modify_index", "notes"},
     "TaskDetails": {"agent_name"},
+    "VolumeRow": {"used_bytes"},
 }
 """The keys that masters of release 1.0.0 do not send, by class. They become `NotRequired`."""
 

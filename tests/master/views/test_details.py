@@ -19,6 +19,7 @@ from trimast.master.views.details import (
     volume_rows,
 )
 from trimast.model.agent import HeldVolume, VolumeRecord
+from trimast.model.disk_use import DiskUse
 from trimast.model.resource_kind import Kind, VolumeName
 from trimast.model.resources import Resources
 
@@ -71,7 +72,7 @@ def test_reservations_are_shown_by_role_and_volumes_one_by_one() -> None:
         ReservationRow("db", "cpus:1"),
         ReservationRow("web", "cpus:0.5;ports:[80-81]"),
     ]
-    assert volume_rows(registry, AGENT) == [
+    assert volume_rows(registry, AGENT, DiskUse()) == [
         VolumeRow("files", "db", 64_000, "kept"),
         VolumeRow("old", "db", 0, "removing"),
     ]
@@ -79,4 +80,4 @@ def test_reservations_are_shown_by_role_and_volumes_one_by_one() -> None:
 
 def test_most_agents_have_neither() -> None:
     registry = RegistryState()
-    assert (reservation_rows(registry, AGENT), volume_rows(registry, AGENT)) == ([], [])
+    assert (reservation_rows(registry, AGENT), volume_rows(registry, AGENT, DiskUse())) == ([], [])

@@ -14,7 +14,16 @@ from trimast.model.strings import pluralize, printable
 from trimast.net.api_client import ABSENT_AGENT_STATES, ApiClient, Document, quote_name
 from trimast.net.responses import AgentDetails, AgentRow, Brake, MachineUsage, Trust
 
-OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted", "stall", "usage", "no_limits_reason")
+OPTIONAL_COLUMNS = (
+    "gpus",
+    "broken_gpus",
+    "distrusted",
+    "stall",
+    "usage",
+    "disk_users",
+    "no_limits_reason",
+)
+DISK_USERS_SHOWN = 3
 COLUMNS = (
     *("id", "state", "name", "hostname", "http"),
     *("resources", "used", "tasks", "attributes", "version"),
@@ -52,12 +61,22 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
 
 def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
     # Masters of release 1.0 do not send these keys.
-    cells: dict[str, object] = {"stall": "", "usage": None, "no_limits_reason": ""}
+    cells: dict[str, object] = {
+        "stall": "",
+        "usage": None,
+        "disk_users": None,
+        "no_limits_reason": "",
+    }
     cells["name"] = row["hostname"]
     cells.update(row)
     usage = row.get("usage")
     if usage and not as_json:
         cells["usage"] = _format_usage(usage)
+    if not as_json:
+        largest = (row.get("disk_users") or [])[:DISK_USERS_SHOWN]
+        cells["disk_users"] = ";".join(
+            f"{use['user'] or 'unknown'}:{use['used_bytes'] >> 20}" for use in largest
+        )
     return cells
 
 

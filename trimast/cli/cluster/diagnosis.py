@@ -1,10 +1,11 @@
 """Combines the reports of all masters into a verdict, with a remedy for each problem."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from trimast.model.disk_use import UserDiskUse
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
 from trimast.model.status import (
@@ -22,7 +23,7 @@ from trimast.model.status import (
 )
 from trimast.model.strings import pluralize
 from trimast.model.token_limits import validate_token_limits
-from trimast.model.units import DAY_MS, format_duration
+from trimast.model.units import DAY_MS, format_duration, format_mib
 
 # These limits are those of the alerts in alerts.yml.
 BACKUP_AGE_MAX_MS: Final = 2 * DAY_MS
@@ -408,6 +409,11 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             )
         else:
             yield _missing_agent_problem(agent, is_local=is_local)
+    for agent_id, users in list(agents.over_disk_share.items())[:NAMED_MAX]:
+        yield Problem(
+            f"users exceed their share of the disk of agent {agent_id}: {_format_disk_use(users)}",
+            _advise_on_disk_use(agent_id),
+        )
     for copied in agents.copies[:NAMED_MAX]:
         yield Problem(
             f"agent {copied.id} at {copied.address} has a copy at {copied.copy_address}, which was "
@@ -442,6 +448,11 @@ def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
             f"{name} is stalled: {agent.stall}",
             "repair that on its machine, or reboot it; the agent then returns by itself",
         )
+    if agent.state == "short_of_space" and agent.disk_users:
+        return Problem(
+            f"the disk of {name} is nearly full: {_format_disk_use(agent.disk_users)}",
+            _advise_on_disk_use(agent.id),
+        )
     if agent.state == "short_of_space":
         return Problem(
             f"the disk of {name} is nearly full", "free space on the disk of its work directory"
@@ -454,6 +465,18 @@ def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
             f"if that is lost or revoked: trimast agent remove {agent.id}"
         )
     return Problem(f"{name} is {agent.state}", remedy)
+
+
+def _format_disk_use(users: Sequence[UserDiskUse]) -> str:
+    return ", ".join(
+        f"{use.user or 'an unknown user'} has {format_mib(use.used_bytes)} "
+        f"in {pluralize(use.used_inodes, 'file')}"
+        for use in users[:NAMED_MAX]
+    )
+
+
+def _advise_on_disk_use(agent_id: str) -> str:
+    return f"free space on that disk, or enlarge it; see: trimast volume list --agent {agent_id}"
 
 
 def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:

@@ -1,17 +1,25 @@
 """`trimast volume`: lists and deletes the volumes of jobs."""
 
+import time
 from typing import Final
 
 import click
 
 from trimast.cli.completion import complete_agent
 from trimast.cli.connection import Target, masters_options, open_api
-from trimast.cli.errors import InvalidUsage
+from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.output import Row, json_option, print_rows
+from trimast.model.jobs.volumes import parse_volume_id
 from trimast.model.strings import pluralize
-from trimast.net.responses import JobVolumeRow
+from trimast.model.units import format_mib
+from trimast.net.api_client import ApiClient, quote_name
+from trimast.net.responses import AgentDetails, JobVolumeRow
 
-COLUMNS: Final = ("name", "instance", "user", "agent_id", "size_mib", "job", "state")
+_FIRST_COLUMNS: Final = ("name", "instance", "user", "agent_id", "size_mib")
+TABLE_COLUMNS: Final = (*_FIRST_COLUMNS, "used", "files", "job", "state")
+JSON_COLUMNS: Final = (*_FIRST_COLUMNS, "used_bytes", "used_inodes", "job", "state")
+DELETION_WAIT_S: Final = 60.0
+_POLL_INTERVAL_S: Final = 0.2
 
 _agent_option = click.option(
     "--agent",
@@ -30,15 +38,22 @@ def volume() -> None:
 @volume.command("list")
 @click.option("--user", default="", metavar="USER", help="Only the volumes of this user.")
 @_agent_option
+@click.option("--deleting", is_flag=True, help="List deleted volumes that still take space.")
 @masters_options
 @json_option
-def list_volumes(user: str, agent: str, target: Target, as_json: bool) -> None:
-    """List volumes, with the agents that have their data."""
+def list_volumes(user: str, agent: str, deleting: bool, target: Target, as_json: bool) -> None:
+    """List volumes, with their real sizes and the agents that have their data."""
     with open_api(target) as api:
-        found: list[JobVolumeRow] = list(api.list("/v1/volumes", user=user, agent_id=agent))
-    rows = [_format_row(row) for row in found]
+        # Masters before release 1.2 do not know `deleting`, and None leaves it out.
+        found: list[JobVolumeRow] = list(
+            api.list("/v1/volumes", user=user, agent_id=agent, deleting=deleting or None)
+        )
+    rows = [_format_row(row, is_deleting=deleting) for row in found]
     hint = "there are no volumes; a job creates one with --volume NAME:PATH"
-    print_rows(rows, COLUMNS, as_json=as_json, empty_message=hint)
+    if deleting:
+        hint = "no deletion is pending"
+    columns = JSON_COLUMNS if as_json else TABLE_COLUMNS
+    print_rows(rows, columns, as_json=as_json, empty_message=hint)
 
 
 @volume.command("delete")
@@ -61,6 +76,8 @@ def delete_volumes(
 
     An instance that waits for them then starts with empty ones. With --agent and no NAMES, this
     selects the volumes of all users on that agent.
+
+    The command fails unless reachable agents free the space within a minute, or within --timeout.
     """
     if not names and not agent:
         raise InvalidUsage("name a volume, or pass --agent; see: trimast volume list")
@@ -82,7 +99,52 @@ def delete_volumes(
             api.write(
                 "DELETE", path, instance=row["instance"], user=row["user"], fence=row["fence"]
             )
-    click.echo(f"deleted {amount}", err=True)
+    confirm_deletions(target, chosen)
+
+
+def confirm_deletions(target: Target, deleted: list[JobVolumeRow]) -> None:
+    """Wait until reachable agents have freed deleted volumes, and print the outcome.
+
+    Raises:
+        Failed: Some of their data still takes space.
+    """
+    for row in deleted:
+        if not row["is_reachable"]:
+            click.echo(
+                f"gave up {_describe(row)}; its data stays until the agent returns", err=True
+            )
+    reachable = [row for row in deleted if row["is_reachable"]]
+    if not reachable:
+        return
+    wait_s = target.timeout_s if target.is_timeout_explicit else DELETION_WAIT_S
+    deadline_s = time.monotonic() + wait_s
+    with open_api(target, waits=True) as api:
+        pending = _find_pending(api, reachable)
+        while pending and time.monotonic() < deadline_s:
+            time.sleep(_POLL_INTERVAL_S)
+            pending = _find_pending(api, pending)
+    if pending:
+        raise Failed(
+            f"the space of {', '.join(map(_describe, pending))} is not free yet; the deletion"
+            " continues; see the agent's log, and: trimast volume list --deleting"
+        )
+    click.echo(f"deleted {pluralize(len(reachable), 'volume')}", err=True)
+
+
+def _find_pending(api: ApiClient, deleted: list[JobVolumeRow]) -> list[JobVolumeRow]:
+    """Return the volumes whose deletion is unconfirmed. This works with masters of release 1.1."""
+    # A volume may have got another name or owner, but its instance and its fence never change.
+    removing: set[tuple[str, int, int]] = set()
+    for agent_id in {row["agent_id"] for row in deleted}:
+        details: AgentDetails = api.get(f"/v1/agents/{quote_name(agent_id)}")
+        volume_ids = [row["id"] for row in details["volumes"] if row["state"] == "removing"]
+        for key, held in filter(None, map(parse_volume_id, volume_ids)):
+            removing.add((agent_id, key.number, held.fence))
+    return [row for row in deleted if (row["agent_id"], row["instance"], row["fence"]) in removing]
+
+
+def _describe(row: JobVolumeRow) -> str:
+    return f"volume {row['name']} of instance {row['instance']} on {row['agent_id']}"
 
 
 def _select(
@@ -103,10 +165,21 @@ def _select(
     return chosen
 
 
-def _format_row(row: JobVolumeRow) -> Row:
+def _format_row(row: JobVolumeRow, *, is_deleting: bool) -> Row:
     state = "free"
     if not row["is_reachable"]:
         state = "unreachable"
+    elif is_deleting:
+        state = "deleting"
     elif row["task_id"]:
         state = "used"
-    return {**row, "state": state}
+    used_bytes = row.get("used_bytes")
+    used_inodes = row.get("used_inodes")
+    return {
+        **row,
+        "state": state,
+        "used_bytes": used_bytes,
+        "used_inodes": used_inodes,
+        "used": "unknown" if used_bytes is None else format_mib(used_bytes),
+        "files": "unknown" if used_inodes is None else used_inodes,
+    }

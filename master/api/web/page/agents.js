@@ -67,6 +67,7 @@ export function agent(state, actions) {
       ]),
       can(state, "operate") && buttons(state, agentOperations(found), actions)),
     Boolean(found.usage) && panel("Used on its machine", { wide: true, aside: `CPU wait: ${cpuWait(found)}` }, bars(measured(found))),
+    Boolean(found.disk_users?.length) && diskUsers(data),
     reservations(data),
     data.volumes.length > 0 && volumes(data),
     panel("Tasks on this agent", { wide: true }, taskTable(state, { has_agent: false })),
@@ -94,6 +95,21 @@ function volumes({ reservations: rows, volumes: kept }) {
     ["Volume", ({ id }) => id],
     ["Role", ({ role }) => role],
     ["Size", ({ disk_milli }) => amount("disk", disk_milli), true],
+    ["Used", ({ used_bytes }) => diskSpace(used_bytes), true],
     ["State", ({ state }) => badge(state)],
   ], kept, { key: ({ id, role, state }) => `${role} ${id} ${state}`, label: "volumes" }));
+}
+
+/** @param {Api.AgentDetails} details */
+function diskUsers({ agent: row }) {
+  return panel("Users of its disk", { wide: true }, table([
+    ["User", ({ user, is_over_share }) => [user || "unknown", is_over_share ? [" ", badge("failed", "over their share")] : null]],
+    ["Used", ({ used_bytes }) => diskSpace(used_bytes), true],
+    ["Files", ({ used_inodes }) => number(used_inodes), true],
+  ], row.disk_users, { key: ({ user }) => user, label: "users of the disk" }));
+}
+
+/** @param {number | null | undefined} bytes */
+function diskSpace(bytes) {
+  return typeof bytes === "number" ? amount("disk", 1000 * Math.ceil(bytes / 2 ** 20)) : "unknown";
 }

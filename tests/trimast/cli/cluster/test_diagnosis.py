@@ -7,6 +7,7 @@ import pytest
 
 from trimast.cli.cluster.diagnosis import NAMED_MAX, Diagnosis, diagnose
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
+from trimast.model.disk_use import UserDiskUse
 from trimast.model.status import (
     AgentSummary,
     BackupSummary,
@@ -213,6 +214,17 @@ def test_connected_agents_that_accept_no_tasks_are_problems() -> None:
     assert [found.problem for found in diagnose(reports(), summary, 0).problems] == [
         "agent a1 (one) is stalled: it hangs",
         "the disk of agent a2 (two) is nearly full",
+    ]
+
+
+def test_the_users_who_fill_a_disk_are_named() -> None:
+    use = UserDiskUse("mal", 90 << 20, 3, is_over_share=True)
+    full = MissingAgent("a1", "one", "short_of_space", disk_users=(use,))
+    agents = replace(AGENTS, missing=[full], over_disk_share={"a2": [use]})
+    problems = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    assert [found.problem for found in problems] == [
+        "the disk of agent a1 (one) is nearly full: mal has 90.0 MiB in 3 files",
+        "users exceed their share of the disk of agent a2: mal has 90.0 MiB in 3 files",
     ]
 
 
