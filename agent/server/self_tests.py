@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
-from trimast.agent.server.journal import DISK_FULL_ERRNOS, JournalWriter
+from trimast.agent.server.journal import JournalWriter
 from trimast.agent.server.stall_monitor import Component
 from trimast.agent.server.work_dir import WorkDir
+from trimast.process.durable_files import DISK_FULL_ERRNOS
 from trimast.process.fair_threads import FairThreads
 
 BUSY_DISK_BYTES_MIN: Final = 1024 * 1024

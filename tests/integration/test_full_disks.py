@@ -4,6 +4,7 @@
 """
 
 import json
+import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -12,7 +13,13 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
-from tests.harness.faults.small_disks import fill_up, free_space, needs_small_disks, small_disk
+from tests.harness.faults.small_disks import (
+    fill_up,
+    free_space,
+    needs_small_disks,
+    small_disk,
+    use_up_inodes,
+)
 
 pytestmark = [pytest.mark.long, needs_small_disks]
 
@@ -89,3 +96,18 @@ def test_an_agent_is_used_again_once_the_task_that_filled_its_disk_is_gone(
     assert eventually(lambda: state() == "active")
     assert cluster.run("run", "--", "echo", "again") == "again\n"
     assert json.loads(cluster.run("tasks", "--json")) == before
+
+
+def test_a_volume_that_fills_a_disk_is_deleted_after_a_failover(cluster: JoinedCluster) -> None:
+    disk = cluster.machines[3]
+    cluster.log_in("mal", "developer")
+    cluster.run("submit", "--wait", "--volume", "v:data:1M", "--", "true", user="mal")
+    [data] = disk.rglob("volumes/roles/*/*/data")
+    fill_up(data)
+    assert eventually(lambda: "short_of_space" in cluster.run("agents"))
+    use_up_inodes(disk)
+    cluster.restart(cluster.leader())
+    assert eventually(lambda: "short_of_space" in cluster.run("agents"))
+
+    cluster.run("volume", "delete", "v", "--yes", user="mal")
+    assert shutil.disk_usage(disk).free >> 20 > DISK_MIB // 2

@@ -1,4 +1,4 @@
-"""Who uses the disk of an agent, as the agent reports it to the leader."""
+"""The use of an agent's disk, as the agent reports it to the leader."""
 
 import heapq
 from bisect import bisect_left
@@ -14,7 +14,7 @@ REPORTED_VOLUMES_MAX: Final = 2_000
 
 @dataclass(frozen=True, slots=True)
 class UserDiskUse:
-    """All that one user keeps on the disk of an agent.
+    """The total that one user keeps on the disk of an agent.
 
     Attributes:
         user: The name of the user, or "" if the owner is unknown.

@@ -61,6 +61,7 @@ class AgentRow(TypedDict):
     key: NotRequired[str | None]
     usage: NotRequired[MachineUsage | None]
     no_limits_reason: NotRequired[str]
+    disk_users: NotRequired[list[UserDiskUse] | None]
 
 # trimast.model.status.AgentSummary
 class AgentSummary(TypedDict):
@@ -75,6 +76,7 @@ class AgentSummary(TypedDict):
     successors: NotRequired[dict[str, str]]
     without_limits: NotRequired[int]
     foreign: NotRequired[list[str]]
+    over_disk_share: NotRequired[dict[str, list[UserDiskUse]]]
 
 # trimast.master.api.sandbox_routes.AttemptFilePart
 class AttemptFilePart(TypedDict):
@@ -443,6 +445,8 @@ class JobVolumeRow(TypedDict):
     is_reachable: bool
     role: str
     size_mib: int
+    used_bytes: NotRequired[int | None]
+    used_inodes: NotRequired[int | None]
     job: str
     task_id: str
     fence: int
@@ -589,6 +593,7 @@ class MissingAgent(TypedDict):
     stall: NotRequired[str]
     name: NotRequired[str]
     rejection: NotRequired[str]
+    disk_users: NotRequired[list[UserDiskUse]]
 
 # trimast.master.api.file_routes.MissingFiles
 class MissingFiles(TypedDict):
@@ -816,6 +821,13 @@ class UsageRow(TypedDict):
     mem_gib_hours: float
     gpu_hours: float
 
+# trimast.model.disk_use.UserDiskUse
+class UserDiskUse(TypedDict):
+    user: str
+    used_bytes: int
+    used_inodes: int
+    is_over_share: bool
+
 # trimast.master.api.version_routes.VersionRow
 class VersionRow(TypedDict):
     version: int
@@ -834,6 +846,7 @@ class VolumeRow(TypedDict):
     role: str
     disk_milli: int
     state: str
+    used_bytes: NotRequired[int | None]
 
 # trimast.model.status.WaitingJob
 class WaitingJob(TypedDict):

@@ -1613,25 +1613,106 @@ class MachineReport(_message.Message):
     USAGE_FIELD_NUMBER: _builtins.int
     NO_LIMITS_REASON_FIELD_NUMBER: _builtins.int
     STARVED_JOBS_FIELD_NUMBER: _builtins.int
+    DISK_FIELD_NUMBER: _builtins.int
     no_limits_reason: _builtins.str
     @_builtins.property
     def usage(self) -> Global___MachineReport.Usage: ...
     @_builtins.property
     def starved_jobs(self) -> _containers.RepeatedCompositeFieldContainer[Global___MachineReport.StarvedJob]: ...
+    @_builtins.property
+    def disk(self) -> Global___DiskUse:
+        """Agents before release 1.2 leave it unset."""
+
     def __init__(
         self,
         *,
         usage: Global___MachineReport.Usage | None = ...,
         no_limits_reason: _builtins.str = ...,
         starved_jobs: _abc.Iterable[Global___MachineReport.StarvedJob] | None = ...,
+        disk: Global___DiskUse | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["usage", b"usage"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["no_limits_reason", b"no_limits_reason", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "no_limits_reason", b"no_limits_reason", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MachineReport: _TypeAlias = MachineReport  # noqa: Y015
+
+@_typing.final
+class DiskUse(_message.Message):
+    """See trimast/model/disk_use.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class User(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        USER_FIELD_NUMBER: _builtins.int
+        USED_BYTES_FIELD_NUMBER: _builtins.int
+        USED_INODES_FIELD_NUMBER: _builtins.int
+        IS_OVER_SHARE_FIELD_NUMBER: _builtins.int
+        user: _builtins.str
+        used_bytes: _builtins.int
+        used_inodes: _builtins.int
+        is_over_share: _builtins.bool
+        def __init__(
+            self,
+            *,
+            user: _builtins.str = ...,
+            used_bytes: _builtins.int = ...,
+            used_inodes: _builtins.int = ...,
+            is_over_share: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["is_over_share", b"is_over_share", "used_bytes", b"used_bytes", "used_inodes", b"used_inodes", "user", b"user"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Volume(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        VOLUME_ID_FIELD_NUMBER: _builtins.int
+        USED_BYTES_FIELD_NUMBER: _builtins.int
+        USED_INODES_FIELD_NUMBER: _builtins.int
+        volume_id: _builtins.str
+        used_bytes: _builtins.int
+        used_inodes: _builtins.int
+        def __init__(
+            self,
+            *,
+            volume_id: _builtins.str = ...,
+            used_bytes: _builtins.int = ...,
+            used_inodes: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["used_bytes", b"used_bytes", "used_inodes", b"used_inodes", "volume_id", b"volume_id"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    USERS_FIELD_NUMBER: _builtins.int
+    VOLUMES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def users(self) -> _containers.RepeatedCompositeFieldContainer[Global___DiskUse.User]: ...
+    @_builtins.property
+    def volumes(self) -> _containers.RepeatedCompositeFieldContainer[Global___DiskUse.Volume]: ...
+    def __init__(
+        self,
+        *,
+        users: _abc.Iterable[Global___DiskUse.User] | None = ...,
+        volumes: _abc.Iterable[Global___DiskUse.Volume] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["users", b"users", "volumes", b"volumes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DiskUse: _TypeAlias = DiskUse  # noqa: Y015
 
 @_typing.final
 class TaskSample(_message.Message):

@@ -425,6 +425,19 @@ def test_a_small_disk_gets_fewer_backups_but_complete_ones(
         assert backup.incomplete_jobs == []
 
 
+def test_keeping_fewer_backups_frees_a_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = with_files(tmp_path, model=100_000)
+    for hours in range(5):
+        tick(BackupScheduler(source, tmp_path / "backups"), source, hours * HOUR_MS)
+    limit_disk(monkeypatch, 450_000)
+    source = dataclasses.replace(source, config=dataclasses.replace(source.config, backups_kept=1))
+    tick(BackupScheduler(source, tmp_path / "backups"), source, 5 * HOUR_MS)
+    assert not source.registry.backups.error
+    assert len(list(tmp_path.glob("backups/*"))) == 1
+
+
 def test_files_that_do_not_fit_fail_a_backup_which_keeps_the_rest(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
