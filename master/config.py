@@ -14,8 +14,8 @@ from trimast.model.addresses import (
     parse_ip_and_port,
 )
 from trimast.model.jobs.results import NO_STORE, normalize_store
-from trimast.model.listen_policy import check_may_listen
 from trimast.model.specs import field_errors
+from trimast.net.listen_policy import check_may_listen
 from trimast.process.settings import (
     LOG_LEVELS,
     AtLeast,

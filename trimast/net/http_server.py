@@ -13,9 +13,9 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from trimast.model.addresses import join_host_port
-from trimast.model.listen_policy import REFUSED_BY_BROWSERS
 from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.errors import CannotListen, ErrorCode
+from trimast.net.listen_policy import REFUSED_BY_BROWSERS
 from trimast.net.listener import open_listener
 from trimast.net.tls_listener import TlsListener
 from trimast.process.logs import recent_messages

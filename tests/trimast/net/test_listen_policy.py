@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from trimast.agent.config import AgentConfig
 from trimast.master.config import MasterConfig
-from trimast.model.listen_policy import check_may_listen
+from trimast.net.listen_policy import check_may_listen
 from trimast.process.settings import settings_command
 
 
