@@ -27,6 +27,7 @@ from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.eviction import CacheCollector
 from trimast.agent.environments.provider import EnvironmentProvider
+from trimast.agent.environments.steps import StepRunner
 from trimast.agent.launcher.messages import Order
 from trimast.agent.mesos.executor_streams import ExecutorStreams
 from trimast.agent.results.manifests import ManifestWriter
@@ -241,11 +242,13 @@ class RunningAgent:
         content = ContentReader(
             lambda: {address: finder.channel(address) for address in finder.addresses}
         )
+        self._steps = StepRunner(self._send_to_launcher)
         self._fetcher = Fetcher(
             work_dir.fetcher,
             fetch_rules(config),
             FetchMetrics(registry),
             content.read,
+            run_step=self._steps.run,
             identity=self._access.identity,
         )
         self._caches = UserCaches(work_dir.caches, self._state.incarnation.id)
@@ -295,7 +298,7 @@ class RunningAgent:
             build_rules(config, self._state.info.hostname),
             self._fetcher,
             registry,
-            send=self._send_to_launcher,
+            steps=self._steps,
         )
         self._containerizer = LauncherContainerizer(
             work_dir.launcher,

@@ -36,6 +36,7 @@ REST_PATHS: Final = (
     "tests/agent/launcher",
     "tests/agent/mesos/test_nested_calls.py",
     "tests/agent/runtime",
+    "tests/agent/sandbox/test_bounded_work.py",
     "tests/agent/server/test_exec_routes.py",
     "tests/agent/server/test_stall_monitor.py",
     "tests/agent/test_assembly.py",

@@ -15,7 +15,9 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -31,8 +33,7 @@ from trimast.agent.environments.caches import (
 )
 from trimast.agent.environments.failures import BuildFailed, check_index, check_space, summarize
 from trimast.agent.environments.index_settings import select_index_settings
-from trimast.agent.environments.steps import INTERRUPTED, StepRunner, new_step_id
-from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
+from trimast.agent.environments.steps import INTERRUPTED, StepRunner, new_step_id, plan_step_bounds
 from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
 from trimast.agent.runtime.command_line import PATH
 from trimast.agent.runtime.isolation import cgroup_name
@@ -40,14 +41,15 @@ from trimast.agent.runtime.job_size import OOM_SCORE_WITHOUT_REQUEST
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
-from trimast.agent.sandbox.sandboxes import PRIVATE
 from trimast.model.command import Uri
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.process_options import Environment
 from trimast.model.units import MIB
+from trimast.process.tree_walk import walk_tree
 from trimast.process.uv import find_uv
 
 LOG_BYTES_MAX: Final = 64 * 1024
+WHEELS_MAX: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,7 +126,7 @@ class _Workspace:
         make_passable(self.path)
         make_private(self.home, self.request.owner)
         make_private(self.tmp, self.request.owner)
-        self.archive.mkdir(PRIVATE)
+        make_private(self.archive, self.request.owner)
         self.write(self.log, b"")
         if self.request.task.passwd:
             shutil.copyfile(self.request.task.passwd, self.passwd)
@@ -136,11 +138,14 @@ class _Workspace:
         path.write_bytes(content)
         os.chown(path, *self.request.owner)
 
-    def hand_over_archive(self) -> list[str]:
-        """Let the user enter the unpacked archive, and return the paths of its wheels."""
-        wheels = sorted(map(str, self.archive.glob("wheels/*.whl")))
-        make_private(self.archive, self.request.owner)
-        return wheels
+    def list_wheels(self) -> list[str]:
+        """Return the paths of the wheels in the unpacked archive. Raises BuildFailed."""
+        entries = walk_tree(self.archive, enters=lambda path: path == "wheels")
+        paths = (entry.path for entry in entries if fnmatchcase(entry.path, "wheels/*.whl"))
+        wheels = sorted(islice(paths, WHEELS_MAX + 1))
+        if len(wheels) > WHEELS_MAX:
+            raise BuildFailed(f"it exceeds the limit of {WHEELS_MAX} local packages")
+        return [f"{self.archive}/{wheel}" for wheel in wheels]
 
     def read_log(self) -> str:
         with self.log.open("rb") as file:
@@ -198,9 +203,11 @@ class Builder:
         request = workspace.request
         await asyncio.to_thread(self._check_executable, request.cache.path)
         archive = replace(request.archive, extract=True, cache=True)
-        await self._fetcher.fetch((archive,), workspace.archive, request.owner, request.user)
+        await self._fetcher.fetch(
+            (archive,), workspace.archive, request.owner, request.user, bounds=request.task.bounds
+        )
         workspace.began_s = time.monotonic()  # Waiting for the masters does not count.
-        wheels = await asyncio.to_thread(workspace.hand_over_archive)
+        wheels = await asyncio.to_thread(workspace.list_wheels)
         uv = await asyncio.to_thread(self._provide_uv, request)
         variables = await asyncio.to_thread(self._configure_uv, workspace)
         venv = str(request.cache.venv_of(request.environment.digest))
@@ -333,21 +340,11 @@ class Builder:
             user=task.user,
             restrictions=dataclasses.replace(task.restrictions, rlimits=(), namespaces=namespaces),
             cgroup=cgroup_name(launch) if task.cgroup else "",
-            bounds=None if task.bounds is None else self._plan_bounds(task.bounds),
+            bounds=plan_step_bounds(task.bounds, mem_bytes=self._rules.memory_mib * MIB),
             own_shm=task.own_shm,
             own_tmp=str(workspace.tmp) if task.own_tmp else "",
             oom_score_adj=OOM_SCORE_WITHOUT_REQUEST,  # Nobody has reserved its memory.
             passwd=str(workspace.passwd) if task.passwd else "",
-        )
-
-    def _plan_bounds(self, task_bounds: Bounds) -> Bounds:
-        quota_us = task_bounds.cpu_quota_us
-        return Bounds(
-            cpu_shares=task_bounds.cpu_shares,
-            cpu_quota_us=None if quota_us is None else max(quota_us, PERIOD_US),
-            mem_bytes=self._rules.memory_mib * MIB,
-            pids_max=task_bounds.pids_max,
-            closed_devices=task_bounds.closed_devices,
         )
 
 

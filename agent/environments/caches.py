@@ -21,6 +21,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from itertools import islice
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -28,6 +29,7 @@ from zlib import crc32
 
 from trimast.agent.environments.activation import read_activation
 from trimast.agent.sandbox.collector.trash import TRASH, empty_trash, remove_trees
+from trimast.agent.sandbox.contents import MEASURED_ENTRIES_MAX
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
 from trimast.model.ids import LaunchId
@@ -153,7 +155,7 @@ class UserCache:
         """Return the environments and the entries of the cache that can go. Raises OSError."""
         paths = [self.environments / name for name in self._list_environments()]
         with suppress(FileNotFoundError):
-            paths += self.home.iterdir()
+            paths += self._list_home(MEASURED_ENTRIES_MAX)
         unused = [path for path in paths if not self._is_needed(path)]
         self._record_releases()  # A task may have finished since the last sweep.
         return unused
@@ -199,7 +201,7 @@ class UserCache:
             cleans_cache = not self.is_active and _read_marker(self._dirty) == self._incarnation
             names = self._list_environments()
             unsynced = [name for name in names if self._read_state(name) == self._incarnation]
-        if unsynced or (cleans_cache and os.listdir(self.home)):
+        if unsynced or (cleans_cache and self._list_home(1)):
             _sync_file_system(self.path)
         # Whatever has begun meanwhile may have written data that the sync has missed.
         with self._lock:
@@ -223,6 +225,10 @@ class UserCache:
         if path.parent == self.environments:
             return path.name in self._reserved or path.name in list(self.holders.values())
         return path.name == UV_CACHE and bool(self._reserved)
+
+    def _list_home(self, limit: int) -> list[Path]:
+        with os.scandir(self.home) as entries:
+            return [Path(entry) for entry in islice(entries, limit)]
 
     def _list_environments(self) -> list[str]:
         with os.scandir(self.environments) as entries:

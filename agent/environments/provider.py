@@ -25,7 +25,7 @@ from trimast.agent.environments.failures import BuildFailed, NoSpace
 from trimast.agent.environments.memos import FailedBuilds, Memo
 from trimast.agent.environments.shared_calls import SharedCalls
 from trimast.agent.environments.steps import StepRunner
-from trimast.agent.launcher.messages import Order, StartTask
+from trimast.agent.launcher.messages import StartTask
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
@@ -58,7 +58,7 @@ class EnvironmentProvider:
     """The builds of this agent.
 
     Args:
-        send: Sends an order to the launcher. Its reports about steps must be passed to `steps`.
+        steps: The runner to which the launcher's reports about steps must be passed.
         now_s: A monotonic clock.
     """
 
@@ -69,11 +69,11 @@ class EnvironmentProvider:
         fetcher: Fetcher,
         registry: CollectorRegistry,
         *,
-        send: Callable[[Order], None],
+        steps: StepRunner,
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self.caches: Final = caches
-        self.steps: Final = StepRunner(send)
+        self.steps: Final = steps
         self._builder = Builder(rules, self.steps, fetcher)
         self._now_s = now_s
         self._builds = SharedCalls[None]()

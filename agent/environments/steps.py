@@ -1,4 +1,4 @@
-"""Runs the steps of builds as tasks of the launcher, about which the agent's core knows nothing."""
+"""Runs builds and unpacking as tasks of the launcher, which the agent's core does not know."""
 
 import asyncio
 import os
@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 
@@ -19,6 +20,20 @@ KILL_TIMEOUT_S: Final = 10.0
 
 def new_step_id() -> LaunchId:
     return LaunchId(TaskKey(BUILDS, TaskId(os.urandom(8).hex())), 0)
+
+
+def plan_step_bounds(task_bounds: Bounds | None, *, mem_bytes: int | None) -> Bounds | None:
+    """Return the limits of a step: those of its task, but with at least one core."""
+    if task_bounds is None:
+        return None
+    quota_us = task_bounds.cpu_quota_us
+    return Bounds(
+        cpu_shares=task_bounds.cpu_shares,
+        cpu_quota_us=None if quota_us is None else max(quota_us, PERIOD_US),
+        mem_bytes=mem_bytes,
+        pids_max=task_bounds.pids_max,
+        closed_devices=task_bounds.closed_devices,
+    )
 
 
 class StepRunner:
@@ -35,7 +50,9 @@ class StepRunner:
     def has(self, launch: LaunchId) -> bool:
         return launch in self._exits
 
-    async def run(self, start: msg.StartTask, check_limits: Callable[[], None]) -> msg.TaskReport:
+    async def run(
+        self, start: msg.StartTask, check_limits: Callable[[], None] = lambda: None
+    ) -> msg.TaskReport:
         """Run a step, and return the report of its exit. A cancellation kills it.
 
         Args:

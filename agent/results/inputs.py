@@ -19,9 +19,10 @@ from trimast.output.reader import Reader
 from trimast.stores.confined_store import open_confined
 from trimast.stores.errors import NotVisibleYet, ObjectLost, StoreError
 from trimast.stores.mount_cache import allow_for_cache
-from trimast.stores.result_store import FILE_SCHEME, StoredFile, read_manifest, read_verified
+from trimast.stores.result_store import FILE_SCHEME, StoredFile, read_verified, stream_manifest
 
 _THREADS: Final = 8
+_BATCH_SIZE: Final = 256
 _AGENT_TIMEOUT_S: Final = 30.0
 
 
@@ -73,7 +74,10 @@ class InputDownload:
         self.tree.directory(f"{INPUTS_DIRECTORY}/{wanted.job}")
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="input")
         try:
-            list(pool.map(self._copy_from_store, self._select_missing(range(len(wanted.attempts)))))
+            numbers = self._select_missing(range(len(wanted.attempts)))
+            # A future for each instance of a large array would take too much memory.
+            for first in range(0, len(numbers), _BATCH_SIZE):
+                list(pool.map(self._copy_from_store, numbers[first : first + _BATCH_SIZE]))
             list(pool.map(self._copy_from_agent, wanted.sources))
         finally:
             pool.shutdown(cancel_futures=True)
@@ -92,12 +96,13 @@ class InputDownload:
         self.stop.check()
         wanted = self.wanted
         prefix = f"{wanted.prefix}/{number}/{wanted.attempts[number]}"
+        size_bytes = 0
         try:
             store = open_confined(wanted.store)
-            files = read_manifest(store, prefix).files
-            self.tree.directory(self._directory_of(number))
-            for file in files:
+            for file in stream_manifest(store, prefix, self.tree.path):
                 self._write(number, file, read_verified(store, prefix, file))
+                size_bytes += file.size
+            self.tree.directory(self._directory_of(number))
         except StoreError as observed:
             error = allow_for_cache(observed, wanted.store, prefix)
             if not isinstance(error, NotVisibleYet):
@@ -106,7 +111,7 @@ class InputDownload:
                 message = f"instance {number}: in {wanted.store}, {error}; {self._remedy}"
                 raise FetchFailed(message) from None
             raise classify_store_error(error).within(f"cannot read {wanted.store}") from None
-        self.copied[number] = sum(file.size for file in files)
+        self.copied[number] = size_bytes
 
     def _check_mounted(self) -> None:
         """Raise Unavailable if a store has no job of the owner, like a bare mount point."""

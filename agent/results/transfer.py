@@ -1,6 +1,7 @@
 """Checks the outputs of one attempt, and copies its results to a store. The calls block."""
 
 import hashlib
+import json
 import os
 import posixpath
 import threading
@@ -13,6 +14,7 @@ from typing import Any, Final
 
 from trimast.agent.results.access import check_listed, find_destination
 from trimast.agent.results.directory import Destination, DirectoryWriter
+from trimast.agent.sandbox.file_set import FileSet
 from trimast.agent.sandbox.output_files import find_empty_directories, read_results
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
@@ -29,6 +31,8 @@ from trimast.stores.result_store import (
 )
 
 FILES_MAX: Final = 100_000
+PATH_BYTES_MAX: Final = 16 * 1024 * 1024
+"""The total length of the paths and link targets in a manifest, which is built in memory."""
 SMALL_ENTRIES_MAX: Final = 32
 SMALL_BYTES_MAX: Final = 256 * 1024
 """With more files or bytes than these, an attempt would delay the others in a batch."""
@@ -82,8 +86,7 @@ class Transfer:
         """Make one try. Raises StoreError."""
         plan = self._plan
         if plan.outputs:
-            with closing(self._read()) as files:
-                self._check_outputs(files)
+            self._check_outputs(self._read)
         if not plan.store:
             return
         if not plan.is_default_store:
@@ -117,20 +120,28 @@ class Transfer:
                     small.append((fields, [*contents]))
                 except OSError as error:
                     raise _unreadable(error) from None
-        self._check_outputs(small)
+        self._check_outputs(lambda: small)
         self._copy(small, directory)
         return directory
 
-    def _check_outputs(self, files: Iterable[_File]) -> None:
-        links = {fields["path"]: fields.get("link", "") for fields, _ in files}
+    def _check_outputs(self, read: Callable[[], Iterable[_File]]) -> None:
         outputs = self._plan.outputs
-        missing = find_missing(outputs, links)
-        if missing:
-            try:
-                directories = find_empty_directories(self._sandbox, outputs)
-            except OSError as error:
-                raise _unreadable(error) from None
-            missing = find_missing(missing, links | dict.fromkeys(directories, ""))
+
+        def list_files() -> Iterator[tuple[str, str]]:
+            for fields, _ in read():
+                yield fields["path"], fields.get("link", "")
+
+        def list_files_and_directories() -> Iterator[tuple[str, str]]:
+            yield from list_files()
+            for path in find_empty_directories(self._sandbox, outputs):
+                yield path, ""
+
+        try:
+            missing = find_missing(outputs, list_files)
+            if missing:
+                missing = find_missing(missing, list_files_and_directories)
+        except OSError as error:
+            raise _unreadable(error) from None
         self.missing = missing
 
     def _find_destination(self) -> Destination:
@@ -183,6 +194,7 @@ class Transfer:
     def _read(self, entries_max: int | None = None) -> Generator[_File, None, None]:
         files = read_results(self._sandbox, "*", self._rotation, self._plan.outputs, entries_max)
         total_bytes = 0
+        path_bytes = 0
         try:
             for count, file in enumerate(files):
                 fields: Mapping[str, Any] = file[0]
@@ -193,6 +205,13 @@ class Transfer:
                     raise StoreError(
                         f"the task has written more than {FILES_MAX:,} files; name fewer with "
                         "--outputs, or put them into an archive",
+                        is_permanent=True,
+                    )
+                path_bytes += len(json.dumps(fields["path"] + fields.get("link", "")))
+                if path_bytes > PATH_BYTES_MAX and self._plan.store:
+                    raise StoreError(
+                        f"the paths of the task's files have more than {PATH_BYTES_MAX:,} bytes in "
+                        "total; name fewer with --outputs, or put them into an archive",
                         is_permanent=True,
                     )
                 yield file
@@ -253,19 +272,31 @@ def _unreadable(error: OSError) -> StoreError:
     return StoreError(f"a file in the sandbox cannot be read: {reason}", is_permanent=True)
 
 
-def find_missing(outputs: Iterable[str], links: dict[str, str]) -> tuple[str, ...]:
+def find_missing(
+    outputs: Iterable[str], list_results: Callable[[], Iterable[tuple[str, str]]]
+) -> tuple[str, ...]:
     """Return the patterns that match no file. A link counts only if it leads to a result.
 
     Args:
-        links: The path of each result, with the target of a link, or "" if it is no link.
+        list_results: Yields the path of each result, with the target of a link or "".
+
+    Raises OSError.
     """
-    regular = {path for path, link in links.items() if not link}
-
-    def has_contents(path: str) -> bool:
-        target = posixpath.normpath(posixpath.join(posixpath.dirname(path), links[path]))
-        return bool(regular & {path, target}) or any(e.startswith(f"{target}/") for e in regular)
-
-    def is_written(pattern: str) -> bool:
-        return any(matches_output(path, pattern) and has_contents(path) for path in links)
-
-    return tuple(pattern for pattern in outputs if not is_written(pattern))
+    missing = list(outputs)
+    targets = FileSet()
+    for path, link in list_results():
+        for pattern in [pattern for pattern in missing if matches_output(path, pattern)]:
+            if link:
+                target = posixpath.normpath(posixpath.join(posixpath.dirname(path), link))
+                targets.add(f"{pattern}\0{target}")
+            else:
+                missing.remove(pattern)
+    if missing and targets.count:
+        for path, link in list_results():
+            ancestor = path
+            while ancestor and not link:
+                missing = [
+                    pattern for pattern in missing if f"{pattern}\0{ancestor}" not in targets
+                ]
+                ancestor = posixpath.dirname(ancestor)
+    return tuple(missing)

@@ -13,6 +13,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
 from trimast.agent.environments.provider import EnvironmentProvider
+from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import LaunchPhase, TaskReport
 from trimast.agent.results.inputs import classify_store_error
 from trimast.agent.results.store_probe import StoreProbe
@@ -245,7 +246,7 @@ class LaunchFetcher:
             user = order.owner or owner_of(sandbox)  # Orders of executors have no owner.
             with working_for(user):
                 if _has_downloads(order):
-                    await self._download(order, sandbox, user, wait)
+                    await self._download(order, sandbox, user, wait, prepared[0].bounds)
                 if order.options.environment is not None:
                     assert self._environments is not None
                     start, container = prepared
@@ -260,13 +261,15 @@ class LaunchFetcher:
         return prepared
 
     async def _download(
-        self, order: StartProcess, sandbox: Path, user: str, wait: StartWait
+        self, order: StartProcess, sandbox: Path, user: str, wait: StartWait, bounds: Bounds | None
     ) -> None:
         assert self._fetcher is not None
         unix_user = user_of_sandbox(sandbox, order)
         owner = None if unix_user is None else (unix_user.uid, unix_user.gid)
         uris = permitted_uris(order, sandbox)
-        await self._fetcher.fetch(uris, sandbox, owner, user, order.inputs, wait=wait)
+        await self._fetcher.fetch(
+            uris, sandbox, owner, user, order.inputs, wait=wait, bounds=bounds
+        )
         await asyncio.to_thread(record_input, sandbox)
         self._sandboxes.mark_input(sandbox)
 

@@ -191,9 +191,10 @@ class Checksums:
 
 def _is_silent(sandbox: Path) -> bool:
     """Return whether a sandbox has only empty streams, which is the cheapest case to find."""
-    for name in os.listdir(sandbox):
-        if name != TMP and (name not in STREAMS or os.lstat(f"{sandbox}/{name}").st_size):
-            return False
+    with os.scandir(sandbox) as entries:
+        for entry in entries:
+            if entry.name != TMP and (entry.name not in STREAMS or os.lstat(entry).st_size):
+                return False
     return True
 
 

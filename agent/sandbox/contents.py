@@ -7,20 +7,22 @@ block, and none follows a symlink.
 import os
 import stat
 import time
-from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections import defaultdict, deque
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from msgspec import DecodeError, msgpack
 
+from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.command import is_output_name
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.patterns import has_wildcard, is_within_outputs, matches_output
-from trimast.process.user_paths import open_beneath, open_directory
+from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_error, skip_forbidden, walk_tree
+from trimast.process.user_paths import open_beneath
 
 TMP: Final = ".tmp"
 """The directory in a sandbox that is /tmp for tasks with an allocated uid."""
@@ -29,7 +31,13 @@ CACHE: Final = ".cache"
 FILE_BYTES_MIN: Final = 4096
 """The least size of a file in `measure_entries`, so that a bound on bytes also bounds inodes."""
 DELETED_NAMES_MAX: Final = 100
-_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+MEASURED_ENTRIES_MAX: Final = 10_000
+"""The entries of a directory that `measure_entries` tells apart."""
+UNMEASURABLE_BYTES: Final = 2**40
+"""The size that `measure_entries` assumes for a tree that is too deep, so that it is evicted."""
+STAMPS_BYTES_MAX: Final = 2 * 1024 * 1024
+"""The memory up to which input is recorded by path, the only form that release 1.1 can read."""
+_STAMP_BYTES: Final = 256
 _BLOCK_BYTES: Final = 512
 _CLOCK_REALTIME_COARSE: Final = 5
 _TICK_NS_MAX: Final = 10_000_000
@@ -37,6 +45,7 @@ _TICK_NS_MAX: Final = 10_000_000
 T = TypeVar("T")
 _Stamp = tuple[int, int, float, float]
 """The inode, size, mtime and ctime of a file. A task cannot change a file and keep all of them."""
+_INPUT_NOTE: Final[Any] = dict[bytes, _Stamp] | tuple[FileSet]
 
 
 class Note(StrEnum):
@@ -53,7 +62,7 @@ class Note(StrEnum):
     OUTPUTS = ".outputs"
     """The patterns of the job's `outputs`."""
     INPUT = ".input"
-    """The stamp of each copy of input, until those are deleted."""
+    """The stamp of each copy of input, or a `FileSet` of many, until those are deleted."""
     DELETED_INPUT = ".deleted"
     """The paths of some deleted copies, for error messages."""
     PRUNED = ".pruned"
@@ -95,7 +104,7 @@ class Contents:
     """The rule that says which files of one sandbox are its results."""
 
     outputs: Collection[str]
-    inputs: Mapping[bytes, _Stamp]
+    inputs: dict[bytes, _Stamp] | FileSet = field(default_factory=dict)
     has_environment: bool = False
 
     @classmethod
@@ -104,7 +113,7 @@ class Contents:
         outputs = read_note(sandbox, Note.OUTPUTS, list[str])
         return cls(
             outputs=outputs or (),
-            inputs=read_note(sandbox, Note.INPUT, dict[bytes, _Stamp]) or {},
+            inputs=_read_inputs(sandbox),
             has_environment=os.path.exists(f"{sandbox}{Note.ENVIRONMENT}"),
         )
 
@@ -113,11 +122,21 @@ class Contents:
         is_result = self.is_result_name(path)
         if is_result and self.outputs:
             return FileKind.RESULT
-        if self.inputs.get(os.fsencode(path)) == _stamp(info):
+        if self._is_unchanged_input(path, _stamp(info)):
             return FileKind.INPUT
         if is_result:
             return FileKind.RESULT
         return FileKind.SCRATCH
+
+    def is_input_directory(self, path: str) -> bool:
+        if isinstance(self.inputs, FileSet):
+            return path in self.inputs
+        return os.fsencode(path) in self.inputs
+
+    def _is_unchanged_input(self, path: str, stamp: _Stamp) -> bool:
+        if isinstance(self.inputs, FileSet):
+            return _input_key(path, stamp) in self.inputs
+        return self.inputs.get(os.fsencode(path)) == stamp
 
     def is_result_name(self, path: str) -> bool:
         """Return whether a file is a result if the task writes it."""
@@ -167,34 +186,80 @@ def record_outputs(sandbox: Path, outputs: Collection[str]) -> None:
 
 def record_input(sandbox: Path) -> None:
     """Record all that is in a sandbox as input, before its task starts. Raises OSError."""
-    stamps: dict[bytes, _Stamp] = {}
-    newest_ns = 0
-    for _, path, info in _walk(sandbox):
-        if not is_output_name(path) and path != TMP:
-            stamps[os.fsencode(path)] = _stamp(info)
-            if not stat.S_ISDIR(info.st_mode):
-                newest_ns = max(newest_ns, info.st_mtime_ns)
-    write_note(sandbox, Note.INPUT, msgpack.encode(stamps))
+    try:
+        note, newest_ns = _encode_stamps(sandbox)
+    except TreeTooLarge:
+        note, newest_ns = _encode_digests(sandbox)
+    write_note(sandbox, Note.INPUT, note)
     # File times advance in ticks. A change within the tick of the copy would go unnoticed.
     while 0 <= newest_ns - time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) <= _TICK_NS_MAX:
         time.sleep(0.001)
+
+
+def _walk_input(sandbox: Path) -> Iterator[TreeEntry]:
+    for entry in walk_tree(sandbox, on_error=skip_error):
+        if not is_output_name(entry.path) and entry.path != TMP:
+            yield entry
+
+
+def _encode_stamps(sandbox: Path) -> tuple[bytes, int]:
+    """Return the note for little input, and the newest mtime of a file. Raises TreeTooLarge."""
+    stamps: dict[bytes, _Stamp] = {}
+    memory_bytes = 0
+    newest_ns = 0
+    for entry in _walk_input(sandbox):
+        path = os.fsencode(entry.path)
+        memory_bytes += len(path) + _STAMP_BYTES
+        if memory_bytes > STAMPS_BYTES_MAX:
+            raise TreeTooLarge(f"more than {STAMPS_BYTES_MAX} bytes of stamps")
+        stamps[path] = _stamp(entry.info)
+        if not entry.is_directory:
+            newest_ns = max(newest_ns, entry.info.st_mtime_ns)
+    return msgpack.encode(stamps), newest_ns
+
+
+def _encode_digests(sandbox: Path) -> tuple[bytes, int]:
+    """Return the note for much input, and the newest mtime of a file. Raises TreeTooLarge."""
+    inputs = FileSet()
+    newest_ns = 0
+    for entry in _walk_input(sandbox):
+        if entry.is_directory:
+            inputs.add(entry.path)
+        else:
+            inputs.add(_input_key(entry.path, _stamp(entry.info)))
+            newest_ns = max(newest_ns, entry.info.st_mtime_ns)
+    return msgpack.encode([inputs]), newest_ns
+
+
+def _read_inputs(sandbox: Path) -> dict[bytes, _Stamp] | FileSet:
+    note: dict[bytes, _Stamp] | tuple[FileSet] = read_note(sandbox, Note.INPUT, _INPUT_NOTE) or {}
+    if isinstance(note, tuple):
+        return note[0]
+    return note
+
+
+def _input_key(path: str, stamp: _Stamp) -> str:
+    return f"{path}\0{stamp}"
 
 
 def delete_input(sandbox: Path) -> None:
     """Delete the unchanged copies of input after the task has terminated. Raises OSError."""
     contents = Contents.load(sandbox)
     # Classify all files first: deleting one changes the ctime of its other hard links.
-    doomed = set[str]()
-    files = list[bytes]()
-    for _, path, info in _walk(sandbox, lambda path: os.fsencode(path) in contents.inputs):
-        if stat.S_ISDIR(info.st_mode):
-            if os.fsencode(path) in contents.inputs:
-                doomed.add(path)
-        elif contents.kind_of(path, info) is FileKind.INPUT:
-            doomed.add(path)
-            files.append(os.fsencode(path))
+    doomed = FileSet()
+    files = deque[bytes](maxlen=DELETED_NAMES_MAX)
+    for entry in walk_tree(sandbox, enters=contents.is_input_directory, on_error=skip_error):
+        if entry.is_directory:
+            if contents.is_input_directory(entry.path):
+                doomed.add(entry.path)
+        elif contents.kind_of(entry.path, entry.info) is FileKind.INPUT:
+            doomed.add(entry.path)
+            if "/" not in entry.path:  # Users most likely ask for these files.
+                files.appendleft(os.fsencode(entry.path))
+            elif len(files) < DELETED_NAMES_MAX:
+                files.append(os.fsencode(entry.path))
     with suppress(OSError):  # The disk may be full.
-        write_note(sandbox, Note.DELETED_INPUT, msgpack.encode(files[:DELETED_NAMES_MAX]))
+        write_note(sandbox, Note.DELETED_INPUT, msgpack.encode(list(files)))
     _delete(sandbox, lambda path, _: path in doomed, doomed.__contains__)
     os.unlink(f"{sandbox}{Note.INPUT}")
 
@@ -213,12 +278,15 @@ def delete_scratch(sandbox: Path) -> None:
 
 
 def measure(sandbox: Path) -> tuple[Size, Size]:
-    """Return the size of a sandbox, and of the files in it that are not results. Raises OSError."""
+    """Return the size of a sandbox, and of the files in it that are not results.
+
+    Raises OSError, which is a `TreeTooLarge` if the user has made the sandbox unmeasurable.
+    """
     contents = Contents.load(sandbox)
     # Two parent directories, a link and a note are deleted with the sandbox.
     total = Size(3 * os.lstat(sandbox).st_blocks * _BLOCK_BYTES, 5)
     other = Size()
-    for _, path, info in _walk(sandbox):
+    for _, _, path, info in walk_tree(sandbox, on_error=skip_forbidden):
         is_directory = stat.S_ISDIR(info.st_mode)
         size_bytes = info.st_blocks * _BLOCK_BYTES
         if not is_directory:
@@ -231,10 +299,24 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
 
 
 def measure_entries(directory: Path) -> dict[Path, EntryUsage]:
-    """Return the usage of each entry of a directory. Hard links share a size. Raises OSError."""
+    """Return the usage of each entry of a directory. Hard links share a size. Raises OSError.
+
+    All entries after the first `MEASURED_ENTRIES_MAX` are summed up under the directory itself.
+    """
     entries = defaultdict[str, EntryUsage](EntryUsage)
-    for _, path, info in _walk(directory):
-        entry = entries[path.partition("/")[0]]
+
+    def find_entry(path: str) -> EntryUsage:
+        name = path.partition("/")[0]
+        if name not in entries and len(entries) >= MEASURED_ENTRIES_MAX:
+            return entries[""]
+        return entries[name]
+
+    def on_error(path: str, error: OSError) -> None:
+        if isinstance(error, TreeTooLarge):
+            find_entry(path).size_bytes = UNMEASURABLE_BYTES
+
+    for _, _, path, info in walk_tree(directory, on_error=on_error):
+        entry = find_entry(path)
         size_bytes = max(info.st_blocks * _BLOCK_BYTES, FILE_BYTES_MIN)
         entry.used_s = max(entry.used_s, info.st_mtime)
         if stat.S_ISREG(info.st_mode):  # This walk itself changes the atime of directories.
@@ -247,10 +329,10 @@ def measure_entries(directory: Path) -> dict[Path, EntryUsage]:
 def sync_results(sandbox: Path) -> None:
     """Write the contents of all results to the disk. Raises OSError."""
     contents = Contents.load(sandbox)
-    for parent, path, info in _walk(sandbox):
+    for parent, name, path, info in walk_tree(sandbox, on_error=skip_error):
         if not stat.S_ISREG(info.st_mode) or contents.kind_of(path, info) is not FileKind.RESULT:
             continue
-        file = open_beneath(parent, path.rpartition("/")[2], os.O_RDONLY | os.O_NONBLOCK)
+        file = open_beneath(parent, name, os.O_RDONLY | os.O_NONBLOCK)
         if file is not None:
             try:
                 os.fsync(file)
@@ -278,58 +360,14 @@ def _stamp(info: os.stat_result) -> _Stamp:
     return info.st_ino, info.st_size, info.st_mtime, info.st_ctime
 
 
-def _walk(
-    sandbox: Path, enters: Callable[[str], bool] = lambda _path: True
-) -> Iterator[tuple[int, str, os.stat_result]]:
-    """Yield the open parent, path and status of all that can be read, parents first."""
-    root = open_directory(sandbox)
-    try:
-        pending = [""]
-        while pending:
-            prefix = pending.pop()
-            directory = None
-            with suppress(OSError):  # The task has closed it to the agent, or its path is too long.
-                directory = open_beneath(root, prefix, _DIRECTORY)
-            if directory is None:
-                continue
-            try:
-                for name in os.listdir(directory):
-                    try:
-                        info = os.lstat(name, dir_fd=directory)
-                    except OSError:
-                        continue
-                    if stat.S_ISDIR(info.st_mode) and enters(prefix + name):
-                        pending.append(f"{prefix}{name}/")
-                    yield directory, prefix + name, info
-            finally:
-                os.close(directory)
-    finally:
-        os.close(root)
-
-
 def _delete(
     sandbox: Path,
     is_doomed: Callable[[str, os.stat_result], bool],
     enters: Callable[[str], bool] = lambda _path: True,
 ) -> None:
     """Delete the doomed files, and the doomed directories that are empty afterwards."""
-    directories: list[str] = []
-    for parent, path, info in _walk(sandbox, enters):
-        if not is_doomed(path, info):
-            continue
-        if stat.S_ISDIR(info.st_mode):
-            directories.append(path)
-        else:
+    for entry in walk_tree(sandbox, enters=enters, on_error=skip_error):
+        if is_doomed(entry.path, entry.info):
+            remove = os.rmdir if entry.is_directory else os.unlink
             with suppress(OSError):
-                os.unlink(path.rpartition("/")[2], dir_fd=parent)
-    root = open_directory(sandbox)
-    try:
-        for above, _, name in (path.rpartition("/") for path in reversed(directories)):
-            with suppress(OSError):
-                parent = open_beneath(root, above, _DIRECTORY)
-                try:
-                    os.rmdir(name, dir_fd=parent)
-                finally:
-                    os.close(parent)
-    finally:
-        os.close(root)
+                remove(entry.name, dir_fd=entry.parent)

@@ -1,9 +1,7 @@
 """Measures sandboxes, and compares their size with the disk that each task requested."""
 
 import asyncio
-import contextlib
 import math
-import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +13,8 @@ from prometheus_client import CollectorRegistry, Counter
 from trimast.agent.core.events import DiskExceeded
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import OverDisk, Phase, Task
+from trimast.agent.sandbox.contents import UNMEASURABLE_BYTES
+from trimast.agent.sandbox.file_set import FileSet
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.auth.principal import current_user, working_for
 from trimast.model.ids import LaunchId
@@ -22,7 +22,7 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.model.units import MIB
 from trimast.process.clock import monotonic_ms
 from trimast.process.fair_threads import FairThreads
-from trimast.process.user_paths import open_beneath, open_directory
+from trimast.process.tree_walk import TreeTooLarge, skip_forbidden, walk_tree
 
 log = structlog.get_logger()
 
@@ -136,47 +136,21 @@ def _group_by_owner(tasks: dict[Path, Task]) -> dict[str, dict[Path, Task]]:
     return groups
 
 
-ENTRIES_MAX: Final = 2_000_000
-"""The limit of directory entries to visit. Further entries are not counted."""
-_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _BLOCK_BYTES: Final = 512
 
 
 def bytes_used(sandbox: Path) -> int:
     """Return the disk space of a sandbox. Holes and additional hard links do not count.
 
-    Raises OSError.
+    Raises OSError, which is a `TreeTooLarge` if the user has made the sandbox unmeasurable.
     """
-    root = open_directory(sandbox)
-    try:
-        return _measure_tree(root)
-    finally:
-        os.close(root)
-
-
-def _measure_tree(root: int) -> int:
     blocks = 0
-    entries = 0
-    seen: set[tuple[int, int]] = set()
-    pending = [""]
-    while pending and entries < ENTRIES_MAX:
-        path = pending.pop()
-        # Directories that were removed meanwhile, or whose path is too long, are not counted.
-        with contextlib.suppress(OSError):
-            directory = open_beneath(root, path, _DIRECTORY)
-            try:
-                for entry in os.scandir(directory):
-                    entries += 1
-                    info = entry.stat(follow_symlinks=False)
-                    if info.st_nlink > 1 and not entry.is_dir(follow_symlinks=False):
-                        if (info.st_dev, info.st_ino) in seen:
-                            continue
-                        seen.add((info.st_dev, info.st_ino))
-                    blocks += info.st_blocks
-                    if entry.is_dir(follow_symlinks=False):
-                        pending.append(f"{path}/{entry.name}")
-            finally:
-                os.close(directory)
+    linked = FileSet()
+    for entry in walk_tree(sandbox, on_error=skip_forbidden):
+        info = entry.info
+        has_links = info.st_nlink > 1 and not entry.is_directory
+        if not has_links or linked.add(f"{info.st_dev}/{info.st_ino}"):
+            blocks += info.st_blocks
     return blocks * _BLOCK_BYTES
 
 
@@ -210,6 +184,8 @@ class SandboxSizes:
 def _measure(sandbox: Path) -> int | None:
     try:
         return bytes_used(sandbox)
+    except TreeTooLarge:
+        return UNMEASURABLE_BYTES
     except OSError as error:
         log.warning("sandbox_not_measured", path=str(sandbox), error=str(error))
         return None

@@ -6,11 +6,13 @@ a file name, so a forged path resolves to nothing.
 
 import errno
 import grp
+import heapq
 import os
 import pwd
 import stat
 from dataclasses import asdict, dataclass
 from functools import lru_cache
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -139,10 +141,14 @@ def list_directory(
         return [], 0
     directory = _open(resolved, _DIRECTORY)
     try:
-        names = sorted(os.listdir(directory))
-        listed = names[:limit]
+        with os.scandir(directory) as entries:
+            listed = heapq.nsmallest(limit, (entry.name for entry in entries))
+        omitted = 0
+        if len(listed) == limit:
+            with os.scandir(directory) as entries:
+                omitted = sum(1 for _ in islice(entries, limit, None))
         found = [_stat_entry(directory, name, f"{shown_as.rstrip('/')}/{name}") for name in listed]
-        return [info for info in found if info is not None], len(names) - len(listed)
+        return [info for info in found if info is not None], omitted
     finally:
         os.close(directory)
 

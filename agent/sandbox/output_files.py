@@ -18,18 +18,20 @@ from trimast.model.command import is_output_name
 from trimast.model.jobs.choices import ROTATED
 from trimast.model.jobs.patterns import unescape_pattern
 from trimast.output.protocol import STREAMS, WHOLE, FileRange
+from trimast.process.tree_walk import TreeTooLarge, walk_tree
 from trimast.process.user_paths import (
     are_hard_links_protected,
     check_hard_link,
     open_beneath,
     open_directory,
-    walk_tree,
 )
 
 _NOT_A_FILE: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENXIO}
 BATCH_BYTES: Final = 1024 * 1024
 SHORT_BYTES: Final = 32 * 1024
 ROTATION_RETRIES: Final = 2
+PARTS_MAX: Final = 1_000
+"""A task can create files with the names of rotated ones, each of which takes a descriptor."""
 
 _File = tuple[Mapping[str, Any], Iterable[bytes]]
 """The fields of a file's header, and its contents, which must be consumed before the next file."""
@@ -67,7 +69,7 @@ def read_results(
         if (name := unescape_pattern(pattern)) is not None:
             paths = [name]
         else:
-            paths = _paths(sandbox, root, pattern, outputs, entries_max)
+            paths = _paths(sandbox, pattern, outputs, entries_max)
         for path in paths:
             file = _open_or_read_link(root, path)
             if not isinstance(file, int):
@@ -100,21 +102,16 @@ def read_results(
         os.close(root)
 
 
-def find_empty_directories(sandbox: Path, outputs: Collection[str]) -> list[str]:
-    """Return the empty directories that match the job's `outputs`. Raises OSError."""
-    rule = Contents(outputs, inputs={})
-    found: list[str] = []
-    root = open_directory(sandbox)
-    try:
-        for directory, directories, names, _ in walk_tree(".", dir_fd=root, onerror=_raise):
-            path = os.path.normpath(directory)
-            if not directories and not names and rule.is_result_name(path):
-                found.append(path)
-            if path == "." and TMP in directories:
-                directories.remove(TMP)
-    finally:
-        os.close(root)
-    return found
+def find_empty_directories(sandbox: Path, outputs: Collection[str]) -> Iterator[str]:
+    """Yield the empty directories that match the job's `outputs`. Raises OSError."""
+    rule = Contents(outputs)
+    previous = ""
+    for entry in walk_tree(sandbox, enters=lambda path: path != TMP):
+        # A directory directly follows its contents.
+        is_empty = entry.is_directory and not previous.startswith(f"{entry.path}/")
+        if is_empty and rule.is_result_name(entry.path):
+            yield entry.path
+        previous = entry.path
 
 
 def _read_stream(
@@ -182,50 +179,30 @@ def _contents(file: int, path: str, begin: int, end: int) -> Iterator[bytes]:
 
 
 def _paths(
-    sandbox: Path, root: int, pattern: str, outputs: Collection[str], entries_max: int | None
+    sandbox: Path, pattern: str, outputs: Collection[str], entries_max: int | None
 ) -> Iterator[str]:
     rule = Contents.load(sandbox)
     rule = replace(rule, outputs=outputs or rule.outputs)
-    is_cache_named = any(map(is_in_cache, (pattern, *rule.outputs)))
-    entries = 0
-    for directory, directories, names, parent in walk_tree(".", dir_fd=root, onerror=_raise):
-        entries += len(directories) + len(names)
-        if entries_max is not None and entries > entries_max:
+    skipped = set[str]()
+    if not pattern.startswith(TMP):
+        skipped.add(TMP)  # `*` does not match temporary files.
+    if not any(map(is_in_cache, (pattern, *rule.outputs))):
+        skipped.add(CACHE)
+
+    def enters(path: str) -> bool:
+        return path not in skipped
+
+    # Recorded checksums depend on this order.
+    for number, entry in enumerate(walk_tree(sandbox, enters=enters, is_sorted=True)):
+        if number == entries_max:
             raise OSError(errno.E2BIG, "too many files")
-        if directory == "." and TMP in directories and not pattern.startswith(TMP):
-            directories.remove(TMP)  # `*` does not match temporary files.
-        if directory == "." and CACHE in directories and not is_cache_named:
-            directories.remove(CACHE)
-        links = [name for name in directories if _is_link(parent, name)]
-        directories[:] = sorted(set(directories) - set(links))
-        for name in sorted(names + links):
-            path = os.path.normpath(os.path.join(directory, name))
-            is_rotated = path not in STREAMS and is_output_name(path)
-            if is_rotated or not fnmatchcase(path, pattern):
-                continue
-            info = _lstat(parent, name)
-            if info is None:
-                continue
-            kind = rule.kind_of(path, info)
-            if kind is FileKind.RESULT or (kind is FileKind.SCRATCH and pattern != "*"):
-                yield path
-
-
-def _is_link(directory: int, name: str) -> bool:
-    info = _lstat(directory, name)
-    return info is not None and stat.S_ISLNK(info.st_mode)
-
-
-def _lstat(directory: int, name: str) -> os.stat_result | None:
-    try:
-        return os.lstat(name, dir_fd=directory)
-    except FileNotFoundError:  # The task or the collector has deleted it.
-        return None
-
-
-def _raise(error: OSError) -> None:
-    if not isinstance(error, FileNotFoundError):  # A running task may remove its directories.
-        raise error
+        path = entry.path
+        is_rotated = path not in STREAMS and is_output_name(path)
+        if entry.is_directory or is_rotated or not fnmatchcase(path, pattern):
+            continue
+        kind = rule.kind_of(path, entry.info)
+        if kind is FileKind.RESULT or (kind is FileKind.SCRATCH and pattern != "*"):
+            yield path
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,6 +286,8 @@ class WholeOutput:
         files.enter_context(self._rotation)
         opened = [self._open(self._name, files)]
         for number in count(1):
+            if number > PARTS_MAX:
+                raise TreeTooLarge(f"{self._name} has {PARTS_MAX} or more rotated files")
             try:
                 opened.append(self._open(f"{self._name}{ROTATED}{number}", files))
             except OSError:

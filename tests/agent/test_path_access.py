@@ -33,7 +33,7 @@ REVIEWED: Final = {
         sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         server/core_failure server/incarnation server/journal server/self_tests server/work_dir
-        server/machine_usage:_read_table server/starvation
+        sandbox/fetcher/unpack_worker server/machine_usage:_read_table server/starvation
     """,
     "It uses a sandbox or a volume itself, or a file beside it, in a directory of the agent.": """
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share
@@ -51,7 +51,7 @@ REVIEWED: Final = {
         runtime/preparation:_make_tmp
     """,
     "It works relative to a descriptor, and follows no link.": """
-        sandbox/fetcher/sandbox_tree:symlink
+        sandbox/fetcher/sandbox_tree:file sandbox/fetcher/sandbox_tree:symlink
     """,
     "It runs as the user of the task.": "launcher/relay",
     "It opens a stream, not a path.": """

@@ -12,15 +12,14 @@ import ctypes
 import errno
 import os
 import stat
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Container, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from typing import Final
 
 from trimast.process.system_calls import file_access_as
+from trimast.process.tree_walk import walk_tree
 
-DEPTH_MAX: Final = 256
-"""Each level of a walk takes a descriptor and a stack frame."""
 _OPENAT2: Final = 437
 _NO_MAGICLINKS: Final = 0x02
 _NO_SYMLINKS: Final = 0x04
@@ -130,31 +129,16 @@ def make_directory(parent: int, name: str, mode: int = 0o777) -> bool:
     return True
 
 
-def walk_tree(
-    top: str | os.PathLike[str],
-    *,
-    dir_fd: int | None = None,
-    onerror: Callable[[OSError], object] | None = None,
-) -> Iterator[tuple[str, list[str], list[str], int]]:
-    """Walk a user's directory like `os.fwalk`. Raises OSError below `DEPTH_MAX` levels."""
-    top_depth = os.fspath(top).count("/")
-    for path, directories, files, parent in os.fwalk(top, dir_fd=dir_fd, onerror=onerror):
-        if path.count("/") - top_depth > DEPTH_MAX:
-            raise OSError(errno.ENAMETOOLONG, f"more than {DEPTH_MAX} levels of directories")
-        yield path, directories, files, parent
-
-
 def change_owners(root: os.PathLike[str], uids: Container[int], owner: tuple[int, int]) -> None:
     """Give everything below a directory that has one of the uids to an owner. Raises OSError."""
-    for _, directories, files, parent in walk_tree(root):
-        for name in (*directories, *files):
-            entry = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
-            try:
-                if os.fstat(entry).st_uid in uids:
-                    # This changes the open entry itself, also if that is a symlink.
-                    os.chown(f"/proc/self/fd/{entry}", *owner)
-            finally:
-                os.close(entry)
+    for entry in walk_tree(root):
+        file = os.open(entry.name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=entry.parent)
+        try:
+            if os.fstat(file).st_uid in uids:
+                # This changes the open entry itself, also if that is a symlink.
+                os.chown(f"/proc/self/fd/{file}", *owner)
+        finally:
+            os.close(file)
 
 
 def open_beneath(root: int, path: str, flags: int, mode: int = 0) -> int:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from functools import lru_cache
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import IO, TYPE_CHECKING, Any, Final, Protocol
 from urllib.parse import unquote
 
 from trimast.stores.bucket_errors import (
@@ -40,6 +40,10 @@ if TYPE_CHECKING:
 FILE_SCHEME: Final = "file://"
 MANIFEST_SUFFIX: Final = ".manifest.json"
 MANIFEST_BYTES_MAX: Final = 64 * 1024 * 1024
+_PARSED_BYTES_MAX: Final = 128 * 1024
+"""The largest manifest, or entry of a larger one, that `stream_manifest` parses at once."""
+_ENTRY_START: Final = b'{"path": '
+"""No string in a manifest can contain this, since its quotes would be escaped."""
 CHUNK_BYTES: Final = 1024 * 1024
 _PART_BYTES: Final = 5 * 1024 * 1024
 _PARTS_MAX: Final = 9_000
@@ -121,25 +125,118 @@ def _not_stored(manifest: Manifest, what: str) -> NotStored:
 
 
 def encode_manifest(prefix: str, manifest: Manifest) -> bytes:
-    files = [
-        {name: getattr(file, name) for name in StoredFile.__slots__} for file in manifest.files
-    ]
-    fields = {"version": 1, "prefix": prefix, "outputs": manifest.outputs, "files": files}
-    return json.dumps({**fields, "sha256": _digest_of(fields)}).encode() + b"\n"
+    """Return a manifest as JSON. `stream_manifest` depends on its spacing and order of keys."""
+    fields = {"version": 1, "prefix": prefix, "outputs": manifest.outputs}
+    digest = _ManifestDigest()
+    data = bytearray(json.dumps(fields).removesuffix("}").encode() + b', "files": [')
+    for number, file in enumerate(manifest.files):
+        entry = {name: getattr(file, name) for name in StoredFile.__slots__}
+        digest.add(entry)
+        if number:
+            data += b", "
+        data += json.dumps(entry).encode()
+    data += f'], "sha256": "{digest.finish(fields)}"}}\n'.encode()
+    return bytes(data)
 
 
 def _digest_of(fields: object) -> str:
     return hashlib.sha256(json.dumps(fields, sort_keys=True).encode()).hexdigest()
 
 
+class _ManifestDigest:
+    """Computes `_digest_of` a manifest one file at a time. The key `files` sorts first."""
+
+    def __init__(self) -> None:
+        self._hash = hashlib.sha256(b'{"files": [')
+        self._separator = b""
+
+    def add(self, entry: object) -> None:
+        self._hash.update(self._separator + json.dumps(entry, sort_keys=True).encode())
+        self._separator = b", "
+
+    def finish(self, other_fields: object) -> str:
+        rest = json.dumps(other_fields, sort_keys=True).removeprefix("{")
+        self._hash.update(f"], {rest}".encode())
+        return self._hash.hexdigest()
+
+
 def read_manifest(store: StoreReader, prefix: str, bytes_max: int = MANIFEST_BYTES_MAX) -> Manifest:
     """Return the manifest of an attempt. Raises StoreError, also if it exceeds `bytes_max`."""
-    data = bytearray()
+    return _decode_manifest(b"".join(_download_manifest(store, prefix, bytes_max)), prefix)
+
+
+def _download_manifest(store: StoreReader, prefix: str, bytes_max: int) -> Iterator[bytes]:
+    size_bytes = 0
     for chunk in store.read(prefix + MANIFEST_SUFFIX):
-        data += chunk
-        if len(data) > bytes_max:
+        size_bytes += len(chunk)
+        if size_bytes > bytes_max:
             message = f"the list of the attempt's files exceeds the limit of {bytes_max} bytes"
             raise StoreError(message, is_permanent=True)
+        yield chunk
+
+
+def stream_manifest(
+    store: StoreReader, prefix: str, scratch: os.PathLike[str]
+) -> Iterator[StoredFile]:
+    """Verify the manifest of an attempt, and then yield its files, in constant memory.
+
+    Args:
+        scratch: A directory for an unnamed copy of a large manifest.
+
+    Raises StoreError, OSError.
+    """
+    from tempfile import SpooledTemporaryFile  # Short commands must not pay for this import.
+
+    with SpooledTemporaryFile(_PARSED_BYTES_MAX, dir=os.fspath(scratch)) as copy:
+        for chunk in _download_manifest(store, prefix, MANIFEST_BYTES_MAX):
+            copy.write(chunk)
+        if copy.tell() <= _PARSED_BYTES_MAX:
+            copy.seek(0)
+            yield from _decode_manifest(copy.read(), prefix).files
+            return
+        try:
+            for _ in _decode_entries(copy, prefix):
+                pass  # The digest is at the end.
+        except (ValueError, TypeError, KeyError, RecursionError):
+            raise ObjectLost("its manifest is corrupt") from None
+        yield from _decode_entries(copy, prefix)
+
+
+def _decode_entries(manifest: IO[bytes], prefix: str) -> Iterator[StoredFile]:
+    """Yield the files of a manifest. Raises ValueError and the like if it is corrupt."""
+    digest = _ManifestDigest()
+    decoder = json.JSONDecoder()
+    pieces = _split_at_entries(manifest)
+    head = next(pieces).decode()
+    tail = ""
+    for piece in pieces:
+        text = (_ENTRY_START + piece).decode()
+        entry, end = decoder.raw_decode(text)
+        tail = text[end:]
+        digest.add(entry)
+        file = StoredFile(**entry)
+        if not _is_valid(file):
+            raise ValueError("an entry is invalid")
+        yield file
+    fields = dict(json.loads(head + tail))
+    unread_files = fields.pop("files")
+    recorded_digest = fields.pop("sha256")
+    if unread_files or recorded_digest != digest.finish(fields) or fields["prefix"] != prefix:
+        raise ValueError("the digest or the prefix is wrong")
+
+
+def _split_at_entries(manifest: IO[bytes]) -> Iterator[bytes]:
+    manifest.seek(0)
+    rest = b""
+    while chunk := manifest.read(_PARSED_BYTES_MAX):
+        *pieces, rest = (rest + chunk).split(_ENTRY_START)
+        yield from pieces
+        if len(rest) > _PARSED_BYTES_MAX:
+            raise ValueError("an entry is too long")
+    yield rest
+
+
+def _decode_manifest(data: bytes, prefix: str) -> Manifest:
     try:
         manifest = json.loads(data)
         files = [StoredFile(**entry) for entry in manifest["files"]]

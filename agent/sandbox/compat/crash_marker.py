@@ -11,7 +11,7 @@ from typing import Final
 
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.sandbox.contents import Note, write_note
-from trimast.process.user_paths import walk_tree
+from trimast.process.tree_walk import skip_forbidden, walk_tree
 
 WRITEBACK_S: Final = 60
 """By default, Linux writes changed data to the disk after 30 to 35 s."""
@@ -34,13 +34,13 @@ def mark_unsynced(root: Path, sandboxes: Iterable[Path]) -> None:
 
 def _has_changed(sandbox: Path, since_s: float) -> bool:
     try:
-        for _, _, names, directory in walk_tree(sandbox):
-            if any(os.lstat(name, dir_fd=directory).st_ctime >= since_s for name in (".", *names)):
-                return True
+        if sandbox.lstat().st_ctime >= since_s:
+            return True
+        entries = walk_tree(sandbox, on_error=skip_forbidden)
+        return any(entry.info.st_ctime >= since_s for entry in entries)
     except OSError:
         # Nothing that a task leaves behind may keep the agent from starting.
         return sandbox.exists()
-    return False
 
 
 def is_unsynced(sandbox: Path) -> bool:

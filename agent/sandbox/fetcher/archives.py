@@ -1,19 +1,20 @@
 """Extracts untrusted archives into a sandbox.
 
 Only files, directories and links within the sandbox are allowed. An archive with anything else, or
-one that exceeds a limit, is refused.
+one that exceeds a limit, is refused. The agent itself unpacks only small archives; see
+`unpacker.py`.
 """
 
 import bz2
 import gzip
+import io
 import lzma
 import os
 import stat
 import tarfile
-import tempfile
+import time
 import zipfile
 from collections.abc import Iterator
-from pathlib import Path
 from typing import IO, Any, Final
 
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
@@ -28,29 +29,79 @@ HEADER_BYTES_MAX: Final = 8 * MIB
 EXTENDED_HEADER_BYTES_MAX: Final = 16 * 1024
 """The largest pax header. Not every Python parses these in linear time."""
 LINK_BYTES_MAX: Final = 4096
+_ZIP_TRAILER_BYTES_MAX: Final = 65 * 1024
+"""Only the trailer of a zip file, with its comment, is read without a size."""
 _SPECIAL_BITS: Final = stat.S_ISUID | stat.S_ISGID
+
+# The budget of a small archive, which keeps the memory for unpacking it at a few MiB.
+SMALL_ENTRIES_MAX: Final = 10_000
+SMALL_HEADER_BYTES_MAX: Final = 512 * 1024
+SMALL_COMPRESSED_BYTES_MAX: Final = 16 * MIB
+SMALL_GROWTH_BYTES_MAX: Final = 64 * MIB
+"""How much larger than the archive its files may be. A copy costs no more than its download."""
+SMALL_CPU_S_MAX: Final = 5.0
+_SMALL_ZIP_METHODS: Final = {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
+
+
+class NotSmall(Exception):
+    """An archive exceeds the budget of a small one. Some of its files may have been written."""
 
 
 class _Budget:
-    def __init__(self, rules: FetchRules, stop: StopFlag) -> None:
+    def __init__(
+        self, rules: FetchRules, stop: StopFlag, *, archive_bytes: int, only_small: bool
+    ) -> None:
         self._rules = rules
         self._stop = stop
+        self._archive_bytes = archive_bytes
+        self._only_small = only_small
+        self._began_cpu_s = time.thread_time()
         self._bytes = 0
         self._entries = 0
 
-    def entry(self) -> None:
+    def require_small(self, is_small: bool) -> None:
+        if self._only_small and not is_small:
+            raise NotSmall
+
+    def check_kind(self, kind: ArchiveKind) -> None:
+        self.require_small(kind not in {ArchiveKind.TAR_BZ2, ArchiveKind.TAR_XZ})
+        if kind is not ArchiveKind.TAR:
+            self.require_small(self._archive_bytes <= SMALL_COMPRESSED_BYTES_MAX)
+
+    def entry(self, tree: SandboxTree) -> None:
         self._stop.check()
         self._entries += 1
+        self.check_entries(tree)
+        entries = max(self._entries, tree.created.count)
+        self.require_small(entries <= SMALL_ENTRIES_MAX)
+        self.require_small(time.thread_time() - self._began_cpu_s <= SMALL_CPU_S_MAX)
+
+    def check_entries(self, tree: SandboxTree) -> None:
         limit = self._rules.entries_max
-        if self._entries > limit:
-            raise FetchFailed(f"it exceeds the limit of {limit} entries")
+        if max(self._entries, tree.created.count) > limit:
+            raise FetchFailed(
+                f"it exceeds the limit of {limit} entries, including the directories in their paths"
+                " (the agent's --fetcher-entries-max)"
+            )
 
     def spend(self, count: int) -> None:
-        self._stop.check()
         self._bytes += count
+        self.check_size(self._bytes)
+
+    def check_size(self, size_bytes: int) -> None:
+        self._stop.check()
         limit = self._rules.unpacked_bytes_max
-        if self._bytes > limit:
-            raise FetchFailed(f"its unpacked size exceeds the limit of {limit} bytes")
+        if size_bytes > limit:
+            raise FetchFailed(
+                f"its unpacked size exceeds the limit of {limit} bytes"
+                " (the agent's --fetcher-unpacked-bytes-max)"
+            )
+        self.require_small(size_bytes <= self._archive_bytes + SMALL_GROWTH_BYTES_MAX)
+
+    def check_header(self, size_bytes: int) -> None:
+        if size_bytes > HEADER_BYTES_MAX:
+            raise FetchFailed(f"one of its headers is larger than {HEADER_BYTES_MAX} bytes")
+        self.require_small(size_bytes <= SMALL_HEADER_BYTES_MAX)
 
 
 def unpack(
@@ -60,36 +111,38 @@ def unpack(
     tree: SandboxTree,
     *,
     rules: FetchRules,
-    scratch: Path,
     stop: StopFlag,
+    only_small: bool = False,
 ) -> None:
     """Unpack an archive into a sandbox.
 
     Args:
         source: The archive, open for reading. It stays open.
         name: The archive's name, from which the name of the file in a .gz is derived.
-        scratch: A directory for temporary files.
+        only_small: Raise NotSmall instead of using much memory or time. Without this, the calling
+            process must have limits of its own.
 
-    Raises FetchFailed, OSError, Stopped.
+    Raises FetchFailed, OSError, Stopped, MemoryError.
     """
-    budget = _Budget(rules, stop)
+    budget = _Budget(rules, stop, archive_bytes=os.fstat(source).st_size, only_small=only_small)
+    budget.check_kind(kind)
     try:
         with os.fdopen(os.dup(source), "rb") as file:
             file.seek(0)
             match kind:
                 case ArchiveKind.GZ:
-                    _unpack_gz(file, name[: -len(".gz")], tree, rules, stop)
+                    _write(tree, name[: -len(".gz")], 0o644, _read_chunks(file, kind), budget)
                 case ArchiveKind.ZIP:
                     _unpack_zip(file, tree, budget)
                 case ArchiveKind.TAR:
                     _unpack_tar(file, tree, budget)
                 case _:
-                    with tempfile.TemporaryFile(dir=scratch) as tar:
-                        limit = rules.unpacked_bytes_max
-                        decompress(file, kind, tar.fileno(), bytes_max=limit, stop=stop)
-                        tar.seek(0)
-                        _unpack_tar(tar, tree, budget)
-    except (FetchFailed, Stopped):
+                    tar = _Decompressed(_read_chunks(file, kind), budget)
+                    _unpack_tar(tar, tree, budget)
+                    while tar.read(CHUNK_BYTES):
+                        pass  # The checksum is at the end.
+        budget.check_entries(tree)
+    except (FetchFailed, Stopped, NotSmall, MemoryError):
         raise
     except OSError as error:
         if error.errno is not None:
@@ -101,20 +154,60 @@ def unpack(
         raise FetchFailed(f"it cannot be unpacked as {kind}: {what}") from None
 
 
+class _Decompressed:
+    """A decompressed stream as a file that seeks only forward, so that it needs no disk space."""
+
+    def __init__(self, chunks: Iterator[bytes], budget: _Budget) -> None:
+        self._chunks = chunks
+        self._budget = budget
+        self._chunk = io.BytesIO()
+        self._position = 0
+
+    def read(self, size: int) -> bytes:
+        data = self._chunk.read(size)
+        while len(data) < size and (chunk := next(self._chunks, None)) is not None:
+            self._budget.check_size(self._position + len(data) + len(chunk))
+            self._chunk = io.BytesIO(chunk)
+            data += self._chunk.read(size - len(data))
+        self._position += len(data)
+        return data
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        if whence != os.SEEK_SET or offset < self._position:
+            raise FetchFailed("one of its headers has an invalid offset")
+        while self.read(min(CHUNK_BYTES, offset - self._position)):
+            pass
+        return self._position
+
+    def seekable(self) -> bool:
+        return True
+
+    def tell(self) -> int:
+        return self._position
+
+
 class _BoundedReads:
     """A file wrapper that limits how much a malicious header can make a reader load into memory."""
 
-    def __init__(self, file: IO[bytes]) -> None:
+    def __init__(self, file: IO[bytes] | _Decompressed, budget: _Budget) -> None:
         self._file = file
+        self._budget = budget
+        self._header_bytes: int | None = 0
+
+    def begin_header(self) -> None:
+        """Count all further reads together, since a header can have any number of parts."""
+        self._header_bytes = 0
+
+    def end_header(self) -> None:
+        self._header_bytes = None
 
     def read(self, size: int = -1) -> bytes:
-        limit = HEADER_BYTES_MAX + 1
-        if size >= 0:
-            limit = min(size, limit)
-        data = self._file.read(limit)
-        if size > HEADER_BYTES_MAX or len(data) > HEADER_BYTES_MAX:
-            raise FetchFailed(f"one of its headers is larger than {HEADER_BYTES_MAX} bytes")
-        return data
+        if size < 0:
+            size = _ZIP_TRAILER_BYTES_MAX
+        if self._header_bytes is not None:
+            self._header_bytes += size
+            self._budget.check_header(self._header_bytes)
+        return self._file.read(size)
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
         if whence == os.SEEK_SET and offset < 0:
@@ -123,17 +216,6 @@ class _BoundedReads:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._file, name)
-
-
-def _unpack_gz(
-    file: IO[bytes], path: str, tree: SandboxTree, rules: FetchRules, stop: StopFlag
-) -> None:
-    target = tree.file(path)
-    try:
-        limit = rules.unpacked_bytes_max
-        decompress(file, ArchiveKind.GZ, target, bytes_max=limit, stop=stop)
-    finally:
-        os.close(target)
 
 
 class _BoundedTarInfo(tarfile.TarInfo):
@@ -145,25 +227,28 @@ class _BoundedTarInfo(tarfile.TarInfo):
         return super()._proc_pax(archive)  # type: ignore[misc]
 
 
-def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
-    bounded: Any = _BoundedReads(file)
+def _unpack_tar(file: IO[bytes] | _Decompressed, tree: SandboxTree, budget: _Budget) -> None:
+    bounded: Any = _BoundedReads(file, budget)
     directories: list[tuple[str, float]] = []
+    directory_chars = 0
     with tarfile.open(fileobj=bounded, mode="r:", tarinfo=_BoundedTarInfo) as archive:
-        for member in _members(archive):
-            budget.entry()
+        for member in _members(archive, bounded):
+            budget.entry(tree)
             if member.isreg():
                 _refuse_special(member.name, member.mode)
                 _write(
                     tree=tree,
                     path=member.name,
                     mode=member.mode,
-                    chunks=_read_member(archive, member, file.fileno()),
+                    chunks=_read_member(archive, member, file),
                     budget=budget,
                     mtime_s=member.mtime,
                 )
             elif member.isdir():
                 tree.directory(member.name, member.mode)
                 if tree.is_bundle:
+                    directory_chars += len(member.name)
+                    budget.require_small(directory_chars <= SMALL_HEADER_BYTES_MAX)
                     directories.append((member.name, member.mtime))
             elif member.issym():
                 tree.symlink(member.name, member.linkname)
@@ -177,17 +262,19 @@ def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
         tree.set_directory_mtime(path, mtime_s)
 
 
-def _read_member(archive: tarfile.TarFile, member: tarfile.TarInfo, source: int) -> Iterator[bytes]:
+def _read_member(
+    archive: tarfile.TarFile, member: tarfile.TarInfo, source: IO[bytes] | _Decompressed
+) -> Iterator[bytes]:
     """Yield the data of a regular file. The buffers of `tarfile` would copy it twice more."""
     if member.issparse():
         data = archive.extractfile(member)
         assert data is not None
         yield from _read_all(data)
         return
-    offset = member.offset_data
+    offset = source.seek(member.offset_data)
     end = offset + member.size
     while offset < end:
-        chunk = os.pread(source, min(CHUNK_BYTES, end - offset), offset)
+        chunk = source.read(min(CHUNK_BYTES, end - offset))
         if not chunk:
             raise tarfile.ReadError("unexpected end of data")
         offset += len(chunk)
@@ -199,20 +286,24 @@ def _read_all(data: IO[bytes]) -> Iterator[bytes]:
         yield chunk
 
 
-def _members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+def _members(archive: tarfile.TarFile, file: _BoundedReads) -> Iterator[tarfile.TarInfo]:
     while (member := archive.next()) is not None:
         if member.size < 0:
             raise FetchFailed("one of its headers has a negative size")
+        file.end_header()
         yield member
+        file.begin_header()
         # `TarFile` would keep all members in memory.
         archive.members = []  # type: ignore[attr-defined]
 
 
 def _unpack_zip(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
-    bounded: Any = _BoundedReads(file)
+    bounded: Any = _BoundedReads(file, budget)
     with zipfile.ZipFile(bounded) as archive:
+        bounded.end_header()
         for entry in archive.infolist():
-            budget.entry()
+            budget.require_small(entry.compress_type in _SMALL_ZIP_METHODS)
+            budget.entry(tree)
             mode = entry.external_attr >> 16
             kind = stat.S_IFMT(mode)
             if entry.is_dir():
@@ -222,7 +313,8 @@ def _unpack_zip(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
                     raise FetchFailed(
                         f"{entry.filename[:200]!r} is a symlink whose target is too long"
                     )
-                tree.symlink(entry.filename, os.fsdecode(archive.read(entry)))
+                with archive.open(entry) as data:
+                    tree.symlink(entry.filename, os.fsdecode(data.read(LINK_BYTES_MAX)))
             elif kind in {0, stat.S_IFREG}:
                 _refuse_special(entry.filename, mode)
                 with archive.open(entry) as data:
@@ -262,23 +354,6 @@ def _refuse_special(name: str, mode: int) -> None:
 
 XZ_MEMORY_BYTES_MAX: Final = 256 * MIB
 """An xz file determines how much memory its decompression needs; with xz -9 that is 65 MiB."""
-
-
-def decompress(
-    source: IO[bytes], kind: ArchiveKind, target: int, *, bytes_max: int, stop: StopFlag
-) -> int:
-    """Decompress `source` to `target`, and return the decompressed size.
-
-    Raises FetchFailed, OSError, EOFError, Stopped, LZMAError.
-    """
-    written = 0
-    for chunk in _read_chunks(source, kind):
-        stop.check()
-        written += len(chunk)
-        if written > bytes_max:
-            raise FetchFailed(f"its decompressed size exceeds the limit of {bytes_max} bytes")
-        write_all(target, chunk)
-    return written
 
 
 def _read_chunks(source: IO[bytes], kind: ArchiveKind) -> Iterator[bytes]:

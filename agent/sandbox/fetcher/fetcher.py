@@ -16,9 +16,9 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
+from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.results.access import locate_object
 from trimast.agent.results.inputs import InputDownload, download_object
-from trimast.agent.sandbox.fetcher.archives import unpack
 from trimast.agent.sandbox.fetcher.cache import FetchCache
 from trimast.agent.sandbox.fetcher.download import Downloader
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
@@ -32,6 +32,8 @@ from trimast.agent.sandbox.fetcher.transfer import (
     run_stoppable,
     try_clone,
 )
+from trimast.agent.sandbox.fetcher.unpacker import RunStep, Unpacker
+from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
@@ -61,8 +63,9 @@ class _Fetch:
     user: str
     wait: StartWait
     left_s: float
+    bounds: Bounds | None
     fetched_uris: int = 0
-    created: set[str] = field(default_factory=set)
+    created: FileSet = field(default_factory=FileSet)
     copied: dict[str, dict[int, int]] = field(default_factory=dict)
 
     def count_completed(self) -> int:
@@ -73,8 +76,9 @@ class Fetcher:
     """Fetches URIs, with a cache and a limit on concurrency.
 
     Args:
-        directory: The directory for the cache and temporary files; emptied by `open`.
+        directory: The directory for the cache, which `open` empties.
         content: Reads a file that the masters store; see `ContentReader.read`.
+        run_step: Runs the process that unpacks a large archive.
         identity: The certificate with which this agent reads from others, if it has one.
     """
 
@@ -85,23 +89,23 @@ class Fetcher:
         metrics: FetchMetrics,
         content: Callable[[str, set[str]], AsyncIterator[bytes]],
         *,
+        run_step: RunStep,
         identity: HasContext | None = None,
     ) -> None:
         self._identity = identity
         self._content = content
         self._rules = rules
         self._metrics = metrics
-        self._scratch = directory / "scratch"
         self._cache = FetchCache(directory / "cache", rules.cache_bytes_max, metrics)
         # Each slot has a thread, so that no user waits for the archives of another.
         self._pool = ThreadPoolExecutor(rules.parallel_max, thread_name_prefix="fetch")
         self._downloader = Downloader(rules, self._pool)
+        self._unpacker = Unpacker(directory, rules, self._pool, run_step)
         self._slots = FairSlots("downloads", rules.parallel_max)
 
     def open(self) -> None:
-        """Create the cache and scratch directories. Raises OSError."""
+        """Create the cache directory. Raises OSError."""
         self._cache.open()
-        self._scratch.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def shrink_cache(self, amount_bytes: int) -> bool:
         """Free disk space; see `FetchCache.shrink`."""
@@ -120,12 +124,14 @@ class Fetcher:
         inputs: tuple[JobInput, ...] = (),
         *,
         wait: StartWait = NO_WAIT,
+        bounds: Bounds | None = None,
     ) -> None:
         """Fetch the URIs in sequence. If the call is cancelled, files remain in the sandbox.
 
         Args:
             user: The cluster user of the task, who may fetch their own results but no others.
             inputs: The results of jobs to fetch, too.
+            bounds: The limits of the task's cgroup, or None if it has none.
 
         Raises:
             FetchFailed: The message names the URI and the reason.
@@ -133,7 +139,9 @@ class Fetcher:
         """
         start_s = time.monotonic()
         result = FetchResult.GIVEN_UP
-        fetch = _Fetch(sandbox, owner, user, wait, left_s=self._rules.timeout_ms / 1000)
+        fetch = _Fetch(
+            sandbox, owner, user, wait, left_s=self._rules.timeout_ms / 1000, bounds=bounds
+        )
         self._metrics.under_way.inc()
         try:
             await wait.retry(partial(self._fetch_rest, fetch, uris, inputs), fetch.count_completed)
@@ -187,13 +195,13 @@ class Fetcher:
             if uri.is_stored:
                 # The task is not to blame while the masters are away, so it has no timeout.
                 with fetch.wait.report_if_slow("its files have not yet arrived from the masters"):
-                    await self._fetch(uri, tree, fetch.user)
+                    await self._fetch(uri, tree, fetch)
             else:
                 began_s = time.monotonic()
                 async with asyncio.timeout(fetch.left_s):
-                    await self._fetch(uri, tree, fetch.user)
+                    await self._fetch(uri, tree, fetch)
                 fetch.left_s -= time.monotonic() - began_s
-            fetch.created |= tree.created
+            fetch.created.update(tree.created)
         except FetchFailed as error:
             raise error.within(context) from None
         except StoreError as error:
@@ -209,12 +217,12 @@ class Fetcher:
         finally:
             tree.close()
 
-    async def _fetch(self, uri: Uri, tree: SandboxTree, user: str) -> None:
+    async def _fetch(self, uri: Uri, tree: SandboxTree, fetch: _Fetch) -> None:
         """Fetch one URI, and unpack it if it is an archive.
 
         Raises FetchFailed, StoreError, OSError.
         """
-        stored = locate_object(uri.source, user, self._rules.stores)
+        stored = locate_object(uri.source, fetch.user, self._rules.stores)
         kind = uri.archive_kind
         if not uri.cache:
             target = tree.file(uri.path, _mode_of(uri))
@@ -223,14 +231,14 @@ class Fetcher:
             finally:
                 os.close(target)
             if kind is not None:
-                await self._unpack(uri, tree.read(uri.path), tree)
+                await self._unpack(uri, tree.read(uri.path), tree, fetch)
             return
         key = f"{uri.source}\n{uri.checksum}"
         cached = await self._cache.get(
-            user, key, lambda file: self._download(uri, stored, file, tree.uid)
+            fetch.user, key, lambda file: self._download(uri, stored, file, tree.uid)
         )
         if kind is not None:
-            await self._unpack(uri, cached, tree)
+            await self._unpack(uri, cached, tree, fetch)
         else:
             await self._copy_from_cache(uri, cached, tree)
 
@@ -294,24 +302,9 @@ class Fetcher:
         finally:
             os.close(source)
 
-    async def _unpack(self, uri: Uri, source: int, tree: SandboxTree) -> None:
-        stop = StopFlag()
-        kind = uri.archive_kind
-        assert kind is not None
-
-        def work() -> None:
-            unpack(
-                source,
-                kind,
-                uri.path,
-                tree,
-                rules=self._rules,
-                scratch=self._scratch,
-                stop=stop,
-            )
-
+    async def _unpack(self, uri: Uri, source: int, tree: SandboxTree, fetch: _Fetch) -> None:
         try:
-            await run_stoppable(self._pool, stop, work)
+            await self._unpacker.unpack(uri, source, tree, user=fetch.user, bounds=fetch.bounds)
         finally:
             os.close(source)
 

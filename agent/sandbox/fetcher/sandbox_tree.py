@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.command import is_link_inside, is_output_name
 from trimast.process.user_paths import open_beneath, open_directory, parts_of
 
@@ -19,7 +20,7 @@ Owner = tuple[int, int]
 
 DEPTH_MAX: Final = 64
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-_NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+_NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class SandboxTree:
@@ -37,17 +38,18 @@ class SandboxTree:
 
     def __init__(self, sandbox: Path, owner: Owner | None) -> None:
         self._root = open_directory(sandbox)
-        self._owner = owner
+        self.path: Final = sandbox
+        self.owner: Final = owner
         self.is_bundle = False
-        self.created: set[str] = set()
-        self.created_earlier: set[str] = set()
+        self.created = FileSet()
+        self.created_earlier = FileSet()
 
     @property
     def uid(self) -> int:
         """The uid that owns new files."""
-        if self._owner is None:
+        if self.owner is None:
             return os.geteuid()
-        return self._owner[0]
+        return self.owner[0]
 
     def close(self) -> None:
         os.close(self._root)
@@ -60,7 +62,7 @@ class SandboxTree:
         parent, name = self._open_parent(path)
         try:
             self._clear(parent, name, path)
-            file = open_beneath(parent, name, _NEW, 0o600)
+            file = os.open(name, _NEW, 0o600, dir_fd=parent)
             try:
                 self._chown(file)
                 os.fchmod(file, self._restrict(mode, stat.S_IRUSR | stat.S_IWUSR))
@@ -102,8 +104,8 @@ class SandboxTree:
                 raise FetchFailed(f"{path[:200]!r} is a link that escapes the sandbox")
             self._clear(parent, name, path)
             os.symlink(target, name, dir_fd=parent)
-            if self._owner is not None:
-                os.chown(name, *self._owner, dir_fd=parent, follow_symlinks=False)
+            if self.owner is not None:
+                os.chown(name, *self.owner, dir_fd=parent, follow_symlinks=False)
         finally:
             os.close(parent)
 
@@ -153,19 +155,19 @@ class SandboxTree:
             if error.errno in {errno.ELOOP, errno.ENOTDIR}:
                 raise FetchFailed(f"{path[:200]!r} passes through a link or a file") from None
             raise
+        self.created.add("/".join(parts))
         above = self._open_or_create_directory("/".join(parts[:-1]))
         try:
             os.mkdir(parts[-1], 0o755, dir_fd=above)
             fd = open_beneath(above, parts[-1], _DIRECTORY)
             self._chown(fd)
-            self.created.add("/".join(parts))
             return fd
         finally:
             os.close(above)
 
     def _chown(self, file: int) -> None:
-        if self._owner is not None:
-            os.fchown(file, *self._owner)
+        if self.owner is not None:
+            os.fchown(file, *self.owner)
 
     def _restrict(self, mode: int, added: int) -> int:
         if self.is_bundle:

@@ -2,10 +2,12 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
-from trimast.agent.config import AgentConfig
 from trimast.model.units import MIB
+
+if TYPE_CHECKING:  # The process that unpacks an archive must start quickly.
+    from trimast.agent.config import AgentConfig
 
 
 class FetchFailed(Exception):
@@ -27,6 +29,7 @@ class FetchRules:
     bytes_max: int = 4096 * MIB
     unpacked_bytes_max: int = 16384 * MIB
     entries_max: int = 100_000
+    unpack_memory_mib: int = 384
     stall_ms: int = 60_000
     timeout_ms: int = 900_000
     parallel_max: int = 32
@@ -36,7 +39,7 @@ class FetchRules:
     stores: tuple[str, ...] = ()
 
 
-def fetch_rules(config: AgentConfig) -> FetchRules:
+def fetch_rules(config: "AgentConfig") -> FetchRules:
     return FetchRules(
         bytes_max=config.fetcher_bytes_max,
         unpacked_bytes_max=config.fetcher_unpacked_bytes_max,

@@ -68,7 +68,7 @@ def test_a_cache_in_a_sandbox_is_a_result_only_by_its_name(
         (tmp_path / path).touch()
     files = read_results(tmp_path, pattern, threading.Lock(), outputs)
     assert {fields["path"] for fields, _ in files} == {".cache.json", *cached}
-    assert not Contents(outputs, {}).covers(".cache/*")
+    assert not Contents(outputs).covers(".cache/*")
 
 
 def test_the_bytecode_of_a_project_is_no_result(tmp_path: Path) -> None:

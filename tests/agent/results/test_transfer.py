@@ -130,7 +130,7 @@ def test_each_result_is_as_private_as_the_directory_of_its_user(sandbox: Path) -
 
 def test_a_link_is_an_output_only_if_it_leads_to_a_result() -> None:
     links = {"a": "", "d/b": "", "to-a": "./a", "to-d": "d", "away": "/a"}
-    assert find_missing(["to-a", "to-d", "away", "d", "*b", "c*"], links) == ("away", "c*")
+    assert find_missing(["to-a", "to-d", "away", "d", "*b", "c*"], links.items) == ("away", "c*")
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ import time
 from pathlib import Path
 
 from trimast.agent.sandbox.compat.crash_marker import WRITEBACK_S, is_unsynced, mark_unsynced
-from trimast.process.user_paths import DEPTH_MAX
+from trimast.process.tree_walk import DEPTH_MAX
 
 
 def test_a_sandbox_that_is_too_deep_to_examine_counts_as_unsynced(tmp_path: Path) -> None:

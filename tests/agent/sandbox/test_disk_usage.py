@@ -91,9 +91,10 @@ def test_files_count_with_the_disk_space_that_they_use(tmp_path: Path) -> None:
     assert bytes_used(tmp_path) == used
 
 
-def test_deeply_nested_directories_are_measured(tmp_path: Path) -> None:
+def test_deeply_nested_directories_cannot_hide_files(tmp_path: Path) -> None:
     make_deep(tmp_path, 3000)
-    assert bytes_used(tmp_path) > 0
+    with pytest.raises(OSError, match="levels of directories"):
+        bytes_used(tmp_path)
     subprocess.run(["rm", "-rf", tmp_path / "d"], check=True)
 
 

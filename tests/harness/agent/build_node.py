@@ -28,6 +28,7 @@ from trimast.agent.core.limits import Isolation
 from trimast.agent.environments.builds import BuildRules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.provider import EnvironmentProvider
+from trimast.agent.environments.steps import StepRunner
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
@@ -131,9 +132,10 @@ class BuildNode:
             ),
             self._rig.fetcher,
             self.registry,
-            send=lambda order: self.tasks.link.send(order),
+            steps=StepRunner(lambda order: self.tasks.link.send(order)),
             now_s=lambda: time.monotonic() + self.ahead_s,
         )
+        self._rig.run_step = provider.steps.run
         uids = UidAllocator(self.root, range(900_000, 900_010))
         self.tasks: LauncherContainerizer = LauncherContainerizer(
             self.root / "launcher",

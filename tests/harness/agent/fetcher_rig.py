@@ -10,9 +10,11 @@ from typing import Any
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
+from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.agent.sandbox.fetcher.settings import FetchRules
+from trimast.agent.sandbox.fetcher.unpacker import RunStep
 from trimast.model.command import Uri
 from trimast.net.content import ContentMissing
 from trimast.net.http_server import HttpServer
@@ -70,6 +72,26 @@ class Server:
         return response
 
 
+async def run_without_launcher(step: StartTask) -> TaskReport:
+    process = await asyncio.create_subprocess_exec(*step.arguments, env=step.environment)
+    try:
+        return TaskReport(
+            step.launch,
+            LaunchPhase.ENDED,
+            pid=0,
+            start_ticks=0,
+            boot_id="",
+            signal=None,
+            reason="",
+            mark="",
+            exit_code=await process.wait(),
+        )
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+
+
 class Rig:
     def __init__(self, root: Path, server: Server, **rules: Any) -> None:
         self.registry = CollectorRegistry()
@@ -78,8 +100,13 @@ class Rig:
         self.box = root / "box"
         self.box.mkdir()
         self.content: dict[str, bytes] = {}
+        self.run_step: RunStep = run_without_launcher
         self.fetcher = Fetcher(
-            self.directory, replace(RULES, **rules), FetchMetrics(self.registry), self._read
+            self.directory,
+            replace(RULES, **rules),
+            FetchMetrics(self.registry),
+            self._read,
+            run_step=lambda step: self.run_step(step),
         )
         self.fetcher.open()
 

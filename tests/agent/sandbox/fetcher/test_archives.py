@@ -28,7 +28,7 @@ def unpack_into(
     source = os.open(root / "archive", os.O_RDONLY)
     tree = SandboxTree(box, None)
     try:
-        unpack(source, kind, name, tree, rules=RULES, scratch=root, stop=stop or StopFlag())
+        unpack(source, kind, name, tree, rules=RULES, stop=stop or StopFlag())
     finally:
         tree.close()
         os.close(source)

@@ -6,7 +6,6 @@ import hashlib
 import os
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -29,6 +28,7 @@ from tests.harness.agent.one_agent import (
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import ExitAgent, StartProcess, TerminateProcess
+from trimast.agent.launcher.messages import StartTask
 from trimast.agent.runtime import launch_pipeline
 from trimast.agent.sandbox.fetcher import start_wait
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
@@ -124,7 +124,7 @@ def test_an_instance_returns_to_the_queue_and_the_task_of_a_framework_fails(
         sandboxes.create(AGENT, key, 7)
         failures = asyncio.Queue[ev.StartFailed | None]()
         task = replace(task_info(key), command=CommandInfo("", uris=(CLOSED,)))
-        prepared: Any = None
+        prepared = StartTask(LaunchId(key, 7), "true", (), {}, "", "", "", None), None
         async with fetching(tmp_path) as rig:
             fetches = launch_pipeline.LaunchFetcher(
                 rig.fetcher,
