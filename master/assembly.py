@@ -24,6 +24,7 @@ from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.jobs.waiters import JobWaiters
 from trimast.master.api.log_routes import LogRoutes
+from trimast.master.api.login_routes import LoginRoutes
 from trimast.master.api.master_routes import MasterRoutes
 from trimast.master.api.openapi.document import OpenApiRoutes
 from trimast.master.api.pool_routes import PoolRoutes
@@ -556,6 +557,7 @@ def _mount_api(
         SecretRoutes(leader.cipher),
         VolumeRoutes(),
         SessionRoutes(leader_check),
+        LoginRoutes(leader_check),
         PoolRoutes(config.default_store, access.identity is None or replica.has_token_key),
         TaskRoutes(registry_log.history),
         sandboxes,

@@ -59,6 +59,7 @@ async def start_replica(config: MasterConfig) -> Replica:
         config, lambda: registry_log.state.access, prometheus, registry_log.clock.read
     )
     registry_log.applied = access.on_applied
+    registry_log.observers.append(access.disconnect_removed_agent)
     registry_log.launched = access.launch_log.record_launch
     registry_log.before_snapshot = access.before_snapshot
     metrics = MasterMetrics(prometheus, registry_log.state)

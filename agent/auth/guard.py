@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -217,6 +218,9 @@ class RulesFile:
             write_private(self._path, encode(rules))
         except OSError as error:
             log.error("access_rules_not_written", path=str(self._path), error=str(error))
+            # After a restart, the previous rules would accept the logins that have ended since.
+            with suppress(OSError):
+                self._path.unlink()
 
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
         """Return whether a certificate for this name and key is accepted.

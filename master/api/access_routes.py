@@ -12,6 +12,7 @@ from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
+from trimast.master.auth.http_credentials import CallerLogin, find_caller_login
 from trimast.master.registry.auth import (
     CreateToken,
     DeleteToken,
@@ -245,6 +246,9 @@ class AccessRoutes:
         author = ""
         if call.registry.has_rules_of_1_1:
             author = current_principal().by
+        origin = CallerLogin()
+        if call.registry.has_rules_of_1_2:
+            origin = find_caller_login(call.request, call.registry.access)
         trusted = None
         if body.resources or body.attributes:
             try:
@@ -262,6 +266,8 @@ class AccessRoutes:
             is_same_person=body.is_same_person,
             author=author,
             login_ms=body.login_ms,
+            author_login=origin.key,
+            author_session=origin.session,
         )
         await call.commit(CreateToken(record))
 

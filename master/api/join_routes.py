@@ -27,7 +27,7 @@ from trimast.master.api.router import Body, Call, route
 from trimast.master.auth.certificates import BadSigningRequest, Signer, SigningRequest
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.auth import EnrollIdentity
-from trimast.master.registry.auth_state import AccessState, IdentityKey
+from trimast.master.registry.auth_state import AccessState, IdentityKey, LoginRecord
 from trimast.master.registry.outcome import Outcome
 from trimast.master.server.grpc_status import http_status_of
 from trimast.master.server.leader_check import LeaderCheck
@@ -35,7 +35,7 @@ from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.peers import peers_from_text
 from trimast.model.access import IdentityRecord
-from trimast.model.identity import IdentityKind, is_name
+from trimast.model.identity import IdentityKind, format_login_id, is_name
 from trimast.model.ids import AgentId
 from trimast.model.join_token import JoinToken
 from trimast.model.refusal import RefusalReason, Refused
@@ -84,6 +84,7 @@ class Enrollment:
         masters: The `raft`, `grpc` and `http` address of each master.
         registry_key: For a master, the key of the secrets in the registry, in hexadecimal.
         authority: For a master, the current authority with its sealed key, in JSON.
+        replaced_login: The id of the login that was ended to make room for this one, or "".
     """
 
     certificate: str
@@ -92,6 +93,7 @@ class Enrollment:
     masters: dict[str, dict[str, str]]
     registry_key: str
     authority: str
+    replaced_login: str
 
 
 class JoinRoutes:
@@ -132,7 +134,7 @@ class JoinRoutes:
         """Exchange a token for a certificate, as `trimast join` and `trimast login` do."""
         with self._limit_failures(current_peer()):
             signing = SigningRequest(body.request)
-            kind, name = await self._enroll(call.leader, body, signing.key_digest)
+            kind, name = await self._enroll(call.leader, body, signing)
             return self._certify(kind, name, signing)
 
     @route("POST", RENEW_PATH, None, is_repeatable=True)
@@ -152,8 +154,8 @@ class JoinRoutes:
                 raise ApiError(
                     403,
                     "this cluster does not know the key: it was revoked or never enrolled, its "
-                    "login has expired, or it is newer than the backup from which the cluster was "
-                    "restored",
+                    "agent was removed, its login has expired or ended, or it is newer than the "
+                    "backup from which the cluster was restored",
                 )
             return self._certify(*known, signing, next_authority=next_authority)
 
@@ -174,7 +176,10 @@ class JoinRoutes:
             self._failed.record(peer)
             raise ApiError(400, str(error)) from None
 
-    async def _enroll(self, leader: ActiveLeader, body: JoinRequest, key: bytes) -> IdentityKey:
+    async def _enroll(
+        self, leader: ActiveLeader, body: JoinRequest, signing: SigningRequest
+    ) -> IdentityKey:
+        key = signing.key_digest
         kind = body.kind
         name = body.name
         addresses = body.addresses
@@ -196,7 +201,10 @@ class JoinRoutes:
         if kind is IdentityKind.MASTER:
             _check_addresses(addresses)
         identity = IdentityRecord(kind, name, (key,), addresses)
-        refusal = EnrollIdentity(digest, identity).validate(self._access(), self._now_ms())
+        login = None
+        if kind is IdentityKind.USER and leader.state.registry.has_rules_of_1_2:
+            login = LoginRecord(key, signing.host, current_peer(), wall_ms())
+        refusal = EnrollIdentity(digest, identity, login).validate(self._access(), self._now_ms())
         _check(refusal)
         if refusal is not None:
             return self._access().names_of_keys[key]  # A retry after a lost response.
@@ -211,7 +219,7 @@ class JoinRoutes:
                 name = known[1]
             elif not name:
                 name = self._new_name(leader, kind)
-            enroll = EnrollIdentity(digest, replace(identity, name=name))
+            enroll = EnrollIdentity(digest, replace(identity, name=name), login)
             with acting_for(ANYBODY):  # The token is the permission.
                 response = await self._operator_requests.execute(
                     leader, lambda number: CommandRequested(number, enroll, by=by)
@@ -262,7 +270,9 @@ class JoinRoutes:
         record = access.authorities[0]
         is_master = kind is IdentityKind.MASTER
         stored = authority_to_json(record.certificate_pem, record.sealed_key)
+        login = access.logins.get(signing.key_digest)
         return Enrollment(
+            replaced_login="" if login is None else format_login_id(login.replaced),
             certificate=certificate.decode("ascii"),
             authorities=access.authorities_pem.decode("ascii"),
             level="" if grant is None else grant.level,

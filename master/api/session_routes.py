@@ -6,6 +6,7 @@ from typing import Annotated
 
 import msgspec
 
+from trimast.auth.access_log import current_peer
 from trimast.auth.http_guard import caller_certificate_of
 from trimast.auth.principal import ANYBODY, acting_for, current_user
 from trimast.master.api.errors import ApiError, NotLeader
@@ -80,7 +81,8 @@ class SessionRoutes:
     @route("POST", "/v1/sessions", None, is_repeatable=True)
     async def open_session(self, call: Call, body: NewSession) -> None:
         """Exchange a link for a session, which all masters accept."""
-        command = OpenSession(digest_of_secret(body.link), digest_of_secret(body.secret))
+        address = current_peer() if call.registry.has_rules_of_1_2 else ""
+        command = OpenSession(digest_of_secret(body.link), digest_of_secret(body.secret), address)
         async with self._proposing.hold(current_user()):
             access = call.registry.access
             refusal = command.validate(access, call.leader.clock_ms())

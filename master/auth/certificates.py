@@ -33,7 +33,7 @@ from trimast.auth.identity_directory import (
 from trimast.auth.intermediate import import_authority
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.access import AuthorityRecord, Grant
-from trimast.model.identity import Identity, IdentityKind
+from trimast.model.identity import Identity, IdentityKind, is_name
 
 log = structlog.get_logger()
 
@@ -121,7 +121,10 @@ class SigningRequest:
     """A verified certificate signing request.
 
     Args:
-        pem: The request. Its signature proves that the sender has the key. Its names are ignored.
+        pem: The request. Its signature proves that the sender has the key.
+
+    Attributes:
+        host: The host name that the subject claims, or "". It is only displayed, never certified.
 
     Raises:
         BadSigningRequest: The request is malformed or not signed with its own key.
@@ -131,12 +134,15 @@ class SigningRequest:
         try:
             request = x509.load_pem_x509_csr(pem.encode())
             is_signed = request.is_signature_valid
+            common_names = request.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
         except Exception as error:  # The library does not document all of its exceptions.
             raise BadSigningRequest(f"the signing request is unreadable: {error}") from None
         if not is_signed:
             raise BadSigningRequest("the signing request is not signed with its own key")
         self.key: Final = request.public_key()
         self.key_digest: Final = key_digest(self.key)
+        hosts = (str(name.value) for name in common_names)
+        self.host: Final = next(filter(is_name, hosts), "")
 
 
 # Renews the certificate of a master.

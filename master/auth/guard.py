@@ -29,8 +29,10 @@ from trimast.master.auth.interceptor import end_call
 from trimast.master.auth.permissions import MASTER_ROUTES
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested, LeaderEvent
+from trimast.master.registry.agents import RemoveAgent
 from trimast.master.registry.auth import (
     CreateAuthority,
+    EnrollIdentity,
     FinishRotation,
     GrantAccess,
     RevokeIdentity,
@@ -42,7 +44,7 @@ from trimast.master.registry.backups import SetRecoveryKey
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Entry
-from trimast.master.registry.logins import ExpireLogins, ExpireSessions
+from trimast.master.registry.logins import EndLogin, EndSession, ExpireLogins, ExpireSessions
 from trimast.master.registry.outcome import Outcome
 from trimast.master.server.catch_up import AppliedLog, has_caught_up
 from trimast.model.access import AuthorityRecord, Grant, InitialAccess
@@ -272,12 +274,32 @@ class MasterAccess:
             return
         if isinstance(entry.command, RevokeIdentity | GrantAccess | FinishRotation | ExpireLogins):
             self._cancel_outdated_calls()
-        if isinstance(entry.command, ExpireSessions) and self._http is not None:
+        if isinstance(entry.command, EndLogin) or self._has_replaced_login(entry):
+            self._cancel_outdated_calls()
+        if isinstance(entry.command, ExpireSessions | EndSession) and self._http is not None:
             self._http.close_outdated_connections()
         if isinstance(entry.command, RevokeIdentity | FinishRotation):
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
             self._on_authorities_changed()
+
+    def _has_replaced_login(self, entry: Entry) -> bool:
+        command = entry.command
+        if not isinstance(command, EnrollIdentity) or command.login is None:
+            return False
+        login = self._access().logins.get(command.login.key)
+        return login is not None and bool(login.replaced)
+
+    def disconnect_removed_agent(self, entry: Entry) -> None:
+        """End the calls of an agent if the entry removes it, also for a pool instead of a user.
+
+        The agent may wait at a follower, which would admit it after a failover.
+        """
+        if not isinstance(entry.command, RemoveAgent):
+            return
+        for task, (_, principal) in list(self._open.items()):
+            if principal.name == entry.command.agent_id:
+                self._cancel_if_outdated(task)
 
     def _on_authorities_changed(self) -> None:
         self._remember_authorities()
@@ -383,14 +405,17 @@ class MasterAccess:
 
         TLS checks a certificate only once, and streams may stay open for months.
         """
-        for task, presented in list(self._open.items()):
-            assert self._identifier is not None
-            reason = self._identifier.validate_connection(*presented)
-            if reason is not None:
-                log.warning("call_cancelled", reason=reason)
-                end_call(task, reason)
+        for task in list(self._open):
+            self._cancel_if_outdated(task)
         if self._http is not None:
             self._http.close_outdated_connections()
+
+    def _cancel_if_outdated(self, task: asyncio.Task[Any]) -> None:
+        assert self._identifier is not None
+        reason = self._identifier.validate_connection(*self._open[task])
+        if reason is not None:
+            log.warning("call_cancelled", reason=reason)
+            end_call(task, reason)
 
 
 class _RegistryIdentities:

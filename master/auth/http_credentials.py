@@ -1,6 +1,7 @@
 """Identifies the HTTP clients of a cluster with certificates that present none themselves."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final
@@ -8,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from trimast.auth.http_guard import Credential, SessionEnded
-from trimast.auth.principal import Principal
+from trimast.auth.http_guard import Credential, SessionEnded, caller_certificate_of
+from trimast.auth.principal import Principal, current_principal
 from trimast.master.auth.basic_auth import Authentication, Credentials
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.clock import ClusterMs
@@ -66,10 +67,36 @@ class HttpCredentials:
     def _identify_session(self, digest: bytes) -> Principal:
         self._identifier.require_rules()  # Without them, a valid session would seem to have ended.
         access = self._access()
-        session = access.sessions.get(digest)
+        session = access.find_session(digest)
         if session is None or session.is_link or self._clock_ms() >= session.ends_at_ms:
             raise SessionEnded("the session has ended; get a new link: trimast web --link")
         return self._identifier.principal_named(*access.names_of_keys[session.key])
+
+
+@dataclass(frozen=True, slots=True)
+class CallerLogin:
+    """The key of the login behind a request, and the digest of its session. Either may be b""."""
+
+    key: bytes = b""
+    session: bytes = b""
+
+
+def find_caller_login(request: web.Request, access: AccessState) -> CallerLogin:
+    """Return the login of an authenticated request. Machines and passwords have none."""
+    if not current_principal().is_enrolled:
+        return CallerLogin()
+    if certificate := caller_certificate_of(request):
+        from trimast.auth.identification import key_in  # See `master/auth/guard.py`.
+
+        return CallerLogin(key_in(certificate))
+    secret = _session_secret_in(request)
+    if not secret:
+        return CallerLogin()
+    digest = digest_of_secret(secret)
+    session = access.sessions.get(digest)
+    if session is None:  # It has ended since the request was authenticated.
+        return CallerLogin(session=digest)
+    return CallerLogin(session.key, digest)
 
 
 def digest_of_secret(secret: str) -> bytes:

@@ -21,7 +21,7 @@ from trimast.master.registry.failovers import BeginDrill
 from trimast.master.registry.jobs.command import validate_start
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import SubmitJob
-from trimast.master.registry.logins import CreateLink
+from trimast.master.registry.logins import CreateLink, EndLogin, EndSession
 from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from trimast.master.registry.ownership import (
     OWNED_COMMANDS,
@@ -58,6 +58,8 @@ def validate_event_access(
             return None  # A token is the proof, and the registry checks it.
         case ev.CommandRequested(command=CreateLink()):
             return principal.validate_permission(Verb.VIEW)
+        case ev.CommandRequested(command=EndLogin(user=user) | EndSession(user=user)):
+            return principal.validate_login_access(user)
         case ev.CommandRequested() if isinstance(event.command, OWNED_COMMANDS):
             name = principal.name
             grant = principal.grant

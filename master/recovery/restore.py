@@ -47,7 +47,7 @@ from trimast.master.recovery.data_directories import (
     count_records,
 )
 from trimast.master.recovery.encryption import key_option
-from trimast.master.registry.auth import KEYS_MAX
+from trimast.master.registry.auth import LOGINS_MAX
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.snapshot import capture
@@ -264,8 +264,8 @@ def _enroll(backup: VerifiedBackup, kind: IdentityKind, name: str, addresses: st
     key = new_key()
     keys = tuple[bytes, ...]()
     if (known := access.identities.get((kind, name))) is not None:
-        access.remove_identity((kind, name))
-        keys = known.keys[1 - KEYS_MAX :]
+        access.end_logins(known.keys[: 1 - LOGINS_MAX])
+        keys = known.keys[1 - LOGINS_MAX :]
     keys = (*keys, key_digest(key.public_key()))
     access.put_identity(IdentityRecord(kind, name, keys, addresses, enrolled_at_ms=wall_ms()))
     identity = Identity(backup.info.header.cluster_id, kind, name)

@@ -42,6 +42,10 @@ class AdmitAgent(Command):
         """
         known = state.agents.get(self.agent_id)
         identity = state.access.identities.get((IdentityKind.AGENT, self.agent_id))
+        if identity is None and _has_lost_key(state, self.agent_id):
+            # Its hello was authenticated before the removal was committed.
+            detail = f"{self.agent_id} was removed: run `trimast join` with a new token"
+            return refused(RefusalReason.NOT_ALLOWED, detail)
         info = self.info
         trusted = None
         if identity is not None:
@@ -93,6 +97,16 @@ class AdmitAgent(Command):
 
     def __str__(self) -> str:
         return f"agent {self.agent_id} registers"
+
+
+def _has_lost_key(state: RegistryState, agent_id: AgentId) -> bool:
+    """Return whether a removal is the reason why an agent has no identity."""
+    if not (state.has_rules_of_1_2 and state.access.has_authority):
+        return False
+    agent = state.agents.get(agent_id)
+    if agent is None:
+        return agent_id in state.removed_agents
+    return agent.is_removed
 
 
 def _with_machine_name(state: RegistryState, agent: AgentRecord) -> AgentRecord:
@@ -287,7 +301,7 @@ class RemoveAgent(Command):
     agent_id: AgentId
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """Remove the agent and its volumes. If it does return, it counts as a new agent."""
+        """Remove the agent, its volumes and its key. If it joins again, it is a new agent."""
         agent_id = self.agent_id
         agent = state.agents.get(agent_id)
         if agent is None:
@@ -309,11 +323,16 @@ class RemoveAgent(Command):
                     changed_at_ms=commit.at_ms,
                     change_skew_ms=commit.skew_ms,
                 )
-            return APPLIED
-        del state.agents[agent_id]
-        _record_removal(state, agent_id)
-        for by_agent in (state.used, state.reserved, state.volumes):
-            by_agent.pop(agent_id, None)
+        else:
+            del state.agents[agent_id]
+            _record_removal(state, agent_id)
+            for by_agent in (state.used, state.reserved, state.volumes):
+                by_agent.pop(agent_id, None)
+        # This comes last, because the access state has no undo log.
+        if state.has_rules_of_1_2 and (IdentityKind.AGENT, agent_id) in state.access.identities:
+            access = state.access.copy()
+            access.remove_identity((IdentityKind.AGENT, agent_id))
+            state.access = access
         return APPLIED
 
     def __str__(self) -> str:

@@ -4,7 +4,7 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
-from trimast.master.registry.auth_state import TOKENS_MAX, AccessState
+from trimast.master.registry.auth_state import TOKENS_MAX, AccessState, LoginRecord
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.cron import format_utc_time
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
@@ -70,8 +70,10 @@ def invalid(detail: str) -> Refused:
     return refused(RefusalReason.INVALID, detail)
 
 
+LOGINS_MAX: Final = 100
+"""The maximum number of logins per user. A further login replaces an old one."""
 KEYS_MAX: Final = 16
-"""The maximum number of keys per user. A user has one for each machine that they log in from."""
+"""The limit before the rules of release 1.2, at which a further login is refused."""
 
 
 class CreateToken(AccessCommand):
@@ -79,6 +81,8 @@ class CreateToken(AccessCommand):
 
     @property
     def since(self) -> int:
+        if self.token.author_login:
+            return 3
         if self.token.author or self.token.login_ms:
             return 2
         return 1
@@ -93,12 +97,20 @@ class CreateToken(AccessCommand):
         author = self.token.author
         if author and not access.is_administrator(author):
             return refused(RefusalReason.NOT_ALLOWED, f"{author} is no longer an administrator")
+        if self._has_origin_ended(access):
+            return refused(RefusalReason.NOT_ALLOWED, f"this login of {author} has ended")
         name = self.token.name
         if name in access.revoked_users and not self.token.is_same_person:
             return _revoked(access, name)
         access.revoked_users.pop(name, None)
         access.put_token(self.token, at_ms)
         return APPLIED
+
+    def _has_origin_ended(self, access: AccessState) -> bool:
+        token = self.token
+        if token.author_session:
+            return access.find_session(token.author_session) is None
+        return bool(token.author_login) and token.author_login not in access.names_of_keys
 
     def __str__(self) -> str:
         return f"create a token for {self.token.name or f'{self.token.kind}s'}"
@@ -123,10 +135,16 @@ class EnrollIdentity(AccessCommand):
 
     Attributes:
         token: The digest of the token.
+        login: The origin of a user's key; None for machines, and before the rules of release 1.2.
     """
 
     token: bytes
     identity: IdentityRecord
+    login: LoginRecord | None = None
+
+    @property
+    def since(self) -> int:
+        return 1 if self.login is None else 3
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         """Enroll idempotently: a machine that missed the response retries with the same key."""
@@ -148,6 +166,12 @@ class EnrollIdentity(AccessCommand):
         access.login_expiries.pop(key, None)
         if token.login_ms:
             access.login_expiries[key] = at_ms + token.login_ms
+        if self.login is not None:
+            replaced = b""
+            if len(keys) > LOGINS_MAX:
+                replaced = keys[1]  # The oldest login is usually the user's own machine.
+                access.revoke_login(replaced)
+            access.logins[key] = replace(self.login, parent=token.author_login, replaced=replaced)
         return APPLIED
 
     def _find_moved_master(self, access: AccessState) -> IdentityRecord | None:
@@ -192,8 +216,8 @@ class EnrollIdentity(AccessCommand):
             return invalid(f"another machine is {wanted.kind} {wanted.name}; {remedy}")
         if wanted.kind is IdentityKind.MASTER and wanted.name in access.retired_masters:
             return invalid(f"{wanted.name} is the id of a retired master; choose another id")
-        if known is not None and len(known.keys) >= KEYS_MAX:
-            return invalid(f"{wanted.name} has {KEYS_MAX} machines already: revoke it, then log in")
+        if self.login is None and known is not None and len(known.keys) >= KEYS_MAX:
+            return invalid(f"{wanted.name} has {KEYS_MAX} machines already: upgrade all masters")
         return None
 
     def __str__(self) -> str:

@@ -39,12 +39,36 @@ class BrowserSession(Value):
         key: The key of the login that has created the link. The session ends with that login.
         ends_at_ms: The expiry time, on the cluster clock.
         is_link: Whether the secret only serves to open a session.
+        address: The IP address of the browser, or "".
+        is_ended: The secret is no longer accepted, but still counts toward the limit of its login.
     """
 
     digest: bytes
     key: bytes
     ends_at_ms: int
     is_link: bool
+    address: str = ""
+    is_ended: bool = False
+
+
+class LoginRecord(Value):
+    """The origin of a login, by which people recognize it.
+
+    Attributes:
+        key: The SHA-256 of its public key.
+        host: The host name that the machine has claimed, or "".
+        address: The IP address of the machine.
+        created_at_ms: The leader's wall clock.
+        parent: The key of the login that has created its token, or b"".
+        replaced: The key of the login that has made room for this one, or b"".
+    """
+
+    key: bytes
+    host: str = ""
+    address: str = ""
+    created_at_ms: int = 0
+    parent: bytes = b""
+    replaced: bytes = b""
 
 
 @dataclass(slots=True)
@@ -67,6 +91,7 @@ class AccessState:
         login_expiries: The time at which a login ends, by its key. Other logins do not expire.
         sessions: The links and sessions of browsers, by digest.
         accounts: The Unix account of each user. It outlasts a revocation, as files do.
+        logins: The origin of each login that has used a token since release 1.2, by its key.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -81,6 +106,7 @@ class AccessState:
     login_expiries: dict[bytes, int] = field(default_factory=dict)
     sessions: dict[bytes, BrowserSession] = field(default_factory=dict)
     accounts: dict[str, UnixAccount] = field(default_factory=dict)
+    logins: dict[bytes, LoginRecord] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
     @property
@@ -180,15 +206,17 @@ class AccessState:
         keys = self.identities.pop(name).keys
         for key in keys:
             del self.names_of_keys[key]
+            self.logins.pop(key, None)
         self._end_orphaned_sessions()
         if name[0] is IdentityKind.MASTER:
             self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
             self.retired_masters = (*self.retired_masters, name[1])[-REVOKED_MAX:]
 
     def end_logins(self, keys: Iterable[bytes]) -> None:
-        """Remove logins that have an expiry. Their users keep their permissions."""
+        """Remove logins with their sessions. Their users keep their permissions."""
         for key in keys:
-            del self.login_expiries[key]
+            self.login_expiries.pop(key, None)
+            self.logins.pop(key, None)
             name = self.names_of_keys.pop(key, None)
             if name is None:
                 continue  # The user was revoked earlier.
@@ -198,6 +226,37 @@ class AccessState:
             else:
                 del self.identities[name]
         self._end_orphaned_sessions()
+
+    def revoke_login(self, key: bytes) -> None:
+        """Remove a login with its sessions, and the tokens that it has created."""
+        self.delete_tokens_created_with(key)
+        self.end_logins([key])
+
+    def list_users(self) -> list[IdentityRecord]:
+        """Return the users who have a login."""
+        identities = self.identities.values()
+        return [identity for identity in identities if identity.kind is IdentityKind.USER]
+
+    def find_session(self, digest: bytes) -> BrowserSession | None:
+        """Return a link or a session, unless it was ended. It may have expired."""
+        session = self.sessions.get(digest)
+        if session is None or session.is_ended:
+            return None
+        return session
+
+    def find_tokens_created_with(self, digest: bytes) -> list[TokenRecord]:
+        """Return the tokens that a login or a browser session has created, or may have."""
+        tokens = self.tokens.values()
+        found = [token for token in tokens if digest in (token.author_login, token.author_session)]
+        if digest in self.names_of_keys and digest not in self.logins:
+            # The login may date from release 1.1, whose tokens name only their user.
+            _, user = self.names_of_keys[digest]
+            found += [token for token in tokens if token.author == user and not token.author_login]
+        return found
+
+    def delete_tokens_created_with(self, digest: bytes) -> None:
+        for token in self.find_tokens_created_with(digest):
+            del self.tokens[token.digest]
 
     def _end_orphaned_sessions(self) -> None:
         self.sessions = {
@@ -257,4 +316,5 @@ class AccessState:
             login_expiries=dict(self.login_expiries),
             sessions=dict(self.sessions),
             accounts=dict(self.accounts),
+            logins=dict(self.logins),
         )

@@ -1,4 +1,4 @@
-"""Commands about logins that expire, and about the sessions of browsers."""
+"""Commands that end logins, and that open and end the sessions of browsers."""
 
 from typing import ClassVar, Final
 
@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from trimast.master.registry.auth import AccessCommand, invalid, nothing
 from trimast.master.registry.auth_state import AccessState, BrowserSession
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.model.identity import IdentityKind, format_login_id
 from trimast.model.refusal import RefusalReason, Refused
 
 LINK_MS: Final = 5 * 60_000
@@ -55,18 +56,24 @@ class OpenSession(AccessCommand):
 
     Attributes:
         link, session: The digest of its secret.
+        address: The IP address of the browser; "" before the rules of release 1.2.
     """
 
     SINCE: ClassVar[int] = 2
 
     link: bytes
     session: bytes
+    address: str = ""
+
+    @property
+    def since(self) -> int:
+        return 3 if self.address else self.SINCE
 
     def validate(self, access: AccessState, at_ms: int) -> Refused | None:
         """Return the refusal that the command would get at this time, or None."""
         if self.session in access.sessions:
             return nothing("the session is open already")
-        link = access.sessions.get(self.link)
+        link = access.find_session(self.link)
         if link is None or not link.is_link or at_ms >= link.ends_at_ms:
             return invalid("the link has expired or was used; get a new one: trimast web --link")
         return None
@@ -78,11 +85,75 @@ class OpenSession(AccessCommand):
         ends_at_ms = at_ms + SESSION_MS
         if key in access.login_expiries:
             ends_at_ms = min(ends_at_ms, access.login_expiries[key])
-        access.sessions[self.session] = BrowserSession(self.session, key, ends_at_ms, is_link=False)
+        access.sessions[self.session] = BrowserSession(
+            self.session, key, ends_at_ms, is_link=False, address=self.address
+        )
         return APPLIED
 
     def __str__(self) -> str:
         return "open a session in a browser"
+
+
+class EndSession(AccessCommand):
+    """Ends a link or a session of a user, and the tokens that were created with it."""
+
+    SINCE: ClassVar[int] = 3
+
+    user: str
+    digest: bytes
+
+    def change(self, access: AccessState, at_ms: int) -> Outcome:
+        session = access.find_session(self.digest)
+        if session is None or not _is_login_of(access, session.key, self.user):
+            return nothing(f"{self.user} has no such session")
+        # If its place were free at once, a viewer could fill the log with new links.
+        ends_at_ms = min(session.ends_at_ms, at_ms + LINK_MS)
+        access.sessions[self.digest] = replace(session, ends_at_ms=ends_at_ms, is_ended=True)
+        access.delete_tokens_created_with(self.digest)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"end browser session {format_login_id(self.digest)} of {self.user}"
+
+
+class EndLogin(AccessCommand):
+    """Ends one login of a user, with its sessions and the tokens that it has created.
+
+    Attributes:
+        is_forced: End it even if that leaves no administrator with a login.
+    """
+
+    SINCE: ClassVar[int] = 3
+
+    user: str
+    key: bytes
+    is_forced: bool = False
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        if not _is_login_of(access, self.key, self.user):
+            return nothing(f"{self.user} has no such login")
+        if not self.is_forced and self._is_last_of_administrators(access):
+            return invalid(
+                "no administrator has another lasting login: first log in elsewhere, or pass "
+                f"--force. Root on a master can then run: trimast token user {self.user}"
+            )
+        access.revoke_login(self.key)
+        return APPLIED
+
+    def _is_last_of_administrators(self, access: AccessState) -> bool:
+        administrators = [
+            user for user in access.list_users() if access.is_administrator(user.name)
+        ]
+        keys = {key for user in administrators for key in user.keys}
+        lasting_keys = keys - access.login_expiries.keys()
+        return (lasting_keys or keys) == {self.key}
+
+    def __str__(self) -> str:
+        return f"end login {format_login_id(self.key)} of {self.user}"
+
+
+def _is_login_of(access: AccessState, key: bytes, user: str) -> bool:
+    return access.names_of_keys.get(key) == (IdentityKind.USER, user)
 
 
 class ExpireSessions(AccessCommand):
@@ -144,5 +215,5 @@ class AgeCredentials(AccessCommand):
         return f"count an outage of {self.outage_ms // 1000} s against tokens and sessions"
 
 
-SESSION_COMMANDS: Final = (CreateLink, OpenSession, ExpireSessions)
+SESSION_COMMANDS: Final = (CreateLink, OpenSession, EndSession, ExpireSessions)
 """Agents know nothing of sessions, so these commands leave the version of their rules as it is."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
-from trimast.master.registry.auth_state import BrowserSession
+from trimast.master.registry.auth_state import BrowserSession, LoginRecord
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
@@ -178,6 +178,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "grants": list[tuple[str, Grant]],
     "revoked_users": list[tuple[str, int]],
     "login_expiries": list[tuple[bytes, int]],
+    "logins": list[LoginRecord],
     "sessions": list[BrowserSession],
     "accounts": list[UnixAccount],
     "operations": list[OperationRecord],
@@ -258,6 +259,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "grants": access.grants.items(),
         "revoked_users": access.revoked_users.items(),
         "login_expiries": access.login_expiries.items(),
+        "logins": access.logins.values(),
         "sessions": access.sessions.values(),
         "accounts": access.accounts.values(),
         "operations": snapshot.operations,
@@ -398,6 +400,8 @@ class SnapshotDecoder:
                 access.revoked_users.update([record])
             case "login_expiries":
                 access.login_expiries.update([record])
+            case "logins":
+                access.logins[record.key] = record
             case "sessions":
                 access.sessions[record.digest] = record
             case "accounts":

@@ -212,6 +212,11 @@ def test_a_link_logs_a_browser_in_until_its_user_is_revoked(cluster: JoinedClust
         second = browser.new_page()
         second.goto(link)
         second.get_by_text("the link has expired or was used").wait_for()
+        second.goto(cluster.run("web", "--link", user="wendy").strip())
+        open_view(second, "Jobs")
+        second.get_by_role("button", name="Log out").click()
+        second.get_by_text("this tab is not logged in").wait_for()
+        assert cluster.run("logins", user="wendy").count("session") == 1
         second.close()
 
         [origin] = [

@@ -71,6 +71,7 @@ interface Actions {
   confirm(title: string | null): void;
   execute(operation: Pick<Operation, "title" | "request">): void;
   replay(epoch: number | null): void;
+  logOut?(): void;
 }
 type Operation = { title: string; effect: string; command: string; request: ApiRequest; danger?: boolean };
 

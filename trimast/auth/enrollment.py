@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
@@ -20,7 +21,7 @@ from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import KEY_FILE, Addresses, write_private
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.addresses import address_in, is_loopback
-from trimast.model.identity import MASTER_HOST
+from trimast.model.identity import MASTER_HOST, is_name
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
 from trimast.net.errors import DO_NOT_FORWARD
 from trimast.net.listener import is_foreign_address
@@ -69,6 +70,8 @@ class Enrolled:
     authority: bytes
     level: str = ""
     """The level of a user's permissions; "" for machines and users without permissions."""
+    replaced_login: str = ""
+    """The id of the login that was ended to make room for this one, or ""."""
 
 
 def load_or_create_key(directory: Path) -> ec.EllipticCurvePrivateKey:
@@ -199,8 +202,15 @@ async def _request_from_any(
 
 
 def request_for(key: ec.EllipticCurvePrivateKey) -> str:
-    """Return a certificate signing request, which proves possession of the key."""
-    builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
+    """Return a certificate signing request, which proves possession of the key.
+
+    Its subject is the name of this host, by which a user later recognizes the login.
+    """
+    host = socket.gethostname()
+    subject = []
+    if is_name(host):
+        subject.append(x509.NameAttribute(x509.NameOID.COMMON_NAME, host))
+    builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name(subject))
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
 
 
@@ -258,6 +268,7 @@ async def _request_certificate(
             registry_key=bytes.fromhex(enrollment.get("registry_key", "")),
             authority=enrollment.get("authority", "").encode("ascii"),
             level=enrollment.get("level", ""),
+            replaced_login=enrollment.get("replaced_login", ""),
         )
     except (ValueError, KeyError, TypeError, AttributeError):
         raise CannotEnroll(f"answered {status}: {text[:200]}") from None

@@ -30,6 +30,7 @@ if TYPE_CHECKING:  # It imports `cryptography`, which only clusters with certifi
 _PREFIXES: Final = re.compile(r"^/(master|slave\(1\))(?=/|$)")
 _ENDINGS: Final = re.compile(r"(\.json)?/?$")
 _PLACEHOLDERS: Final = re.compile(r"\{[^}]*\}")
+_LOGOUT_PREFIX: Final = "/v1/logins/"
 _UNKNOWN: Final = "this port needs a certificate: see `trimast login` and `trimast web`"
 
 ON_BEHALF_OF: Final = "Trimast-On-Behalf-Of"
@@ -142,6 +143,9 @@ class HttpAccess:
             return json_error(401, str(reason))
         except Unidentified as reason:
             return _unidentified(str(reason))
+        if request.method == "DELETE" and request.path.startswith(_LOGOUT_PREFIX):
+            # A logout must get its response. The connection's next request is authenticated again.
+            del self._connections[request.protocol]
         owner = self._owner_of(request)
         if owner is None:
             error = principal.validate_any_permission(verb)

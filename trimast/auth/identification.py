@@ -89,10 +89,7 @@ class Identifier:
                 "connect again with a renewed certificate"
             )
         if not self._known.knows(identity.kind, identity.name, parsed.key):
-            raise Unidentified(
-                f"{identity.kind} {identity.name} was revoked, or is newer than the backup from "
-                "which the cluster was restored: join or log in again with a new token"
-            )
+            raise Unidentified(_explain_unknown_key(identity))
         return self.principal_named(identity.kind, identity.name)
 
     def validate_connection(self, certificate: ParsedCertificate, before: Principal) -> str | None:
@@ -124,6 +121,20 @@ class Identifier:
                 "try again when it has joined. If all masters have lost their data, restore a "
                 "backup: trimast init --restore FILE"
             )
+
+
+def _explain_unknown_key(identity: Identity) -> str:
+    cause = "was revoked or removed"
+    remedy = "run `trimast join` with a new token"
+    if identity.kind is IdentityKind.USER:
+        cause = "was revoked, or this login has ended"
+        remedy = "log in again with a new token"
+    elif identity.kind is IdentityKind.AGENT:
+        remedy += ", or give its container an empty volume"
+    return (
+        f"{identity.kind} {identity.name} {cause}, or is newer than the backup from which the "
+        f"cluster was restored: {remedy}"
+    )
 
 
 def is_signed_by_any(certificate: bytes, authorities_pem: bytes) -> bool:

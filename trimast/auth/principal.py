@@ -61,6 +61,12 @@ class Principal:
             return f"{self.by} may not do this: agents do not have the permission {verb}"
         return validate_permission(self.by, self.grant, verb, owner)
 
+    def validate_login_access(self, user: str) -> str | None:
+        """Return an error if the client may not list and end the logins of a user, or None."""
+        if self.is_enrolled and self.name == user:
+            return None
+        return self.validate_permission(Verb.ADMIN)
+
     def validate_any_permission(self, verb: Verb) -> str | None:
         """Return an error if the client may not perform this action on any object, or None."""
         if self.grant is None or self.grant.extent(verb) is Extent.NONE:

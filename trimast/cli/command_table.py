@@ -81,6 +81,8 @@ _AUTH: Final = {
     "Commands": {
         "token": ("auth.tokens:token", "Create join tokens for machines and users."),
         "access": ("auth.permissions:access", "List machines, users and permissions."),
+        "logins": ("auth.logins:logins", "List logins and browser sessions."),
+        "logout": ("auth.logins:logout", "End your login, or another one."),
         "grant": ("auth.permissions:grant", "Grant permissions to a user."),
         "account": ("auth.permissions:account", "Map a user to a Unix account."),
         "revoke": ("auth.revoke:revoke", "Revoke the identity of a user or a machine."),

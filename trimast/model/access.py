@@ -284,6 +284,8 @@ class TokenRecord(Value):
         author: Who has created the token, as in the audit log. It is "" for the tokens of pools, of
             offline provisioning and of release 1.0.
         login_ms: How long a login with this token lasts; 0 for no limit.
+        author_login, author_session: The digest of the login and of the browser session with which
+            the token was created, or b"". The token ends when either is ended.
     """
 
     digest: bytes
@@ -295,6 +297,8 @@ class TokenRecord(Value):
     is_same_person: bool = False
     author: str = ""
     login_ms: int = 0
+    author_login: bytes = b""
+    author_session: bytes = b""
 
 
 class InitialAccess(Value):

@@ -50,6 +50,11 @@ def audit_name(kind: IdentityKind | None, name: str) -> str:
     return name
 
 
+def format_login_id(digest: bytes) -> str:
+    """Return the id of a login or a browser session, given the digest of its key or secret."""
+    return digest[:8].hex()
+
+
 def is_name(text: str) -> bool:
     """Return whether this is a valid name for a cluster or an identity."""
     return re.fullmatch(_NAME, text) is not None

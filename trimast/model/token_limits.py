@@ -23,7 +23,7 @@ class TokenLimits:
 TOKEN_LIMITS: Final[Mapping[IdentityKind, TokenLimits]] = {
     IdentityKind.MASTER: TokenLimits(uses_default=1, uses_max=6, days_max=7),
     IdentityKind.AGENT: TokenLimits(uses_default=10, uses_max=1_000_000, days_max=365),
-    IdentityKind.USER: TokenLimits(uses_default=1, uses_max=16, days_max=30),
+    IdentityKind.USER: TokenLimits(uses_default=1, uses_max=1_000_000, days_max=30),
 }
 
 

@@ -206,6 +206,10 @@ class Durations(TypedDict):
     bins: list[int]
     stragglers: list[Straggler]
 
+# trimast.master.api.login_routes.EndedLogin
+class EndedLogin(TypedDict):
+    tokens: int
+
 # trimast.master.api.join_routes.Enrollment
 class Enrollment(TypedDict):
     certificate: str
@@ -214,6 +218,7 @@ class Enrollment(TypedDict):
     masters: dict[str, dict[str, str]]
     registry_key: str
     authority: str
+    replaced_login: NotRequired[str]
 
 # trimast.master.views.event_rows.EventRow
 class EventRow(TypedDict):
@@ -510,6 +515,18 @@ class ListedEvent(TypedDict):
 class LogLine(TypedDict):
     offset: int
     text: str
+
+# trimast.master.api.login_routes.LoginRow
+class LoginRow(TypedDict):
+    id: str
+    user: str
+    kind: str
+    host: str
+    address: str
+    created_at_ms: int | None
+    expires_at_ms: int | None
+    parent: str
+    is_current: bool
 
 # trimast.master.views.pools.MachineRow
 class MachineRow(TypedDict):

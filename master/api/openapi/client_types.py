@@ -24,6 +24,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "AgentRow": {"disk_users", "key", "name", "no_limits_reason", "stall", "usage"},
     "AgentSummary": {"copies", "foreign", "over_disk_share", "successors", "without_limits"},
     "AttemptRow": {"agent_name"},
+    "Enrollment": {"replaced_login"},
     "ClusterSummary": {
         "lost_results",
         "master_identities",

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -117,3 +118,11 @@ def test_a_damaged_file_is_replaced_by_the_next_leader(tmp_path: Path) -> None:
     rules = RulesFile(tmp_path)
     rules.keep(RULES)
     assert RulesFile(tmp_path).rules == RULES
+
+
+def test_outdated_rules_do_not_return_after_a_failed_write(tmp_path: Path) -> None:
+    rules = RulesFile(tmp_path)
+    rules.keep(RULES)
+    (tmp_path / f".{RULES_FILE_NAME}.{os.getpid()}.new").mkdir()
+    rules.keep(AccessRules(4, b"authorities"))
+    assert not RulesFile(tmp_path).has_rules

@@ -78,6 +78,8 @@ from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVol
 from trimast.master.registry.logins import (
     AgeCredentials,
     CreateLink,
+    EndLogin,
+    EndSession,
     ExpireLogins,
     ExpireSessions,
     OpenSession,
@@ -259,6 +261,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     ExpireSessions(),
     ExpireLogins(),
     AgeCredentials(7_000),
+    EndSession("alice", b"session"),
+    EndLogin("alice", b"key", is_forced=True),
     RecordAgentStall(AGENT, "why"),
     RecordBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
     SetRecoveryKey("age1recipient"),

@@ -23,7 +23,7 @@ from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.framework.operations import create_volume, reserve, tracked
 from trimast.master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
 from trimast.master.registry.apply import apply
-from trimast.master.registry.auth_state import BrowserSession
+from trimast.master.registry.auth_state import BrowserSession, LoginRecord
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
@@ -338,6 +338,7 @@ def a_full_registry() -> RegistryState:
     add_database(state, jobs[1])
     state.access.revoked_users["carl"] = 7
     state.access.login_expiries[b"key"] = 8
+    state.access.logins[b"key"] = LoginRecord(b"key", "laptop", "10.0.0.9", 7, b"parent", b"old")
     state.access.sessions[b"link"] = BrowserSession(b"link", b"key", 9, is_link=True)
     state.access.accounts["carl"] = UnixAccount("carl", choose_uid("carl"), "cmiller")
     ended = TaskRecord(FRAMEWORK, a_task(TaskId("t8")), 98, 1_098, TaskState.FINISHED)

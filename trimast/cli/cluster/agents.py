@@ -159,6 +159,8 @@ def remove(agent_id: str, target: Target) -> None:
 
     Its tasks are reported as gone, and job instances are rescheduled on other agents. Volumes of
     jobs must be given up first, with `trimast volume delete --agent`.
+
+    Its key is revoked once all masters run release 1.2, so it can return only with a token.
     """
     with open_api(target) as api:
 

@@ -87,6 +87,12 @@ def login(given: str, master: str | None, address: str | None) -> None:
     )
     _remember_balancer(clusters_directory() / identity.cluster, master, enrolled)
     click.echo(f"logged in to {identity.cluster} as {identity.name}")
+    if enrolled.replaced_login:
+        click.echo(
+            f"note: {identity.name} had too many logins, so {enrolled.replaced_login} has ended; "
+            "run `trimast logout` when you no longer need a login",
+            err=True,
+        )
 
 
 def _remember_balancer(login: Path, address: str | None, enrolled: Enrolled) -> None:

@@ -6,7 +6,7 @@ import { end_ms, moments, SLOWER } from "./failover.js";
 import { page } from "./page.js";
 import { Poller } from "./poller.js";
 import { requests } from "./requests.js";
-import { hasLink, startSession } from "./session.js";
+import { forgetSession, hasLink, hasSession, startSession } from "./session.js";
 import { hashOf, isSameView, reduce, routeOf, START } from "./state.js";
 
 const POLL_MS = 250;
@@ -67,7 +67,17 @@ const actions = {
       });
   },
   replay,
+  logOut: hasSession() ? logOut : undefined,
 };
+
+/** End the session on the cluster. After a failure the tab keeps its secret, so that the user can try again. */
+function logOut() {
+  // Like a local route, this one takes no request id.
+  connections.request({ method: "DELETE", path: "/v1/logins/current", is_local: true }).then(forgetSession, (error) => {
+    if (error.status === 401 || state.session_error) forgetSession();
+    else alert(`You may still be logged in: ${error.message}`);
+  });
+}
 
 function navigate() {
   const route = routeOf(location.hash);

@@ -28,7 +28,8 @@ export function page(state, actions) {
       h("nav", { "aria-label": "views" }, TABS.map((tab) => h("a", {
         key: tab, href: hashOf(tab), "aria-current": (tab === view || tab === `${view === "attempt" ? "job" : view}s`) && "page",
       }, tab))),
-      h("div", { class: "status", role: "status" }, state.session_error || leaderLine(state))),
+      h("div", { class: "status", role: "status" }, state.session_error || leaderLine(state)),
+      actions?.logOut && h("button", { on: { click: actions.logOut } }, "Log out")),
     h("main", { key: `${view} ${state.route.id}`, tabindex: -1 },
       show ? [show(state, actions)].flat().filter(Boolean) : panel("Not found", { wide: true }, h("p", {}, `There is no view "${view}". `, link("Show the cluster", "cluster")))),
   ];

@@ -14,6 +14,7 @@ const BLOB_KEPT_MS = 60000;
 let secret = null;
 
 export const hasLink = () => location.hash.startsWith(LINK_PREFIX);
+export const hasSession = () => secret !== null;
 export const sessionHeaders = () => (secret ? { Authorization: `Bearer ${secret}` } : {});
 export const sessionProtocols = () => (secret ? ["trimast-session", secret] : []);
 
@@ -30,6 +31,12 @@ export async function startSession(notify) {
   if (!secret) throw new Error("this tab is not logged in; get a link: trimast web --link");
   addEventListener("click", (event) => download(event).catch((error) => alert(`Cannot download the file: ${error.message}`)));
   setInterval(() => reportEnd(notify), CHECK_MS);
+}
+
+/** Forget a session that has ended, and everything that the page shows. */
+export function forgetSession() {
+  sessionStorage.removeItem(STORAGE_KEY);
+  location.reload();
 }
 
 /** Masters ask for an optional certificate. Chromium cancels WebSockets until a plain request has declined that.
