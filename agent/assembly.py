@@ -23,6 +23,8 @@ from trimast.agent.core.shutdown import COPY_EXIT_CODE
 from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
 from trimast.agent.core.tasks.task import Task
 from trimast.agent.core.write_ahead import records_of
+from trimast.agent.disk.accounts import Sources
+from trimast.agent.disk.guard import DiskGuard
 from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.eviction import CacheCollector
@@ -45,7 +47,7 @@ from trimast.agent.sandbox.checksums import Checksums
 from trimast.agent.sandbox.collector.collector import Collector
 from trimast.agent.sandbox.collector.policy import Limits
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.disk_usage import DiskLimits, DiskWatch
+from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.agent.sandbox.fetcher.settings import fetch_rules
@@ -75,7 +77,7 @@ from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.auth.principal import current_user
 from trimast.model.addresses import join_host_port, local_host
 from trimast.model.agent_link import MachineReport
-from trimast.model.ids import JOBS, LaunchId
+from trimast.model.ids import JOBS
 from trimast.net.content import ContentReader
 from trimast.net.errors import CannotListen
 from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
@@ -193,16 +195,15 @@ class RunningAgent:
         disk_limits = DiskLimits(config.enforce_container_disk_quota, config.sandbox_bytes_max)
 
         # Each step uses components that the steps before it have created.
-        self._assemble_sandboxes(registry, finder, disk_limits)
+        self._assemble_sandboxes(registry, finder)
         self._assemble_runtime(registry)
+        self._assemble_disk_guard(registry, disk_limits)
         self._assemble_core(stamps, disk_limits)
         self._assemble_http_servers(registry, finder)
         self._loop_watch = LoopWatch(registry, period_s=LOOP_WATCH_S)
         self._systemd = SystemdNotify()
 
-    def _assemble_sandboxes(
-        self, registry: CollectorRegistry, finder: LeaderFinder, disk_limits: DiskLimits
-    ) -> None:
+    def _assemble_sandboxes(self, registry: CollectorRegistry, finder: LeaderFinder) -> None:
         """Create the components that fill, measure and delete sandboxes."""
         config = self._config
         work_dir = self._work_dir
@@ -210,6 +211,8 @@ class RunningAgent:
             work_dir.path,
             reserve_bytes=config.disk_reserve_bytes,
             on_change=self._on_disk_space_changed,
+            ballast=lambda: self._disk.ballast.size,
+            is_reserve_open=lambda: self._disk.is_reserve_open,
             registry=registry,
         )
         running: set[Path] = set()
@@ -228,15 +231,6 @@ class RunningAgent:
             self._sandboxes,
             bytes_max=config.log_bytes_max,
             files_max=config.log_files_max,
-            registry=registry,
-        )
-        self._disk = DiskWatch(
-            self._state,
-            self._sandboxes,
-            self.submit,
-            limits=disk_limits,
-            every_ms=config.container_disk_watch_interval_ms,
-            find_writable=self._find_writable,
             registry=registry,
         )
         content = ContentReader(
@@ -259,17 +253,23 @@ class RunningAgent:
             headroom=config.gc_disk_headroom,
         )
         reserve_inodes = FREE_INODES_MIN if config.disk_reserve_bytes else 0
-        reserve = Size(config.disk_reserve_bytes, reserve_inodes)
+        self._reserve = Size(config.disk_reserve_bytes, reserve_inodes)
         self._collector = Collector(
             self._sandboxes,
             Limits(
-                config.sandboxes_max, config.sandbox_age_max_ms, config.gc_disk_headroom, reserve
+                config.sandboxes_max,
+                config.sandbox_age_max_ms,
+                config.gc_disk_headroom,
+                self._reserve,
             ),
             self._link.find_running,
             registry,
             is_full=self._disk_space.is_short,
             shrink_cache=self._fetcher.shrink_cache,
             reclaim_user_caches=self._cache_collector.reclaim,
+            review_shares=lambda: self._disk.review_if_changed(),
+            list_unfinished=lambda: self._disk.list_unfinished(),
+            disk=lambda path: self._disk.read_disk(path),
         )
         self._checksums: Checksums = Checksums(
             work_dir.sandboxes,
@@ -280,9 +280,6 @@ class RunningAgent:
         self._result_checker = ResultChecker(
             self._sandboxes, self._checksums, self._collector.deletions.explain
         )
-
-    async def _find_writable(self, launch: LaunchId) -> tuple[Path, ...]:
-        return await self._containerizer.find_writable(launch) + self._caches.find_excess(launch)
 
     def _send_to_launcher(self, order: Order) -> None:
         self._containerizer.link.send(order)
@@ -310,6 +307,7 @@ class RunningAgent:
             volumes=self._volumes,
             podman=podman_rules(config),
             environments=environments,
+            admit=lambda order: self._disk.admit(order),
         )
         registry.register(LauncherMetrics(self._containerizer.link))
         self._usage = UsageMetrics(self._has_cgroups)
@@ -326,6 +324,28 @@ class RunningAgent:
             stores=config.store_urls,
             timeout_ms=config.upload_timeout_ms,
             rotation=self._logs.lock,
+            registry=registry,
+        )
+
+    def _assemble_disk_guard(self, registry: CollectorRegistry, disk_limits: DiskLimits) -> None:
+        sources = Sources(
+            state=self._state,
+            sandboxes=self._sandboxes,
+            volumes=self._volumes,
+            caches=self._caches,
+            find_layers=self._containerizer.find_writable,
+            find_main_pids=self._containerizer.find_main_pids,
+            measure_images=self._containerizer.images.collector.measure,
+            list_finished=self._collector.list_sizes,
+            list_fetched=self._fetcher.list_cached,
+        )
+        self._disk: DiskGuard = DiskGuard(
+            self._work_dir.path,
+            sources,
+            self.submit,
+            limits=disk_limits,
+            reserve=Size() if self._access.identity is None else self._reserve,
+            every_ms=self._config.container_disk_watch_interval_ms,
             registry=registry,
         )
 
@@ -438,6 +458,7 @@ class RunningAgent:
         self._containerizer.end_unknown()
         self._background_tasks = [
             start_critical_task(self._disk_space.run_checks()),
+            start_critical_task(self._disk.keep_watching()),
             start_critical_task(self._stall_monitor.run()),
             start_critical_task(self._gpus.keep_checking()),
             start_critical_task(self._gpus.keep_measuring()),
@@ -467,8 +488,6 @@ class RunningAgent:
                 self._config.image_keep_ms / 1000, self._disk_space.is_short
             )
             self._background_tasks.append(start_critical_task(collecting))
-        if self._config.enforce_container_disk_quota or self._config.sandbox_bytes_max:
-            self._background_tasks.append(start_critical_task(self._disk.keep_watching()))
         log.info(
             "agent_started",
             agent_id=self._state.agent_id,
@@ -510,6 +529,7 @@ class RunningAgent:
         self._runner.stop()
         for task in self._background_tasks:
             task.cancel()
+        self._disk.close()
         stopping = self._state.stopping
         if stopping is not None and not stopping.end_tasks:
             await self._link.say_goodbye()
@@ -534,6 +554,7 @@ class RunningAgent:
             usage=self._meter.usage,
             no_limits_reason=self._containerizer.no_isolation_reason,
             starved_jobs=self._starvation.jobs,
+            disk=self._disk.report(),
         )
 
     def _has_cgroups(self) -> bool:
@@ -571,7 +592,7 @@ class RunningAgent:
             if task is not None and not self._state.is_inherited(task.metadata):
                 sandbox = self._sandbox_of(task)
                 self._result_checker.record_soon(sandbox, is_service=task.metadata.is_service)
-        self.submit(event)
+        self._disk.forward(event)
 
     def _on_link_event(self, event: LinkEvent) -> None:
         if not isinstance(event, ev.OrderReceived):

@@ -185,9 +185,7 @@ class AgentConfig:
     Tasks that exceed it are killed. 0: no limit. `trimast join` sets 10 GiB.
     """
     container_disk_watch_interval_ms: Annotated[int, AtLeast(100)] = 15_000
-    """Interval between sandbox size measurements for enforce_container_disk_quota and
-    sandbox_bytes_max, in milliseconds.
-    """
+    """Interval between measurements of tasks and users while the disk has room, in milliseconds."""
     allow_exec: Annotated[str, OneOf(ONLY_ON_LOOPBACK, ALWAYS, NEVER)] = ONLY_ON_LOOPBACK
     """When `trimast task exec` and `job forward` may reach into tasks: always, never, or loopback,
     which means only if http_host is a loopback address or users authenticate with certificates.

@@ -231,7 +231,7 @@ class ProcessMissing(Value):
 
 
 class DiskExceeded(Value):
-    """The sandbox of a task exceeds the disk space that the task requested."""
+    """A task exceeds its disk limit, or the user of a task or an executor exceeds their share."""
 
     key: TaskKey
     fence: int

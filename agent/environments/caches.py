@@ -24,7 +24,7 @@ from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Final
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 from zlib import crc32
 
 from trimast.agent.environments.activation import read_activation
@@ -73,6 +73,15 @@ class UserCache:
         self._build_count = 0
         # No launch can begin to use what is being evicted. The event loop never takes this lock.
         self._lock = threading.Lock()
+
+    @property
+    def owner(self) -> tuple[str, int]:
+        """The cluster user or "", and the uid. A directory with a foreign name is root's."""
+        name, _, uid = self.path.name.rpartition(".")
+        if not uid.isdecimal():
+            return "", 0
+        user = "" if name == "_" else unquote(name)
+        return user, int(uid)
 
     @property
     def is_active(self) -> bool:

@@ -157,6 +157,8 @@ class LaunchPreparerPool:
             return revoked_event(run)
         try:
             return self._preparer.prepare(order)
+        except Unavailable as error:
+            return requeued_event(run, error)
         except (CannotStart, VolumeMissing, OSError, ValueError) as error:
             is_declined = isinstance(error, OSError) and error.errno in _AGENT_ERRNOS
             return start_failed(run, str(error), is_declined=is_declined)

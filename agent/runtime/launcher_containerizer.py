@@ -40,7 +40,7 @@ from trimast.agent.runtime.podman.images import Images
 from trimast.agent.runtime.podman.orders import PodmanOrders
 from trimast.agent.runtime.podman.records import ContainerRecords
 from trimast.agent.runtime.podman.settings import NO_PODMAN, PodmanRules
-from trimast.agent.runtime.preparation import LaunchPreparer, Prepared, watch_order
+from trimast.agent.runtime.preparation import Admit, LaunchPreparer, Prepared, watch_order
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.usage import TaskUsage, UsageQuery
@@ -106,6 +106,7 @@ class LauncherContainerizer:
         volumes: Volumes | None = None,
         podman: PodmanRules = NO_PODMAN,
         environments: EnvironmentProvider | None = None,
+        admit: Admit = lambda _order: None,
     ) -> None:
         self._environments = environments
         self._isolation = isolation
@@ -142,6 +143,7 @@ class LauncherContainerizer:
             secrets=self._secrets,
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
+            admit=admit,
             caches=None if environments is None else environments.caches,
         )
         self._cancelled: set[LaunchId] = set()
@@ -297,7 +299,7 @@ class LauncherContainerizer:
         return await self._containers.find_main_pids(launched)
 
     async def find_writable(self, run: LaunchId) -> tuple[Path, ...]:
-        """Implement `FindWritable`."""
+        """Return the directories in podman's store to which a running task can write."""
         return await self._containers.find_writable(run)
 
     async def usage(self) -> dict[LaunchId, TaskUsage]:

@@ -76,6 +76,8 @@ class ContainerSpec(Value):
 
 Prepared = tuple[StartTask, ContainerSpec | None]
 ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds, list[str]], Prepared]
+Admit = Callable[[StartProcess], int | None]
+"""See `DiskGuard.admit`."""
 ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
 
 
@@ -109,7 +111,9 @@ class LaunchPreparer:
         volumes: Volumes | None = None,
         can_close_devices: Callable[[], bool] = lambda: False,
         caches: UserCaches | None = None,
+        admit: Admit = lambda _order: None,
     ) -> None:
+        self._admit = admit
         self._caches = caches
         self._can_close_devices = can_close_devices
         self._terminals = terminals
@@ -126,8 +130,11 @@ class LaunchPreparer:
     def prepare(self, order: StartProcess) -> Prepared:
         """Create the task's sandbox, and return its start order.
 
-        Raises CannotStart, VolumeMissing, OSError, ValueError.
+        Raises CannotStart, Unavailable, VolumeMissing, OSError, ValueError.
         """
+        file_bytes_max = self._admit(order)
+        if file_bytes_max is not None:
+            order = _limit_file_size(order, file_bytes_max)
         job_size = NO_SIZE
         if order.key.framework_id == JOBS:
             default_mib = self._isolation.job_memory_limit_mib
@@ -334,6 +341,13 @@ class LaunchPreparer:
             shared.chmod(OPEN)
         os.symlink(shared, sandbox / "group")
         return shared
+
+
+def _limit_file_size(order: StartProcess, bytes_max: int) -> StartProcess:
+    container = order.task.container or DEFAULT_CONTAINER
+    others = [rlimit for rlimit in container.rlimits if rlimit.name != "FSIZE"]
+    container = replace(container, rlimits=(*others, Rlimit("FSIZE", bytes_max, bytes_max)))
+    return replace(order, task=replace(order.task, container=container))
 
 
 def _ids_of(user: User | None) -> tuple[int, int]:

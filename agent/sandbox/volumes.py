@@ -159,6 +159,16 @@ class Volumes:
             _create_link(sandbox, mount.path, volume_path / DATA, owner)
         return volume_path
 
+    def path_of(self, role: str, persistence_id: str) -> Path:
+        return self._path("roles", role, persistence_id)
+
+    def list_paths(self) -> list[Path]:
+        """Return the directories of all volumes, or none if the disk fails. This blocks."""
+        try:
+            return list(self._root.glob("roles/*/*"))
+        except OSError:
+            return []
+
     def link_soon(self, sandbox: Path, order: LinkVolumes, user: str) -> None:
         """Link volumes into the sandbox of a user's executor, which may then write to them."""
         with working_for(user):

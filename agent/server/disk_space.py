@@ -11,6 +11,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.agent.core.events import DiskSpaceChanged
+from trimast.agent.sandbox.contents import Size
 from trimast.model.units import MIB, format_mib
 
 log = structlog.get_logger()
@@ -18,6 +19,8 @@ log = structlog.get_logger()
 CHECK_INTERVAL_S: Final = 1.0
 FREE_INODES_MIN: Final = 1_000
 """Free inodes: a disk can run out of them while it still has free bytes."""
+OPEN_RESERVE_FRACTION: Final = 1 / 16
+"""The part of the reserve that the agent keeps for itself while users may have the rest."""
 
 
 class DiskSpaceMonitor:
@@ -26,6 +29,8 @@ class DiskSpaceMonitor:
     Args:
         reserve_bytes: A shortage begins with less free space than this, and ends at twice as much.
         on_change: Called when a shortage begins or ends.
+        ballast: Returns the part of the reserve that the agent itself occupies.
+        is_reserve_open: See `DiskGuard`.
     """
 
     def __init__(
@@ -35,7 +40,11 @@ class DiskSpaceMonitor:
         reserve_bytes: int,
         on_change: Callable[[DiskSpaceChanged], None],
         registry: CollectorRegistry,
+        ballast: Callable[[], Size] = Size,
+        is_reserve_open: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._ballast = ballast
+        self._is_reserve_open = is_reserve_open
         self._path = path
         self._reserve_bytes = reserve_bytes
         self._on_change = on_change
@@ -77,14 +86,19 @@ class DiskSpaceMonitor:
             self._full.set(free_bytes < MIB or free_inodes == 0)
             return
         # A shortage ends only at twice the reserve, so that the state does not flap.
-        factor = 2 if self._is_short else 1
-        lacks_files = free_inodes < factor * FREE_INODES_MIN
+        factor = 2.0 if self._is_short else 1.0
+        free_files = disk.f_favail
+        if self._is_reserve_open():
+            factor *= OPEN_RESERVE_FRACTION
+        else:
+            free_bytes += self._ballast().bytes
+            free_files += self._ballast().files
+        lacks_files = disk.f_files > 0 and free_files < factor * FREE_INODES_MIN
         is_short = lacks_files or free_bytes < factor * self._reserve_bytes
-        self._full.set(is_short)
+        self._full.set(is_short or self._is_reserve_open())
         if is_short != self._is_short:
             self._is_short = is_short
-            free_files = disk.f_favail if lacks_files else None
-            self._notify(free_bytes, free_files)
+            self._notify(free_bytes, free_files=free_files if lacks_files else None)
 
     async def run_checks(self) -> None:
         while True:

@@ -37,7 +37,7 @@ STEP_INODES: Final = DISK_INODES // STEPS
 GRADUAL_PAUSE_S: Final = 0.25
 MEMORY_GROWTH_MAX: Final = 1.5
 NAMED_LIMIT: Final = re.compile("disk|space|inode|memory|limit|share|more than|_max")
-WAITS_FOR_ROOM: Final = re.compile("waiting to start: .*(no room|do not fit)")
+WAITS_FOR_ROOM: Final = re.compile("waiting to start: .*(no room|do not fit|their share)")
 
 _WRITE: Final = f"head -c {STEP_BYTES} /dev/zero"
 PLACES: Final = {
@@ -145,9 +145,6 @@ def grow(place: str, shape: str, scene: Scene, random: Random) -> str:
     pause_s = random.choice([0, GRADUAL_PAUSE_S])
     options = []
     if place == "volume":
-        # Without quotas of the kernel, a burst fills the disk before any agent can notice, and
-        # only the owner may delete a volume.
-        pause_s = GRADUAL_PAUSE_S
         options = ["--volume", "v:data:1M"]
     elif place == "shm":
         options = ["--memory", "32M"]

@@ -18,6 +18,7 @@ from functools import cache
 from typing import Final
 
 _PIDFD_SEND_SIGNAL: Final = 424
+_QUOTACTL_FD: Final = 443
 _PIDFD_OPEN: Final = 434
 """The same numbers on all architectures for which there are wheels of gRPC."""
 _BPF: Final = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s390x": 351}
@@ -128,6 +129,13 @@ def bind_descriptor(source: int, target: str) -> None:
 def detach_mount(target: str) -> None:
     """Unmount a path without waiting for its users. Raises OSError."""
     _check(_LIBC.umount2(os.fsencode(target), _MNT_DETACH))
+
+
+def quotactl_fd(file: int, command: int, owner_id: int, data: bytes) -> bytes:
+    """Run a quota command on the file system of a file, and return its data. Raises OSError."""
+    buffer = ctypes.create_string_buffer(data, len(data))
+    _syscall(_QUOTACTL_FD, file, command, owner_id, ctypes.addressof(buffer))
+    return buffer.raw
 
 
 def bpf(command: int, attributes: bytes) -> int:

@@ -8,12 +8,18 @@ from trimast.agent.core.events import DiskExceeded, MemoryExceeded
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import OverDisk, Phase, TaskMonitoring
 from trimast.model.resources import Resources
+from trimast.model.status_update import StatusReason
 from trimast.model.task import Limits
 from trimast.model.units import duration_text
 
 
 def on_disk_exceeded(state: AgentState, event: DiskExceeded) -> list[AgentEffect]:
-    """Kill the task, unless it finished while its sandbox was being measured."""
+    """Kill the task or executor, unless it finished while it was being measured."""
+    for executor in state.executors.values():
+        is_meant = (executor.key.process_key, executor.fence) == (event.key, event.fence)
+        if is_meant and executor.phase is Phase.RUNNING and executor.failure_reason is None:
+            executor.failure_reason = StatusReason.CONTAINER_LIMITATION_DISK
+            return [KillProcess(event.key, event.fence)]
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
         return []

@@ -57,10 +57,12 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     if task.kill is None and task.over_disk is not None:
         task_state = TaskState.FAILED
         reason = StatusReason.CONTAINER_LIMITATION_DISK
-        message = disk_message(task.over_disk)
-        if is_job:
-            message += disk_remedy(task.over_disk)
-        limitation = disk_limitation(task.over_disk)
+        message = task.over_disk.reason
+        if not message:
+            message = disk_message(task.over_disk)
+            if is_job:
+                message += disk_remedy(task.over_disk)
+            limitation = disk_limitation(task.over_disk)
     if task.kill is not None and task.kill.failure_reason is not None:
         message += ", killed because it exceeded its maximum run time"
         if is_job:

@@ -162,10 +162,15 @@ class TaskMonitoring(Value):
 
 
 class OverDisk(Value):
-    """The size of a sandbox, and the disk space that the task requested."""
+    """The size of a sandbox, and the disk space that the task requested.
+
+    Attributes:
+        reason: The whole message, if the task is killed for something else than these sizes.
+    """
 
     used_bytes: int
     limit_bytes: int
+    reason: str = ""
 
 
 class TaskMetadata(Value):

@@ -98,6 +98,7 @@ class StoredImage:
 
     names: tuple[str, ...]
     is_used: bool
+    size_bytes: int = 0
 
 
 class Podman:
@@ -161,11 +162,15 @@ class Podman:
             raise classify_registry_error("pull", name, errors.strip() or f"exit {code}")
         return _last_line(output)
 
+    async def find_store(self) -> str:
+        """Return the directory of all images. Raises PodmanFailed."""
+        return (await self._call("info", "--format={{.Store.GraphRoot}}")).strip()
+
     async def sync_store(self) -> None:
         """Wait until the files of all images are on disk. Raises PodmanFailed."""
-        store = await self._call("info", "--format={{.Store.GraphRoot}}")
+        store = await self.find_store()
         timeout_s = self._rules.pull_timeout_ms / 1000
-        code, _, errors = await _run(["sync", "-f", store.strip()], "sync", timeout_s)
+        code, _, errors = await _run(["sync", "-f", store], "sync", timeout_s)
         if code != 0:
             raise PodmanFailed(f"the image cannot be written to disk: {_last_line(errors)}")
 
@@ -369,7 +374,11 @@ def _credential_variables(credentials: Path | None) -> Iterator[dict[str, str]]:
 
 
 def _parse_image(image: Any) -> StoredImage:
-    return StoredImage(tuple(image.get("Names") or ()), is_used=bool(image["Containers"]))
+    return StoredImage(
+        tuple(image.get("Names") or ()),
+        is_used=bool(image["Containers"]),
+        size_bytes=int(image.get("Size", 0)),
+    )
 
 
 def _parse_writable(container: Any) -> Iterator[Path]:

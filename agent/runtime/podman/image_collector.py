@@ -15,6 +15,7 @@ from typing import Final
 import structlog
 
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed, StoredImage
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.model.jobs.image_reference import parse_image_reference
 from trimast.process.clock import monotonic_ms
@@ -37,6 +38,9 @@ class ImageCollector:
         self._clock.load(self._clock_path)
         self._removing = asyncio.Lock()
         self._pauses: Counter[str] = Counter()
+        self._owners = directory.with_suffix(".owners")
+        self._measured_owners: dict[str, str] = {}
+        self._sizes: dict[str, Size] = {}
 
     @asynccontextmanager
     async def paused(self, name: str) -> AsyncIterator[None]:
@@ -58,6 +62,43 @@ class ImageCollector:
                 file.write(f"{name}\n")
             if not self._clock_path.exists():  # The agent may restart before it first collects.
                 self._clock.save(self._clock_path)
+
+    def record_owner(self, image_id: str, user: str) -> None:
+        """Charge an image to the user who has brought it to the machine. Raises OSError."""
+        if user:
+            self._owners.mkdir(0o700, exist_ok=True)
+            (self._owners / image_id).write_text(user)
+
+    async def measure(self, device: int) -> dict[str, Size]:
+        """Return the size of each user's images on a device, or the last known if podman fails."""
+        try:
+            owners = await asyncio.to_thread(self._read_owners)
+            if owners != self._measured_owners:
+                self._sizes = await self._sum_sizes(owners, device)
+                self._measured_owners = owners
+        except (PodmanFailed, OSError) as error:
+            log.warning("images_not_measured", reason=str(error))
+        return self._sizes
+
+    def _read_owners(self) -> dict[str, str]:
+        """Return the user of each image, and forget those of removed images. Raises OSError."""
+        owners: dict[str, str] = {}
+        for path in self._owners.glob("*"):
+            if (self._directory / path.name).exists():
+                owners[path.name] = path.read_text()
+            else:
+                path.unlink()
+        return owners
+
+    async def _sum_sizes(self, owners: dict[str, str], device: int) -> dict[str, Size]:
+        store = await asyncio.to_thread(os.stat, await self._podman.find_store())
+        if store.st_dev != device:
+            return {}
+        sizes: dict[str, Size] = {}
+        for image_id, image in (await self._podman.list_images()).items():
+            if user := owners.get(image_id):
+                sizes[user] = sizes.get(user, Size()).plus(Size(image.size_bytes, 1))
+        return sizes
 
     def record_use(self, image_id: str) -> None:
         with suppress(FileNotFoundError):

@@ -234,6 +234,7 @@ class Images:
             await self._journal.forget(pull)
         elif present is not None:
             await asyncio.to_thread(self.collector.record_pull, image_id, name, is_new=True)
+            await asyncio.to_thread(self.collector.record_owner, image_id, user)
         return image_id
 
     async def _pull(self, user: str, name: str) -> str:

@@ -32,6 +32,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.process.clock import monotonic_ms
+from trimast.process.tree_walk import TreeTooLarge
 
 log = structlog.get_logger()
 
@@ -41,6 +42,8 @@ ASK_AGAIN_MS: Final = 2_000
 """How long the leader's statement about a job is used."""
 INPUTS_WAITING_MAX: Final = 32
 """Starts slow down while more copies of input than this wait to be deleted."""
+MEASURED_AHEAD_MAX: Final = 20
+"""The sandboxes that are measured in each interval while the disk has room."""
 UNLIMITED: Final = 2**62
 
 T = TypeVar("T")
@@ -76,6 +79,7 @@ class Collector:
         is_full: Returns whether the agent has stopped accepting tasks for lack of space.
         shrink_cache: Deletes about this many bytes from the fetcher's cache; False if it is empty.
         reclaim_user_caches: Shrinks the caches of users, if the agent keeps any.
+        review_shares, list_unfinished: See `review_if_changed` and `list_unfinished` of the guard.
     """
 
     def __init__(
@@ -88,6 +92,8 @@ class Collector:
         is_full: Callable[[], bool] = lambda: False,
         shrink_cache: Callable[[int], bool] = lambda _bytes: False,
         reclaim_user_caches: Reclaim | None = None,
+        review_shares: Callable[[], Awaitable[bool]] | None = None,
+        list_unfinished: Callable[[], Mapping[str, Size]] = dict,
         disk: Callable[[Path], tuple[Size, Size]] = read_disk,
         now_ms: Callable[[], int] = monotonic_ms,
     ) -> None:
@@ -97,9 +103,12 @@ class Collector:
         self._shrink_cache = shrink_cache
         self._reclaim_user_caches = reclaim_user_caches
         self._disk = partial(disk, sandboxes.root)
+        self._review_shares = review_shares
+        self._list_unfinished = list_unfinished
         self._now_ms = now_ms
         self._finished = FinishedSandboxes(limits)
         self._unmeasured: dict[SandboxRecord, None] = {}
+        self._unmeasurable: set[SandboxRecord] = set()
         self._prunable: dict[SandboxRecord, Size] = {}
         """The sandboxes with input or scratch, and the size of that."""
         self._due_s = 0.0
@@ -150,6 +159,10 @@ class Collector:
                 if await self.collect():
                     self._due_s = 0.0
 
+    def list_sizes(self) -> dict[str, Size]:
+        """Return the size of each user's released sandboxes, as far as they were measured."""
+        return self._finished.list_sizes()
+
     def wake(self) -> None:
         """Collect at once, because the disk has become full."""
         self._due_s = 0.0
@@ -195,14 +208,15 @@ class Collector:
         backlog_owners = await self.take_released()
         finished = self._finished
         victims = Victims()
-        if await self._is_short_of_space():
+        is_short = await self._is_short_of_space() or self._is_full()
+        if not is_short:
+            finished.end_shortage()
+        elif self._review_shares is None or await self._review_shares():
             if await self._prune():
                 return True
             victims = await self._choose(self._choose_for_disk)
-            if victims and self._shrink_cache(finished.find_shortage(self._disk()[0]).bytes):
-                return True
-        if await self._shrink_user_caches(spares_results=bool(victims)) and victims:
-            victims = await self._choose(self._choose_for_disk)
+            if await self._shrink_caches(spares_results=bool(victims)) and victims:
+                victims = await self._choose(self._choose_for_disk)
         if not victims and finished.has_expired(self._now_ms()):
             victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
         if not victims and len(finished.group_of) > finished.limits.kept_max:
@@ -230,6 +244,7 @@ class Collector:
                 running[owner, job] += 1
             self._finished.remove(sandbox)
             self._unmeasured.pop(sandbox, None)
+            self._unmeasurable.discard(sandbox)
             self._prunable.pop(sandbox, None)
             self._sandboxes.forget(sandbox)
         for (owner, job), count in running.items():
@@ -245,10 +260,8 @@ class Collector:
         await self._backlog.run(removals)
         await self._run(self.deletions.save)
 
-    async def _shrink_user_caches(self, *, spares_results: bool) -> bool:
+    async def _shrink_caches(self, *, spares_results: bool) -> bool:
         """Free caches if that spares results or the disk is full. Return whether any were freed."""
-        if self._reclaim_user_caches is None:
-            return False
         is_full = self._is_full()
         if not is_full and not spares_results:
             return False
@@ -257,16 +270,28 @@ class Collector:
         if is_full:
             wanted = wanted.plus(self._finished.limits.reserve, 2)
         wanted_bytes = max(wanted.bytes, wanted.files * contents.FILE_BYTES_MIN)
-        return await self._reclaim_user_caches(wanted_bytes, is_full)
+        has_freed = self._shrink_cache(wanted_bytes)
+        if has_freed:
+            wanted_bytes -= self._disk()[0].bytes - free.bytes
+        if self._reclaim_user_caches is not None and wanted_bytes > 0:
+            has_freed |= await self._reclaim_user_caches(wanted_bytes, is_full)
+        return has_freed
 
     def _choose_for_disk(self) -> Victims:
-        return self._finished.choose_for_disk(self._disk()[0], is_full=self._is_full())
+        if self._unmeasurable:  # They count as over any limit, and their results cannot be listed.
+            return dict.fromkeys(islice(self._unmeasurable, BATCH_MAX), Reason.DISK)
+        free, _ = self._disk()
+        return self._finished.choose_for_disk(
+            free, self._list_unfinished(), is_full=self._is_full()
+        )
 
     async def _is_short_of_space(self) -> bool:
-        """Compare the free space with the limits. Sandboxes are measured only if it may be low."""
+        """Compare the free space with the limits. If it may be low, measure all sandboxes."""
         limits = self._finished.limits
         amounts = zip(*self._disk(), limits.reserve, strict=True)
         if all(free >= max(limits.headroom * total, 2 * low) for free, total, low in amounts):
+            if batch := list(islice(self._unmeasured, MEASURED_AHEAD_MAX)):
+                await self._measure(batch)
             return False
         # Otherwise results would be deleted for space that is about to become free anyway.
         await self._backlog.drain()
@@ -277,8 +302,12 @@ class Collector:
 
     async def _measure(self, batch: Sequence[SandboxRecord]) -> None:
         sizes = await self._run(lambda: [_measure(sandbox.path) for sandbox in batch])
-        for sandbox, (total, prunable) in zip(batch, sizes, strict=True):
+        for sandbox, measured in zip(batch, sizes, strict=True):
             self._unmeasured.pop(sandbox, None)
+            if measured is None:
+                self._unmeasurable.add(sandbox)
+                continue
+            total, prunable = measured
             self._finished.resize(sandbox, total)
             if prunable.files:
                 self._prunable[sandbox] = prunable
@@ -397,8 +426,15 @@ def _delete_scratch(sandboxes: Iterable[SandboxRecord]) -> None:
         _try(contents.delete_scratch, sandbox.path)
 
 
-def _measure(sandbox: Path) -> tuple[Size, Size]:
-    return _try(contents.measure, sandbox) or (Size(0, 1), Size())
+def _measure(sandbox: Path) -> tuple[Size, Size] | None:
+    """Return the result of `contents.measure`, or None if the user has made that impossible."""
+    try:
+        return contents.measure(sandbox)
+    except TreeTooLarge:
+        return None
+    except OSError as error:
+        log.warning("sandbox_not_collected", path=str(sandbox), error=error.strerror)
+        return Size(0, 1), Size()
 
 
 def _try(work: Callable[[Path], T], sandbox: Path) -> T | None:

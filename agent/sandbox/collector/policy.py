@@ -1,7 +1,8 @@
 """Chooses the sandboxes to delete. It reads no clock and no disk."""
 
 import heapq
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import islice
@@ -18,6 +19,8 @@ READ_GRACE_MS: Final = 20_000
 """How long the results of a job that has just finished are exempt from `kept_max`."""
 SPARED_SHARE: Final = 16
 """A full disk costs a user nothing who holds less than the reserve divided by this."""
+GROWTH_SHARE: Final = 4
+"""During a shortage, any user may add results of the reserve divided by this."""
 _NEVER_MS: Final = -(1 << 62)
 
 
@@ -87,6 +90,7 @@ class FinishedSandboxes:
         self.groups: Final[dict[GroupKey, Group]] = {}
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
         self.size = Size()
+        self._before_shortage: dict[str, Size] | None = None
 
     def add(self, sandbox: SandboxRecord) -> None:
         is_job = sandbox.key.framework_id == JOBS
@@ -116,6 +120,16 @@ class FinishedSandboxes:
         if not group.sandboxes:
             del self.groups[group.key]
 
+    def list_sizes(self) -> dict[str, Size]:
+        """Return the size of each user's sandboxes, as far as they were measured."""
+        sizes: dict[str, Size] = {}
+        for key, group in self.groups.items():
+            sizes[key.owner] = sizes.get(key.owner, Size()).plus(group.size)
+        return sizes
+
+    def end_shortage(self) -> None:
+        self._before_shortage = None
+
     def has_expired(self, now_ms: int) -> bool:
         oldest = next(iter(self.group_of), None)
         return oldest is not None and now_ms - oldest.since_ms > self.limits.age_max_ms
@@ -138,9 +152,12 @@ class FinishedSandboxes:
         Those of running jobs do not count. Otherwise a large job would push out all other results.
         """
         groups = self._finished()
-        surplus = sum(len(group.sandboxes) for group in groups) - self.limits.kept_max
+        counts = Counter[str]()
+        for group in groups:
+            counts[group.key.owner] += len(group.sandboxes)
+        surplus = counts.total() - self.limits.kept_max
         victims: Victims = {}
-        ordered = _in_fair_order(groups, lambda group: len(group.sandboxes), lambda _: 1)
+        ordered = _in_fair_order(groups, counts, lambda _: 1)
         for sandbox in islice(ordered, max(0, min(surplus, BATCH_MAX))):
             group = self.group_of[sandbox]
             age_ms = now_ms - max(sandbox.since_ms, group.seen_running_ms)
@@ -161,38 +178,75 @@ class FinishedSandboxes:
         )
         return Size(*(max(0, amount) for amount in wanted))
 
-    def choose_for_disk(self, free: Size, *, is_full: bool) -> Victims:
+    def choose_for_disk(
+        self, free: Size, unfinished: Mapping[str, Size], *, is_full: bool
+    ) -> Victims:
         """Return a batch of the sandboxes to delete for lack of space.
 
         Args:
+            unfinished: All that each user holds besides these sandboxes.
             is_full: Whether the agent has stopped accepting tasks.
         """
+        if self._before_shortage is None:
+            self._before_shortage = self.list_sizes()
         for unit, shortage in enumerate(self.find_shortage(free)):
-            if shortage and (victims := self._choose_in_unit(unit, shortage, free[unit], is_full)):
+            if not shortage:
+                continue
+            urgent = 0
+            if is_full:
+                urgent = (
+                    _target(free[unit], self.size[unit], self.limits.reserve[unit]) - free[unit]
+                )
+            candidates = self._list_candidates(unit, free[unit], unfinished, is_urgent=urgent > 0)
+            if victims := self._take(candidates, unit, shortage, urgent):
                 return victims
         return {}
 
-    def _choose_in_unit(self, unit: int, shortage: int, free: int, is_full: bool) -> Victims:
-        reserve = self.limits.reserve[unit]
+    def _list_candidates(
+        self, unit: int, free: int, unfinished: Mapping[str, Size], *, is_urgent: bool
+    ) -> Iterator[SandboxRecord]:
+        """Yield the sandboxes that may go, in order. A sandbox may appear twice."""
+
+        def cost(sandbox: SandboxRecord) -> int:
+            return sandbox.size[unit]
+
         stored = [group for group in self.groups.values() if group.key.is_stored]
         others = [group for group in self.groups.values() if not group.key.is_stored]
-        urgent = 0
-        if is_full:
-            urgent = _target(free, self.size[unit], reserve) - free
-        spared = reserve // SPARED_SHARE
+        yield from _in_fair_order(stored, _sum_by_owner(stored, unit), cost)
+
+        reserve = self.limits.reserve[unit]
+        results = _sum_by_owner(others, unit)
+        deletable = [
+            group
+            for group in others
+            if results[group.key.owner] > reserve // SPARED_SHARE
+            and (is_urgent or not group.is_running)
+        ]
+        totals = results + Counter({user: size[unit] for user, size in unfinished.items()})
+        yield from _in_fair_order(deletable, totals, cost, reserve // SPARED_SHARE)
+
+        # The largest user has nothing to delete. The others keep what they had, but one who has
+        # since taken more than is left replaces their own results. Else the disk would stay full.
+        assert self._before_shortage is not None
+        allowance = max(free, reserve // GROWTH_SHARE)
+        for user, amount in results.items():
+            growth = amount - self._before_shortage.get(user, Size())[unit]
+            if growth > allowance:
+                yield from _in_fair_order(deletable, {user: growth}, cost, allowance)
+
+    def _take(
+        self, candidates: Iterable[SandboxRecord], unit: int, shortage: int, urgent: int
+    ) -> Victims:
+        """Take enough to end the shortage, but from running jobs only the `urgent` amount."""
         victims: Victims = {}
         freed = 0
-        for groups, wanted, floor, reason in (
-            (stored, shortage, 0, Reason.DISK),
-            ([group for group in others if not group.is_running], shortage, spared, Reason.DISK),
-            ([group for group in others if group.is_running], urgent, spared, Reason.DISK_FULL),
-        ):
-            for sandbox in _in_fair_order(
-                groups, lambda group: group.size[unit], lambda record: record.size[unit], floor
-            ):
-                if freed >= wanted or len(victims) == BATCH_MAX:
-                    break
-                victims[sandbox] = reason
+        for sandbox in candidates:
+            is_needed = self.group_of[sandbox].is_running and not sandbox.is_stored
+            wanted = urgent if is_needed else shortage
+            if freed >= wanted or len(victims) == BATCH_MAX:
+                break
+            if sandbox not in victims:
+                victims[sandbox] = Reason.DISK_FULL if is_needed else Reason.DISK
                 freed += sandbox.size[unit]
         # The last one may be large enough to make the deletion of older, small ones pointless.
         for sandbox in sorted(victims, key=lambda record: record.size[unit]):
@@ -212,29 +266,42 @@ def _target(free: int, held: int, reserve: int) -> int:
     return 0
 
 
+def _sum_by_owner(groups: Iterable[Group], unit: int) -> Counter[str]:
+    amounts = Counter[str]()
+    for group in groups:
+        amounts[group.key.owner] += group.size[unit]
+    return amounts
+
+
 def _in_fair_order(
     groups: Iterable[Group],
-    cost_of_group: Callable[[Group], int],
+    held: Mapping[str, int],
     cost: Callable[[SandboxRecord], int],
     floor: int = 0,
 ) -> Iterator[SandboxRecord]:
-    """Yield the oldest sandbox of the user who holds the most, until all hold `floor` or less.
+    """Yield the least valuable sandbox of the user who holds the most, until that is `floor`.
 
-    Among the sandboxes of a user, those whose results are in a store come first.
+    This ends early if that user has no sandbox left, since nobody pays for one who holds more.
     """
     by_owner: dict[str, list[Group]] = {}
     for group in groups:
         by_owner.setdefault(group.key.owner, []).append(group)
-    heap = [(-sum(map(cost_of_group, owned)), owner) for owner, owned in by_owner.items()]
+    queues = {owner: _by_value(by_owner.get(owner, [])) for owner in held}
+    heap = [(-amount, owner) for owner, amount in held.items()]
     heapq.heapify(heap)
-    queues = {
-        owner: heapq.merge(
-            *(g.sandboxes for g in owned), key=lambda s: (not s.is_stored, s.since_ms)
-        )
-        for owner, owned in by_owner.items()
-    }
     while heap and -heap[0][0] > floor:
         negative, owner = heapq.heappop(heap)
-        if (sandbox := next(queues[owner], None)) is not None:
-            yield sandbox
-            heapq.heappush(heap, (negative + cost(sandbox), owner))
+        sandbox = next(queues[owner], None)
+        if sandbox is None:
+            return
+        yield sandbox
+        heapq.heappush(heap, (negative + cost(sandbox), owner))
+
+
+def _by_value(groups: list[Group]) -> Iterator[SandboxRecord]:
+    """Yield stored sandboxes, those of finished jobs, and then the rest, each oldest first."""
+    stored = [group for group in groups if group.key.is_stored]
+    finished = [group for group in groups if not group.key.is_stored and not group.is_running]
+    running = [group for group in groups if not group.key.is_stored and group.is_running]
+    for tier in (stored, finished, running):
+        yield from heapq.merge(*(group.sandboxes for group in tier), key=lambda s: s.since_ms)

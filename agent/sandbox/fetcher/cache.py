@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 
 FILES_MAX: Final = 10_000
@@ -125,6 +126,10 @@ class FetchCache:
             has_evicted = True
         self.metrics.cache_bytes.set(self._total_bytes())
         return has_evicted
+
+    def list_sizes(self) -> dict[str, Size]:
+        """Return the size of each user's files."""
+        return {user: Size(self._bytes_of(user), self._files_of(user)) for user in self._shares}
 
     def _files_of(self, user: str) -> int:
         return len(self._shares[user].bytes_by_name)

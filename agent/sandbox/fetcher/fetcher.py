@@ -19,6 +19,7 @@ import structlog
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.results.access import locate_object
 from trimast.agent.results.inputs import InputDownload, download_object
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.cache import FetchCache
 from trimast.agent.sandbox.fetcher.download import Downloader
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
@@ -106,6 +107,10 @@ class Fetcher:
     def open(self) -> None:
         """Create the cache directory. Raises OSError."""
         self._cache.open()
+
+    def list_cached(self) -> dict[str, Size]:
+        """Return the size of each user's files in the cache."""
+        return self._cache.list_sizes()
 
     def shrink_cache(self, amount_bytes: int) -> bool:
         """Free disk space; see `FetchCache.shrink`."""

@@ -1,55 +1,18 @@
 import asyncio
-import dataclasses
 import os
 import subprocess
-import threading
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from prometheus_client import CollectorRegistry
 
-from tests.harness.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
+from tests.harness.agent.one_agent import KEY, agent_with_running_task
 from tests.harness.agent.sandbox_files import make_deep
-from trimast.agent.core.events import DiskExceeded
 from trimast.agent.core.tasks.task import Phase
 from trimast.agent.sandbox import disk_usage
-from trimast.agent.sandbox.disk_usage import (
-    INTERVAL_MS_MIN,
-    DiskLimits,
-    DiskWatch,
-    SandboxSizes,
-    bytes_used,
-)
-from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.disk_usage import INTERVAL_MS_MIN, DiskLimits, SandboxSizes, measure_tree
 
 MIB = 1024 * 1024
-
-
-async def check(watch: DiskWatch) -> None:
-    async with asyncio.TaskGroup() as checks:
-        await watch.start_checks(checks)
-
-
-def test_a_task_that_exceeds_its_disk_is_reported(tmp_path: Path) -> None:
-    state = agent_with_running_task().state
-    task = state.tasks[KEY]
-    task.metadata = replace(task.metadata, resources="cpus:1;disk:1")
-    boxes = Sandboxes(tmp_path)
-    box = boxes.create(AGENT, KEY, 7)
-    registry = CollectorRegistry()
-    told: list[DiskExceeded] = []
-    limits = DiskLimits(has_quota=True, usual_bytes=0)
-    watch = DiskWatch(state, boxes, told.append, limits=limits, every_ms=1000, registry=registry)
-    (box / "file").write_bytes(bytes(MIB // 2))
-    asyncio.run(check(watch))
-    assert told == []
-    (box / "file").write_bytes(bytes(2 * MIB))
-    asyncio.run(check(watch))
-    [exceeded] = told
-    assert (exceeded.key, exceeded.fence, exceeded.over.limit_bytes) == (KEY, 7, MIB)
-    assert exceeded.over.used_bytes >= 2 * MIB
-    assert registry.get_sample_value("trimast_agent_disk_quota_exceeded_total") == 1
 
 
 @pytest.mark.parametrize(
@@ -82,19 +45,19 @@ KIB = 1024
 def test_files_count_with_the_disk_space_that_they_use(tmp_path: Path) -> None:
     (tmp_path / "a/b").mkdir(parents=True)
     (tmp_path / "a/b/file").write_bytes(bytes(100 * KIB))
-    used = bytes_used(tmp_path)
+    used = measure_tree(tmp_path)
     os.link(tmp_path / "a/b/file", tmp_path / "again")
     os.truncate(os.open(tmp_path / "sparse", os.O_CREAT | os.O_WRONLY), 2**40)
     (tmp_path / "out").symlink_to("/usr")
     (tmp_path / "loop").symlink_to(".")
-    assert 100 * KIB <= used <= 120 * KIB
-    assert bytes_used(tmp_path) == used
+    assert 100 * KIB <= used.bytes <= 120 * KIB
+    assert measure_tree(tmp_path) == (used.bytes, used.files + 3)
 
 
 def test_deeply_nested_directories_cannot_hide_files(tmp_path: Path) -> None:
     make_deep(tmp_path, 3000)
     with pytest.raises(OSError, match="levels of directories"):
-        bytes_used(tmp_path)
+        measure_tree(tmp_path)
     subprocess.run(["rm", "-rf", tmp_path / "d"], check=True)
 
 
@@ -125,32 +88,3 @@ def test_others_get_the_former_size_while_it_is_measured(tmp_path: Path) -> None
         assert second is None
 
     asyncio.run(story())
-
-
-def test_a_huge_sandbox_does_not_delay_the_checks_of_other_users(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    state = agent_with_running_task().state
-    state.tasks[OTHER] = dataclasses.replace(state.tasks[KEY], key=OTHER)
-    boxes = Sandboxes(tmp_path, owner_of=lambda key, _: "bob" if key == KEY else "ann")
-    huge = boxes.create(AGENT, KEY, 7)
-    boxes.create(AGENT, OTHER, 7)
-    reported = threading.Event()
-
-    def measure(sandbox: Path) -> int:
-        if sandbox == huge:
-            assert reported.wait(20)
-        return 2 * MIB
-
-    monkeypatch.setattr(disk_usage, "bytes_used", measure)
-    limits = DiskLimits(has_quota=False, usual_bytes=MIB)
-    watch = DiskWatch(
-        state,
-        boxes,
-        lambda _: reported.set(),
-        limits=limits,
-        every_ms=1,
-        registry=CollectorRegistry(),
-    )
-    asyncio.run(check(watch))
-    assert reported.is_set()

@@ -224,12 +224,12 @@ def test_a_running_job_loses_results_only_to_a_full_disk_and_that_is_recorded(ri
     small = rig.run("small", "carl")
     rig.foreign = 58
     rig.collect()
-    assert kept(*boxes, small) == "xxx-x"
+    assert kept(*boxes, small) == "xxxxx"
     rig.foreign = 63
     rig.collect()
-    assert kept(*boxes, small) == "-xx-x"
+    assert kept(*boxes, small) == "--xxx"
     deleted = "trimast_agent_sandboxes_deleted_total"
-    assert rig.registry.get_sample_value(deleted, {"reason": "disk_full"}) == 1
+    assert rig.registry.get_sample_value(deleted, {"reason": "disk_full"}) == 2
     record = DeletionRecord(rig.root / ".deletions.json")
     record.load()
     assert "still running" in record.explain(JobName("big"), since=0)

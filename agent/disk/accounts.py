@@ -1,0 +1,382 @@
+"""Measures all that each user keeps on the disk of the work directory."""
+
+import asyncio
+import os
+import threading
+from collections import Counter, defaultdict, deque
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import reduce
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Phase
+from trimast.agent.disk.deleted_files import measure_deleted_files
+from trimast.agent.disk.kernel_quotas import limit_growth
+from trimast.agent.disk.shares import NOBODY, Account, TaskUse
+from trimast.agent.environments.caches import UserCaches
+from trimast.agent.runtime.uids import has_account
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.disk_usage import LOAD_MAX, measure_tree
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.volumes import Volumes
+from trimast.auth.principal import current_user, working_for
+from trimast.model.disk_use import VolumeDiskUse
+from trimast.model.ids import LaunchId, TaskKey
+from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
+from trimast.model.resource_kind import volumes_in
+from trimast.process.clock import monotonic_ms
+from trimast.process.fair_threads import FairThreads
+from trimast.process.fatal import start_critical_task
+from trimast.process.tree_walk import TreeTooLarge
+
+log = structlog.get_logger()
+
+UNEXPLAINED_MS: Final = 3_600_000
+"""How long growth that is in no account may be a user's, before it counts as another program's."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """The components that keep files for users.
+
+    Attributes:
+        find_layers: Returns the directories in podman's store to which a task can write.
+        measure_images: Returns the size of each user's images, if they are on a given device.
+        list_finished, list_fetched: Return each user's finished sandboxes and cached downloads.
+    """
+
+    state: AgentState
+    sandboxes: Sandboxes
+    volumes: Volumes
+    caches: UserCaches
+    find_layers: Callable[[LaunchId], Awaitable[tuple[Path, ...]]]
+    find_main_pids: Callable[[Mapping[LaunchId, int]], Awaitable[dict[LaunchId, int]]]
+    measure_images: Callable[[int], Awaitable[Mapping[str, Size]]]
+    list_finished: Callable[[], Mapping[str, Size]]
+    list_fetched: Callable[[], Mapping[str, Size]]
+
+
+@dataclass(slots=True)
+class _Item:
+    """A directory tree, or the deleted files of a task.
+
+    Attributes:
+        settled: The size from which growth is counted.
+        due_ms: When to measure it again while the disk has room.
+        is_too_large: Whether the reason why it is not measured is its number of files or levels.
+        is_elsewhere: Whether it is on another disk than the work directory.
+    """
+
+    size: Size = field(default_factory=Size)
+    settled: Size = field(default_factory=Size)
+    due_ms: int = 0
+    is_measured: bool = True
+    is_too_large: bool = False
+    is_elsewhere: bool = False
+
+    @property
+    def growth(self) -> Size:
+        return _subtract(self.size, self.settled)
+
+
+@dataclass(slots=True)
+class _Holdings:
+    """Where one user has files.
+
+    Attributes:
+        private: The sandbox and the layers of each launch that has not been released.
+        shared: The volumes and caches to which each launch can write.
+        items: The measurements. The key of a task's deleted files is its launch.
+    """
+
+    private: dict[LaunchId, list[Path]] = field(default_factory=dict)
+    shared: dict[LaunchId, list[Path]] = field(default_factory=dict)
+    volumes: list[Path] = field(default_factory=list)
+    caches: list[Path] = field(default_factory=list)
+    environments: list[Path] = field(default_factory=list)
+    items: dict[Path | LaunchId, _Item] = field(default_factory=dict)
+
+
+class DiskAccounts:
+    """The account of each user. A user whose files take long to measure delays no other.
+
+    Args:
+        on_task_measured: Receives the bytes that count toward a task's own limit, or None if its
+            sandbox cannot be measured.
+    """
+
+    def __init__(
+        self,
+        work_dir: Path,
+        sources: Sources,
+        on_task_measured: Callable[[LaunchId, int | None], None],
+    ) -> None:
+        self._work_dir = work_dir
+        self._device = work_dir.stat().st_dev
+        self._sources = sources
+        self._on_task_measured = on_task_measured
+        self._threads = FairThreads("disk", 2, current_user=current_user)
+        self._holdings: dict[str, _Holdings] = {}
+        self._in_progress: dict[str, asyncio.Task[None]] = {}
+        self._volume_users: dict[Path, str] = {}
+        self._images: Mapping[str, Size] = {}
+        self._kernel_counts: dict[str, Size] = {}
+        self._remainders = deque[tuple[int, Size]]()
+        """The least use outside all accounts in each recent minute, with the time of its start."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every user has been measured at least once."""
+        return self._in_progress.keys() <= self._holdings.keys()
+
+    async def measure(self, *, is_urgent: bool, timeout_s: float) -> None:
+        """Measure all users. After the timeout, that continues in the background.
+
+        Args:
+            is_urgent: Also measure the large trees that are not due.
+        """
+        holdings = self._list_holdings(await asyncio.to_thread(self._sources.volumes.list_paths))
+        for user in self._holdings.keys() - holdings.keys():
+            del self._holdings[user]
+        for user in holdings.keys() - self._in_progress.keys():
+            with working_for(user):
+                measuring = self._measure_user(user, holdings[user], is_urgent=is_urgent)
+                self._in_progress[user] = start_critical_task(measuring)
+        await asyncio.wait(self._in_progress.values(), timeout=timeout_s)
+
+    async def limit_growth(self, room: Size) -> None:
+        """Let the kernel hold each user to this much more, if the file system has quotas."""
+        owners = [cache.owner for cache in self._sources.caches]
+        self._kernel_counts = await asyncio.to_thread(_limit_uids, self._work_dir, owners, room)
+
+    def close(self) -> None:
+        for task in self._in_progress.values():
+            task.cancel()
+
+    def settle(self, user: str) -> None:
+        """Count the growth of a user's files from their present size."""
+        for item in self._holdings.get(user, _Holdings()).items.values():
+            item.settled = item.size
+
+    def summarize(self, disk_used: Size) -> dict[str, Account]:
+        """Return the accounts, given how much of the whole disk is in use."""
+        accounts = defaultdict[str, Account](Account)
+        live = self._sources.sandboxes.live()
+        pids = self._list_pids()
+        for user, holdings in self._holdings.items():
+            accounts[user] = _sum_holdings(holdings, live, pids)
+        for user, size in self._sources.list_finished().items():
+            accounts[user].finished = size
+        for user, size in self._sources.list_fetched().items():
+            accounts[user].cached = accounts[user].cached.plus(size)
+        for user, size in self._images.items():
+            accounts[user].pinned = accounts[user].pinned.plus(size)
+        for user, size in self._kernel_counts.items():
+            unseen = _subtract(size, accounts[user].total)
+            accounts[user].pinned = accounts[user].pinned.plus(unseen)
+        self._charge_remainder(accounts, disk_used)
+        return dict(accounts)
+
+    def list_volumes(self) -> list[VolumeDiskUse]:
+        """Return the size of each named volume that could be measured."""
+        return [
+            VolumeDiskUse(path.name, *holdings.items[path].size)
+            for holdings in self._holdings.values()
+            for path in holdings.volumes
+            if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
+        ]
+
+    def _charge_remainder(self, accounts: defaultdict[str, Account], disk_used: Size) -> None:
+        """Charge the use that no measurement explains."""
+        remainder = disk_used
+        for account in accounts.values():
+            remainder = _subtract(remainder, account.total)
+        growth = _subtract(remainder, self._find_usual_remainder(remainder))
+        unmeasured = [account for account in accounts.values() if not account.is_measured]
+        for account in unmeasured:
+            account.pinned = account.pinned.plus(remainder)
+        if not unmeasured and len(accounts.keys() - {NOBODY}) > 1:
+            # Somebody may have written this since they were measured, or where no walk finds it.
+            # Without an account for it, the largest of the other users would pay.
+            accounts[NOBODY].pinned = accounts[NOBODY].pinned.plus(growth)
+
+    def _find_usual_remainder(self, remainder: Size) -> Size:
+        """Record the use outside all accounts, and return its minimum over `UNEXPLAINED_MS`."""
+        now_ms = monotonic_ms()
+        history = self._remainders
+        if history and now_ms - history[-1][0] < 60_000:
+            began_ms, least = history.pop()
+            history.append((began_ms, Size(*map(min, least, remainder))))
+        else:
+            history.append((now_ms, remainder))
+        while now_ms - history[0][0] > UNEXPLAINED_MS:
+            history.popleft()
+        return Size(min(size.bytes for _, size in history), min(size.files for _, size in history))
+
+    def _list_pids(self) -> dict[LaunchId, int]:
+        """Return the main process of each launch that can write, or 0 while it is starting."""
+        state = self._sources.state
+        phases = (Phase.STARTING, Phase.RUNNING)
+        pids = {LaunchId(t.key, t.fence): t.pid for t in state.tasks.values() if t.phase in phases}
+        for executor in state.executors.values():
+            pids[LaunchId(executor.key.process_key, executor.fence)] = executor.pid
+        return pids
+
+    def _list_holdings(self, volumes: list[Path]) -> dict[str, _Holdings]:
+        sources = self._sources
+        holdings = defaultdict[str, _Holdings](_Holdings, {NOBODY: _Holdings()})
+        volume_users = {path: self._volume_users.get(path) or _creator_of(path) for path in volumes}
+        volumes_by_sandbox = self._list_attached_volumes()
+        for (key, fence), sandbox in sources.sandboxes.live().items():
+            user = sources.sandboxes.owner_at(sandbox)
+            attached = volumes_by_sandbox.get(sandbox, [])
+            holdings[user].private[LaunchId(key, fence)] = [sandbox]
+            holdings[user].shared[LaunchId(key, fence)] = attached
+            volume_users.update(dict.fromkeys(attached, user))
+        self._volume_users = volume_users
+        for path, user in volume_users.items():
+            holdings[user].volumes.append(path)
+        for cache in sources.caches:
+            user, _uid = cache.owner
+            holdings[user].caches.append(cache.home)
+            holdings[user].environments.append(cache.environments)
+            for launch in holdings[user].shared.keys() & list(cache.holders):
+                holdings[user].shared[launch] += [cache.home, cache.environments]
+        return holdings
+
+    def _list_attached_volumes(self) -> dict[Path, list[Path]]:
+        """Return the volumes that are linked into each sandbox."""
+        sources = self._sources
+        attached: dict[Path, list[Path]] = {}
+        for task in sources.state.tasks.values():
+            names = [(VOLUME_ROLE, volume_id) for volume_id in task.metadata.volume_ids]
+            if task.info is not None:
+                persistent = volumes_in(task.info.resources)
+                names += [(role, volume.persistence_id) for role, volume in persistent]
+            if names and (sandbox := sources.sandboxes.find(task.key, task.fence)):
+                paths = [sources.volumes.path_of(*name) for name in names]
+                attached.setdefault(sandbox, []).extend(paths)
+        return attached
+
+    async def _measure_user(self, user: str, holdings: _Holdings, *, is_urgent: bool) -> None:
+        sources = self._sources
+        previous = self._holdings.get(user, _Holdings()).items
+        pids = {
+            run: pid for run, pid in self._list_pids().items() if pid and run in holdings.private
+        }
+        deleted: dict[LaunchId, Size] = {}
+        if pids:
+            main_pids = await sources.find_main_pids(pids)
+            deleted = await self._threads.run(measure_deleted_files, main_pids, self._device)
+
+        async def measure(path: Path) -> _Item:
+            item = holdings.items[path] = previous.get(path, _Item())
+            if is_urgent or monotonic_ms() >= item.due_ms:
+                await self._threads.run(_update_item, item, path, self._device)
+            return item
+
+        for launch, paths in holdings.private.items():
+            if launch in pids:
+                paths.extend(await sources.find_layers(launch))
+            open_files = holdings.items[launch] = previous.get(launch, _Item())
+            open_files.size = deleted.get(launch, Size())
+            items = [await measure(path) for path in (*paths, *sources.caches.find_excess(launch))]
+            used_bytes: int | None = None
+            if not any(item.is_too_large for item in items):
+                used_bytes = sum(item.size.bytes for item in (open_files, *items))
+            self._on_task_measured(launch, used_bytes)
+        for path in (*holdings.volumes, *holdings.caches, *holdings.environments):
+            await measure(path)
+        self._holdings[user] = holdings
+        if user == NOBODY:  # One listing serves all users, and a busy podman delays none of them.
+            self._images = await sources.measure_images(self._device)
+        del self._in_progress[user]
+
+
+def _sum_holdings(
+    holdings: _Holdings, live: Mapping[tuple[TaskKey, int], Path], pids: Mapping[LaunchId, int]
+) -> Account:
+    def select(*keys: Path | LaunchId) -> list[_Item]:
+        items = (holdings.items[key] for key in keys if key in holdings.items)
+        return [item for item in items if not item.is_elsewhere]
+
+    account = Account()
+    pinned = select(*holdings.volumes)
+    cached = select(*holdings.caches)
+    for launch, paths in holdings.private.items():
+        if launch not in live:
+            continue  # The garbage collector counts it from now on.
+        private = select(launch, *paths)
+        pinned += private
+        if launch in pids:
+            writable = private + select(*holdings.shared[launch])
+            account.tasks[launch] = TaskUse(
+                private=_sum(item.size for item in private),
+                growth=_sum(item.growth for item in writable),
+                is_measured=all(item.is_measured for item in writable),
+            )
+    refilled = Size()
+    if account.tasks:
+        pinned += select(*holdings.environments)
+        # Evicting what a task is writing frees nothing for long.
+        refilled = _sum(item.growth for item in cached)
+    else:
+        cached += select(*holdings.environments)
+    account.pinned = _sum(item.size for item in pinned).plus(refilled)
+    account.cached = _subtract(_sum(item.size for item in cached), refilled)
+    account.is_measured = all(item.is_measured for item in (*pinned, *cached))
+    return account
+
+
+def _update_item(item: _Item, path: Path, device: int) -> None:
+    """Measure a tree, in a worker thread."""
+    began_ms = monotonic_ms()
+    has_forbidden = threading.Event()
+    try:
+        item.is_elsewhere = path.lstat().st_dev != device
+        item.size = measure_tree(path, has_forbidden.set)
+    except FileNotFoundError:
+        item.size = Size()
+        item.is_measured = True
+    except OSError as error:
+        if item.is_measured:
+            log.warning("directory_not_measured", path=str(path), error=str(error))
+        item.is_measured = False
+        item.is_too_large = isinstance(error, TreeTooLarge)
+    else:
+        item.is_measured = not has_forbidden.is_set()
+        item.is_too_large = False
+    item.due_ms = began_ms + LOAD_MAX * (monotonic_ms() - began_ms)
+
+
+def _limit_uids(work_dir: Path, owners: list[tuple[str, int]], room: Size) -> dict[str, Size]:
+    """Set the quota of each uid that the cluster has given to one user, and return their use."""
+    user_counts = Counter(uid for _, uid in owners)
+    used: dict[str, Size] = {}
+    with suppress(OSError):  # Most file systems have no quotas.
+        for user, uid in owners:
+            # The quota of a Unix account is the operator's business.
+            if user_counts[uid] == 1 and uid != os.geteuid() and not has_account(uid):
+                used[user] = used.get(user, Size()).plus(limit_growth(work_dir, uid, room))
+    return used
+
+
+def _creator_of(volume: Path) -> str:
+    parsed = parse_volume_id(volume.name)
+    if parsed is None or volume.parent.name != VOLUME_ROLE:
+        return NOBODY
+    return parsed[0].owner
+
+
+def _sum(sizes: Iterable[Size]) -> Size:
+    return reduce(Size.plus, sizes, Size())
+
+
+def _subtract(size: Size, other: Size) -> Size:
+    """Return the difference, but at least 0 in each unit."""
+    return Size(max(0, size.bytes - other.bytes), max(0, size.files - other.files))

@@ -1,0 +1,75 @@
+"""Finds the files that tasks have deleted but still hold, which no walk of a directory shows."""
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from trimast.agent.runtime.isolation import cgroup_name
+from trimast.agent.sandbox.contents import Size
+from trimast.model.ids import LaunchId
+
+_BLOCK_BYTES: Final = 512
+_REMEMBERED_MAX: Final = 50_000
+"""Further files count once for each descriptor, which bounds the memory of the agent."""
+
+
+def measure_deleted_files(main_pids: Mapping[LaunchId, int], device: int) -> dict[LaunchId, Size]:
+    """Return the size of the deleted files on a device that each task has open or mapped.
+
+    This blocks. A file that several of these tasks hold counts for one of them.
+    """
+    sizes: dict[LaunchId, Size] = {}
+    seen: set[int] = set()
+    for pid, launch in _find_processes(main_pids).items():
+        devices = {device}
+        with suppress(OSError):
+            # The files of a container have the device of its overlay, not that of the disk.
+            root_device = os.stat(f"/proc/{pid}/root").st_dev
+            if root_device != os.stat("/").st_dev:
+                devices.add(root_device)
+        for info in _list_deleted(pid):
+            if info.st_dev not in devices or info.st_nlink or info.st_ino in seen:
+                continue
+            if len(seen) < _REMEMBERED_MAX:
+                seen.add(info.st_ino)
+            size = Size(info.st_blocks * _BLOCK_BYTES, 1)
+            sizes[launch] = sizes.get(launch, Size()).plus(size)
+    return sizes
+
+
+def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
+    """Return the processes in the session or the cgroup of each task, and their descendants."""
+    by_session = {pid: launch for launch, pid in main_pids.items()}
+    by_cgroup = {os.fsencode(cgroup_name(launch)): launch for launch in main_pids}
+    launches = dict(by_session)
+    children: dict[int, list[int]] = {}
+    for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
+        with suppress(OSError, ValueError):  # The process has exited.
+            fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+            parent, _group, session = map(int, fields[1:4])
+            children.setdefault(parent, []).append(pid)
+            if session in by_session:
+                launches[pid] = by_session[session]
+            elif session:  # Threads of the kernel have none.
+                names = Path(f"/proc/{pid}/cgroup").read_bytes().replace(b"/", b" ").split()
+                for name in by_cgroup.keys() & names:
+                    launches[pid] = by_cgroup[name]
+    pending = list(launches)
+    while pending:
+        parent = pending.pop()
+        for child in children.pop(parent, ()):
+            launches.setdefault(child, launches[parent])
+            pending.append(child)
+    return launches
+
+
+def _list_deleted(pid: int) -> Iterator[os.stat_result]:
+    for table in ("fd", "map_files"):
+        with suppress(OSError), os.scandir(f"/proc/{pid}/{table}") as links:
+            for link in links:
+                with suppress(OSError):
+                    # The name comes first, because the status of a file on a hung mount blocks.
+                    if os.readlink(link.path).endswith(" (deleted)"):
+                        yield link.stat()

@@ -1,0 +1,279 @@
+"""Enforces the disk limits of tasks and the shares of users; see "Disk space" in docs/agents.md."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import structlog
+from prometheus_client import CollectorRegistry, Counter
+
+from trimast.agent.core import events as ev
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.tasks.task import OverDisk
+from trimast.agent.disk.accounts import DiskAccounts, Sources
+from trimast.agent.disk.ballast import PIECES, Ballast
+from trimast.agent.disk.shares import Account, SharePolicy, Stage
+from trimast.agent.sandbox.collector.collector import read_disk
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.sandbox.fetcher.settings import Unavailable
+from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
+from trimast.model.ids import LaunchId
+
+log = structlog.get_logger()
+
+POLL_S: Final = 0.1
+"""The interval between reads of the free space while tasks run. Each is one system call."""
+IDLE_POLL_S: Final = 1.0
+MEASURE_WAIT_S: Final = 1.0
+"""After this time, a review continues with the earlier sizes of the users who take longer."""
+CLEANUP_FILE_BYTES_MAX: Final = 64 * 1024
+"""The file size limit for tasks of a user who exceeds their share. It permits some output."""
+_UNMEASURABLE: Final = (
+    "The sandbox cannot be measured, so it counts as over its disk limit; create fewer files, or"
+    " nest them less deeply"
+)
+
+
+class DiskGuard:
+    """Reviews the accounts periodically, and at once when the disk becomes nearly full.
+
+    Args:
+        reserve: See `SharePolicy`. It is empty in a cluster that cannot tell users apart.
+        every_ms: The interval between reviews while the disk has room.
+
+    Attributes:
+        is_reserve_open: Whether those who have filled the disk are stopped, so that the other
+            users may have the reserve.
+    """
+
+    def __init__(
+        self,
+        work_dir: Path,
+        sources: Sources,
+        submit: Callable[[ev.AgentEvent], None],
+        *,
+        limits: DiskLimits,
+        reserve: Size,
+        every_ms: int,
+        registry: CollectorRegistry,
+    ) -> None:
+        self._work_dir = work_dir
+        self._state = sources.state
+        self._sandboxes = sources.sandboxes
+        self._submit = submit
+        self._limits = limits
+        self._reserve = reserve
+        self._every_s = every_ms / 1000
+        self._accounts = DiskAccounts(work_dir, sources, self._enforce_task_limit)
+        self._policy = SharePolicy(reserve)
+        self.ballast: Final = Ballast(work_dir / "ballast", reserve.bytes)
+        self.is_reserve_open = False
+        self._reviewing = asyncio.Lock()
+        self._reviewed_free = Size()
+        self._due_s = 0.0
+        self._wakeup = asyncio.Event()
+        self._is_idle = True
+        self._is_stopping = False
+        self._held_events: list[ev.AgentEvent] = []
+        self._cleanup_reasons: dict[LaunchId, str] = {}
+        self._report = DiskUse()
+        self._exceeded = Counter(
+            "trimast_agent_disk_quota_exceeded_total",
+            "Tasks killed because their sandbox exceeded its disk limit.",
+            registry=registry,
+        )
+
+    def report(self) -> DiskUse:
+        """Return the use of the disk at the last review."""
+        return self._report
+
+    def read_disk(self, path: Path) -> tuple[Size, Size]:
+        """Return the free and the total room. The ballast is a part of the reserve, and so free."""
+        free, total = read_disk(path)
+        return free.plus(self.ballast.size), total
+
+    def admit(self, order: StartProcess) -> int | None:
+        """Return the size limit for the files of a launch in bytes, if any. Thread-safe.
+
+        Raises:
+            Unavailable: Its user exceeds their share, so it must wait or run on another agent.
+        """
+        user = self._sandboxes.owner_of_launch(order.key, order.fence)
+        restriction = self._policy.restrictions.get(user)
+        if restriction is None:
+            return None
+        options = order.options
+        brings_files = order.task.command.uris or order.inputs or options.environment
+        can_clean_up = options.mounts and not options.is_service and not brings_files
+        if restriction.stage is not Stage.CLEANUP or not can_clean_up:
+            raise Unavailable(restriction.reason)
+        limit = f"until then, a task can write at most {CLEANUP_FILE_BYTES_MAX} bytes to a file"
+        self._cleanup_reasons[LaunchId(order.key, order.fence)] = f"{restriction.reason}; {limit}"
+        return CLEANUP_FILE_BYTES_MAX
+
+    def forward(self, event: ev.AgentEvent) -> None:
+        """Submit an event of the containerizer. A failure on a full disk waits for a review.
+
+        A fast writer fails before it is measured, and may be unable to write why. Later events
+        wait too, because the core relies on their order.
+        """
+        is_failure = isinstance(event, ev.ProcessExited) and event.exit_code != 0
+        if isinstance(event, ev.ProcessExited | ev.ProcessVanished | ev.StartFailed):
+            launch = LaunchId(event.key, event.fence)
+            reason = self._cleanup_reasons.pop(launch, "")
+            if reason and is_failure:
+                self._stop(launch, reason)
+        if self._held_events or (is_failure and self._has_filled_up()):
+            self._held_events.append(event)
+        else:
+            self._submit(event)
+        if self._held_events or self._is_idle:
+            self._wakeup.set()
+
+    async def keep_watching(self) -> None:
+        """Review the accounts whenever that is due, until cancelled."""
+        await self._resize_ballast()
+        await self._sandboxes.is_complete.wait()
+        loop = asyncio.get_running_loop()
+        while True:
+            if self._held_events or loop.time() >= self._due_s or self._has_changed():
+                await self.review()
+            if self._held_events and self._has_changed():
+                await self.review()  # The disk has filled up during the first one.
+            while self._held_events:
+                self._submit(self._held_events.pop(0))
+            self._is_idle = not self._state.tasks
+            interval_s = min(IDLE_POLL_S, self._every_s)
+            if self._reserve.bytes and not self._is_idle:
+                interval_s = POLL_S
+            self._wakeup.clear()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._wakeup.wait(), interval_s)
+
+    def close(self) -> None:
+        self._accounts.close()
+
+    async def review_if_changed(self) -> bool:
+        """Stop whoever exceeds their share. Return whether results may be deleted afterwards."""
+        if not self._reserve.bytes:
+            return True
+        if not self._due_s or self._has_changed():
+            await self.review()
+        return self._accounts.is_complete
+
+    def list_unfinished(self) -> dict[str, Size]:
+        """Return all that each user holds besides the sandboxes of terminated tasks."""
+        accounts, _free = self._summarize()
+        return {user: account.pinned.plus(account.cached) for user, account in accounts.items()}
+
+    async def review(self) -> None:
+        """Measure the accounts, and act on them."""
+        async with self._reviewing:
+            free = self._read_free()
+            is_tight = self._policy.is_tight(free) or bool(self._policy.restrictions)
+            # A disk can stay full for days, and large trees are not walked all that time.
+            is_urgent = is_tight and (self._is_stopping or self._has_changed())
+            self._reviewed_free = free
+            await self._accounts.measure(is_urgent=is_urgent, timeout_s=MEASURE_WAIT_S)
+            if self._reserve.bytes:
+                await self._accounts.limit_growth(self._find_room())
+            accounts, free = self._summarize()
+            if self._accounts.is_complete:
+                self._enforce_shares(accounts, free)
+            self._report = self._make_report(accounts)
+            restrictions = self._policy.restrictions.values()
+            self._is_stopping = any(restriction.to_stop for restriction in restrictions)
+            if not self._is_stopping:  # Otherwise the writer would take what the ballast gives up.
+                await self._resize_ballast()
+                self.is_reserve_open = bool(restrictions)
+            interval_s = self._every_s
+            if self._is_stopping:
+                interval_s = POLL_S
+            elif is_tight:
+                interval_s = min(interval_s, IDLE_POLL_S)
+            self._due_s = asyncio.get_running_loop().time() + interval_s
+
+    def _enforce_shares(self, accounts: dict[str, Account], free: Size) -> None:
+        previous = self._policy.restrictions
+        self._policy.review(accounts, free)
+        for user in accounts:
+            restriction = self._policy.restrictions.get(user)
+            if restriction is None:
+                if not self._policy.is_tight(free):
+                    self._accounts.settle(user)
+                continue
+            if user not in previous:
+                log.warning("disk_share_exceeded", user=user, reason=restriction.reason)
+            for launch in restriction.to_stop:
+                self._stop(launch, restriction.reason)
+            if not restriction.to_stop:
+                self._accounts.settle(user)
+
+    def _enforce_task_limit(self, launch: LaunchId, used_bytes: int | None) -> None:
+        task = self._state.tasks.get(launch.key)
+        limit_bytes = None if task is None else self._limits.of(task)
+        if limit_bytes is None:
+            return
+        if used_bytes is None:
+            self._exceeded.inc()
+            self._stop(launch, _UNMEASURABLE)
+        elif used_bytes > limit_bytes:
+            self._exceeded.inc()
+            self._submit(ev.DiskExceeded(*launch, OverDisk(used_bytes, limit_bytes)))
+
+    def _stop(self, launch: LaunchId, reason: str) -> None:
+        self._submit(ev.DiskExceeded(*launch, OverDisk(0, 0, reason)))
+
+    async def _resize_ballast(self) -> None:
+        stages = {restriction.stage for restriction in self._policy.restrictions.values()}
+        if Stage.BARRED in stages or not self._reserve.bytes:
+            count = 0
+        elif stages:
+            # The other half is for the case that a cleanup fills the disk again.
+            count = min(self.ballast.count, PIECES // 2)
+        elif self._policy.is_tight(self._read_free()):
+            return
+        else:
+            count = PIECES
+        if count != self.ballast.count:
+            await asyncio.to_thread(self.ballast.resize, count)
+
+    def _has_filled_up(self) -> bool:
+        """Return whether the disk is nearly full, and has changed since the last review."""
+        if not self._reserve.bytes or not self._policy.is_tight(self._read_free()):
+            return False
+        return self._reviewing.locked() or self._has_changed()
+
+    def _has_changed(self) -> bool:
+        """Return whether the free room has changed so much that the last review is out of date."""
+        if not self._reserve.bytes:
+            return False
+        free = self._read_free()
+        if self._policy.is_tight(free) or self._policy.restrictions:
+            return self._policy.is_significant(free.plus(self._reviewed_free, -1))
+        amounts = zip(free, self._reviewed_free, strict=True)
+        return any(max(pair) > 2 * min(pair) for pair in amounts)
+
+    def _find_room(self) -> Size:
+        """Return how much one user may add, so that the running tasks of others can still write."""
+        free, _total = read_disk(self._work_dir)
+        amounts = zip(free, self._reserve, strict=True)
+        return Size(*(max(left // 2, left - reserve // 4) for left, reserve in amounts))
+
+    def _read_free(self) -> Size:
+        return self.read_disk(self._work_dir)[0]
+
+    def _summarize(self) -> tuple[dict[str, Account], Size]:
+        free, total = self.read_disk(self._work_dir)
+        return self._accounts.summarize(total.plus(free, -1)), free
+
+    def _make_report(self, accounts: dict[str, Account]) -> DiskUse:
+        users = [
+            UserDiskUse(user, *account.total, is_over_share=user in self._policy.restrictions)
+            for user, account in accounts.items()
+            if any(account.total)
+        ]
+        return summarize_disk_use(users, self._accounts.list_volumes())

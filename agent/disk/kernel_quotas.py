@@ -1,0 +1,40 @@
+"""Lets the kernel count and limit the files of a uid, on file systems with user quotas.
+
+Source: quotactl_fd(2), which Linux has since 5.14.
+"""
+
+import os
+import struct
+from pathlib import Path
+from typing import Final
+
+from trimast.agent.sandbox.contents import Size
+from trimast.process.system_calls import quotactl_fd
+from trimast.process.user_paths import open_directory
+
+GET_USER_QUOTA: Final = 0x800007 << 8
+SET_USER_QUOTA: Final = 0x800008 << 8
+DQBLK: Final = struct.Struct("=8QI4x")
+"""The hard limit, soft limit and use of space, the same of inodes, two times, and flags."""
+_QIF_LIMITS: Final = 1 | 4
+_LIMIT_BLOCK_BYTES: Final = 1024
+
+
+def limit_growth(directory: Path, uid: int, room: Size) -> Size:
+    """Let a uid take only this much more of a directory's disk, and return what it has there.
+
+    This blocks. Raises OSError, as when the file system has no quotas or the agent is not root.
+    """
+    disk = open_directory(directory)
+    try:
+        quota = DQBLK.unpack(quotactl_fd(disk, GET_USER_QUOTA, uid, bytes(DQBLK.size)))
+        used = Size(bytes=quota[2], files=quota[5])
+        limit = used.plus(room)
+        # To the kernel, 0 means no limit.
+        blocks_max = max(1, limit.bytes // _LIMIT_BLOCK_BYTES)
+        files_max = max(1, limit.files)
+        limits = (blocks_max, 0, 0, files_max, 0, 0, 0, 0, _QIF_LIMITS)
+        quotactl_fd(disk, SET_USER_QUOTA, uid, DQBLK.pack(*limits))
+    finally:
+        os.close(disk)
+    return used

@@ -1,0 +1,201 @@
+"""Decides who exceeds their share of the disk, and what to stop. It reads no clock and no disk.
+
+Shares are max-min fair (Bertsekas and Gallager, "Data Networks", section 6.5.2): what one user
+leaves is available to the others, so nobody exceeds a share while the disk has room.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final
+
+from trimast.agent.sandbox.contents import Size
+from trimast.model.ids import LaunchId
+from trimast.model.units import format_mib
+
+NOBODY: Final = ""
+"""The account of all that has no known user. It is never restricted."""
+BYTES: Final = 0
+FILES: Final = 1
+"""`BYTES` and `FILES` are indexes into a `Size`."""
+MARGIN_FRACTION: Final = 0.02
+"""How much of a shared disk is still free when shares apply, since stopping a writer takes time."""
+
+# These are multiples of the agent's reserve.
+_MARGIN_MAX: Final = 16
+_SHARE_MIN: Final = 1 / 4
+_USER_GROWTH_MAX: Final = 1 / 16
+_TASK_GROWTH_MAX: Final = 1 / 64
+
+
+@dataclass(frozen=True, slots=True)
+class TaskUse:
+    """The disk use of a task or an executor that has not exited.
+
+    Attributes:
+        private: What can be freed once it has exited.
+        growth: How much all that it can write to has grown since the last `DiskAccounts.settle`.
+    """
+
+    private: Size
+    growth: Size
+    is_measured: bool = True
+
+
+@dataclass(slots=True)
+class Account:
+    """All that one user keeps on the disk.
+
+    Attributes:
+        pinned: What the agent cannot delete, such as volumes and the files of running tasks.
+        cached: What the agent can delete without a loss.
+        finished: The sandboxes of terminated tasks.
+        is_measured: False if a part is unknown. `pinned` then includes the most that it can be.
+    """
+
+    pinned: Size = field(default_factory=Size)
+    cached: Size = field(default_factory=Size)
+    finished: Size = field(default_factory=Size)
+    tasks: dict[LaunchId, TaskUse] = field(default_factory=dict)
+    is_measured: bool = True
+
+    @property
+    def total(self) -> Size:
+        return self.pinned.plus(self.cached).plus(self.finished)
+
+
+class Stage(Enum):
+    STOPPING = auto()
+    """Some tasks of the user have yet to exit. Nothing starts."""
+    CLEANUP = auto()
+    """Only tasks that can clean a volume up start."""
+    BARRED = auto()
+    """The user has kept writing. Nothing runs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Restriction:
+    """The consequences for a user who exceeds their share.
+
+    Attributes:
+        reason: A message for the user, with the remedy.
+        stopped_at: The user's pinned size when `Stage.STOPPING` first ended, or None before that.
+    """
+
+    stage: Stage
+    reason: str
+    to_stop: frozenset[LaunchId]
+    stopped_at: Size | None
+
+
+def find_share(amounts: Collection[int], shortage: int) -> int:
+    """Return the highest limit for all amounts that frees `shortage`, or 0 if none does."""
+    available = sum(amounts) - shortage
+    remaining_count = len(amounts)
+    for amount in sorted(amounts):
+        if amount * remaining_count > available:
+            return max(0, available // remaining_count)
+        available -= amount
+        remaining_count -= 1
+    return max(amounts, default=0)
+
+
+class SharePolicy:
+    """The users who exceed their share.
+
+    Args:
+        reserve: The room below which the agent accepts no tasks. With none, there are no shares.
+
+    Attributes:
+        restrictions: By user. It is replaced as a whole, so any thread may read it.
+    """
+
+    def __init__(self, reserve: Size) -> None:
+        self._reserve = reserve
+        self._margin = reserve
+        self.restrictions: Mapping[str, Restriction] = {}
+
+    def is_tight(self, free: Size) -> bool:
+        """Return whether the disk is so full that shares apply."""
+        return free.bytes < self._margin.bytes or free.files < self._margin.files
+
+    def is_significant(self, change: Size) -> bool:
+        """Return whether a change of the free room can change a decision."""
+        return self._exceeds(Size(abs(change.bytes), abs(change.files)), _TASK_GROWTH_MAX)
+
+    def review(self, accounts: Mapping[str, Account], free: Size) -> None:
+        """Update `restrictions` from new measurements."""
+        is_shared = len(accounts.keys() - {NOBODY}) > 1
+        restrictions: dict[str, Restriction] = {}
+        margins: list[int] = []
+        for unit in (BYTES, FILES):
+            reserve = self._reserve[unit]
+            amounts = [account.total[unit] for account in accounts.values()]
+            margin = reserve
+            if is_shared:
+                wanted = int(MARGIN_FRACTION * (free[unit] + sum(amounts)))
+                margin = max(reserve, min(wanted, _MARGIN_MAX * reserve))
+            margins.append(margin)
+            # A restriction ends only a whole reserve above the margin, so that it does not flap.
+            shortage = margin + reserve - free[unit]
+            share = max(find_share(amounts, shortage), int(_SHARE_MIN * reserve))
+            for user, account in accounts.items():
+                if user == NOBODY or user in restrictions or account.pinned[unit] <= share:
+                    continue
+                # On a small disk, the shortage alone would put nearly everybody over the share.
+                is_among_largest = 2 * account.total[unit] > max(amounts)
+                if user in self.restrictions or (is_among_largest and free[unit] < margin):
+                    restrictions[user] = self._restrict(user, account, unit, share, is_shared)
+        self._margin = Size(*margins)
+        self.restrictions = restrictions
+
+    def _restrict(
+        self, user: str, account: Account, unit: int, share: int, is_shared: bool
+    ) -> Restriction:
+        previous = self.restrictions.get(user)
+        stopped_at = None if previous is None else previous.stopped_at
+        reason = _describe_excess(user, account, unit, share)
+        if stopped_at is not None:
+            growth = account.pinned.plus(stopped_at, -1)
+            if self._exceeds(growth, _USER_GROWTH_MAX):
+                return Restriction(Stage.BARRED, reason, frozenset(account.tasks), stopped_at)
+        to_stop = {
+            launch
+            for launch, task in account.tasks.items()
+            if not task.is_measured or self._exceeds(task.growth, _TASK_GROWTH_MAX)
+        }
+        if is_shared:
+            to_stop |= self._choose_holders(account, unit, share, writers=to_stop)
+        if to_stop:
+            return Restriction(Stage.STOPPING, reason, frozenset(to_stop), stopped_at)
+        return Restriction(Stage.CLEANUP, reason, frozenset(), stopped_at or account.pinned)
+
+    def _choose_holders(
+        self, account: Account, unit: int, share: int, writers: set[LaunchId]
+    ) -> set[LaunchId]:
+        """Return the largest tasks that must exit besides the writers, to free room for others."""
+        sizes = {launch: task.private[unit] for launch, task in account.tasks.items()}
+        excess = account.pinned[unit] - share - sum(sizes[launch] for launch in writers)
+        holders: set[LaunchId] = set()
+        for launch in sorted(sizes, key=sizes.__getitem__, reverse=True):
+            is_large = sizes[launch] > _USER_GROWTH_MAX * self._reserve[unit]
+            if excess > 0 and is_large and launch not in writers:
+                holders.add(launch)
+                excess -= sizes[launch]
+        return holders
+
+    def _exceeds(self, size: Size, factor: float) -> bool:
+        return any(size[unit] > factor * self._reserve[unit] for unit in (BYTES, FILES))
+
+
+def _describe_excess(user: str, account: Account, unit: int, share: int) -> str:
+    if not account.is_measured:
+        amount = "some files cannot be measured"
+    elif unit == BYTES:
+        amount = f"{format_mib(account.total.bytes)} of {format_mib(share)}"
+    else:
+        amount = f"{account.total.files} of {share} files"
+    return (
+        f"The agent's disk is nearly full, and {user} exceeds their share of it ({amount});"
+        " write less, or free a volume there: trimast volume list"
+    )

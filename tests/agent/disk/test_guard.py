@@ -1,0 +1,135 @@
+"""The guard measures real files, and compares them with the limits of tasks."""
+
+import asyncio
+import dataclasses
+import os
+import subprocess
+import tempfile
+import threading
+from pathlib import Path
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from tests.harness.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
+from tests.harness.agent.sandbox_files import make_deep
+from trimast.agent.core.events import AgentEvent, DiskExceeded
+from trimast.agent.disk import accounts, guard, kernel_quotas
+from trimast.agent.disk.kernel_quotas import DQBLK, SET_USER_QUOTA
+from trimast.agent.environments.caches import UserCaches
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.volumes import Volumes
+from trimast.model.ids import LaunchId
+from trimast.model.units import MIB
+
+
+class Rig:
+    """A task of bob with a limit of 1 MiB. He also has 1 MiB each of images, results and input."""
+
+    def __init__(self, root: Path) -> None:
+        self.state = agent_with_running_task().state
+        self.boxes = Sandboxes(root / "s", owner_of=lambda key, _: "bob" if key == KEY else "ann")
+        self.sandbox = self.boxes.create(AGENT, KEY, 7)
+        self.layer = root / "layer"
+        self.layer.mkdir()
+        self.caches = UserCaches(root / "caches", "boot")
+        self.stops: list[DiskExceeded] = []
+        self.has_stopped = threading.Event()
+        self.registry = CollectorRegistry()
+        sources = accounts.Sources(
+            state=self.state,
+            sandboxes=self.boxes,
+            volumes=Volumes(root / "volumes", self._submit),
+            caches=self.caches,
+            find_layers=lambda _launch: asyncio.sleep(0, (self.layer,)),
+            find_main_pids=lambda pids: asyncio.sleep(0, dict(pids)),
+            measure_images=lambda _device: asyncio.sleep(0, {"bob": Size(MIB, 1)}),
+            list_finished=lambda: {"bob": Size(MIB, 1)},
+            list_fetched=lambda: {"bob": Size(MIB, 1)},
+        )
+        self.state.tasks[KEY].pid = 2**30
+        self.guard = guard.DiskGuard(
+            root,
+            sources,
+            self._submit,
+            limits=DiskLimits(has_quota=False, usual_bytes=MIB),
+            reserve=Size(),
+            every_ms=1_000,
+            registry=self.registry,
+        )
+
+    def _submit(self, event: AgentEvent) -> None:
+        assert isinstance(event, DiskExceeded)
+        self.stops.append(event)
+        self.has_stopped.set()
+
+    def review(self) -> list[DiskExceeded]:
+        asyncio.run(self.guard.review())
+        return self.stops
+
+
+@pytest.fixture
+def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Rig:
+    monkeypatch.setattr(accounts, "LOAD_MAX", 0)
+    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
+    return Rig(tmp_path)
+
+
+def test_a_task_that_exceeds_its_disk_is_reported(rig: Rig) -> None:
+    (rig.sandbox / "file").write_bytes(bytes(MIB // 2))
+    assert rig.review() == []
+    (rig.layer / "file").write_bytes(bytes(MIB))
+    [exceeded] = rig.review()
+    assert (exceeded.key, exceeded.fence, exceeded.over.limit_bytes) == (KEY, 7, MIB)
+    assert rig.registry.get_sample_value("trimast_agent_disk_quota_exceeded_total") == 1
+
+
+def test_all_files_of_a_user_are_in_one_account(rig: Rig) -> None:
+    cache = rig.caches.acquire(LaunchId(KEY, 7), "bob", (os.geteuid(), os.getegid()))
+    for directory in (rig.sandbox, rig.layer, cache.home, cache.environments):
+        (directory / "file").write_bytes(bytes(MIB))
+    with tempfile.TemporaryFile(dir=rig.sandbox, buffering=0) as deleted:
+        deleted.write(bytes(MIB))
+        with subprocess.Popen(
+            ["cat"], stdin=subprocess.PIPE, stdout=deleted, stderr=deleted
+        ) as holder:
+            rig.state.tasks[KEY].pid = holder.pid
+            rig.review()
+    [use] = rig.guard.report().users
+    assert (use.user, use.used_bytes // MIB, use.used_inodes) == ("bob", 8, 8)
+
+
+def test_a_sandbox_that_cannot_be_measured_is_over_its_limit(rig: Rig) -> None:
+    make_deep(rig.sandbox, 3000)
+    stops = rig.review()
+    subprocess.run(["rm", "-rf", rig.sandbox / "d"], check=True)
+    assert "cannot be measured" in stops[0].over.reason
+
+
+def test_a_huge_sandbox_delays_no_other_user(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    rig.state.tasks[OTHER] = dataclasses.replace(rig.state.tasks[KEY], key=OTHER)
+    rig.boxes.create(AGENT, OTHER, 7)
+
+    def measure(path: Path, _on_forbidden: object) -> Size:
+        if path == rig.sandbox:
+            rig.has_stopped.wait(20)
+        return Size(2 * MIB, 1)
+
+    monkeypatch.setattr(accounts, "measure_tree", measure)
+    assert [stop.key for stop in rig.review()] == [OTHER, KEY]
+
+
+def test_a_quota_is_the_present_use_plus_the_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    requests: dict[int, tuple[int, ...]] = {}
+
+    def quotactl_fd(_file: int, command: int, _uid: int, data: bytes) -> bytes:
+        requests[command] = DQBLK.unpack(data)
+        return DQBLK.pack(0, 0, MIB, 0, 0, 7, 0, 0, 0)
+
+    monkeypatch.setattr(kernel_quotas, "quotactl_fd", quotactl_fd)
+    assert kernel_quotas.limit_growth(tmp_path, 70_000, Size(MIB, 3)) == Size(MIB, 7)
+    assert requests[SET_USER_QUOTA] == (2048, 0, 0, 10, 0, 0, 0, 0, 5)

@@ -1,0 +1,92 @@
+"""Only the largest users of a disk are stopped, or lose results."""
+
+from pathlib import Path
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.harness.agent.one_agent import KEY
+from trimast.agent.disk.shares import NOBODY, Account, SharePolicy, Stage, TaskUse, find_share
+from trimast.agent.sandbox.collector.policy import FinishedSandboxes, Limits
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.sandboxes import SandboxRecord
+from trimast.model.ids import LaunchId
+
+RESERVE = Size(640, 0)
+WRITER, HOLDER, IDLER = (LaunchId(KEY, fence) for fence in range(3))
+BOB = Account(finished=Size(500))
+
+
+def add_results(finished: FinishedSandboxes, user: str, sizes: list[int]) -> None:
+    for size in sizes:
+        sandbox = SandboxRecord(KEY, 0, Path(), user)
+        finished.add(sandbox)
+        finished.resize(sandbox, Size(size))
+
+
+@given(st.lists(st.integers(0, 999), min_size=1), st.integers(1, 999))
+def test_a_share_frees_enough_and_no_more(amounts: list[int], shortage: int) -> None:
+    share = find_share(amounts, shortage)
+    assert share == 0 or sum(max(0, amount - share) for amount in amounts) >= shortage
+    assert sum(max(0, amount - share - 1) for amount in amounts) < shortage
+
+
+@given(st.lists(st.integers(1, 999)), st.lists(st.integers(1, 999)), st.integers(0, 999))
+def test_nobody_pays_for_a_larger_volume(bobs: list[int], mals: list[int], free: int) -> None:
+    finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
+    add_results(finished, "bob", bobs)
+    add_results(finished, "mal", mals)
+    victims = finished.choose_for_disk(Size(free), {"mal": Size(sum(bobs) + 1)}, is_full=True)
+    assert {sandbox.owner for sandbox in victims} <= {"mal"}
+
+
+def test_beside_a_larger_volume_a_user_replaces_their_own_results() -> None:
+    finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
+    volumes = {"mal": Size(9_000)}
+    add_results(finished, "bob", [400])
+    add_results(finished, "ann", [3_000])
+    assert not finished.choose_for_disk(Size(1_200), volumes, is_full=False)
+    add_results(finished, "bob", [700])
+    [victim] = finished.choose_for_disk(Size(500), volumes, is_full=True)
+    assert (victim.owner, victim.size) == ("bob", Size(400))
+
+
+def test_a_lone_user_may_use_all_but_the_reserve() -> None:
+    policy = SharePolicy(RESERVE)
+    mal = Account(pinned=Size(10**6))
+    policy.review({"mal": mal}, RESERVE)
+    assert not policy.restrictions
+    policy.review({"mal": mal, "bob": BOB}, RESERVE)
+    assert list(policy.restrictions) == ["mal"]
+
+
+def test_nobody_is_stopped_for_what_can_be_deleted_or_is_not_theirs() -> None:
+    policy = SharePolicy(RESERVE)
+    policy.review({"ann": Account(pinned=Size(9_000), finished=Size(2_000)), "bob": BOB}, Size())
+    assert not policy.restrictions
+    policy.review({"ann": Account(pinned=Size(900)), NOBODY: Account(pinned=Size(9_000))}, Size())
+    assert not policy.restrictions
+
+
+def test_a_user_is_stopped_may_clean_up_and_is_barred_if_they_write_instead() -> None:
+    policy = SharePolicy(RESERVE)
+    tasks = {
+        WRITER: TaskUse(private=Size(), growth=Size(100)),
+        HOLDER: TaskUse(private=Size(100), growth=Size()),
+        IDLER: TaskUse(private=Size(1), growth=Size(1)),
+    }
+
+    def review(pinned: int) -> tuple[Stage, set[LaunchId]] | None:
+        policy.review({"mal": Account(Size(pinned), tasks=tasks), "bob": BOB}, Size(9_000 - pinned))
+        restriction = policy.restrictions.get("mal")
+        if restriction is None:
+            return None
+        return restriction.stage, set(restriction.to_stop)
+
+    assert review(8_000) is None
+    assert review(8_500) == (Stage.STOPPING, {WRITER, HOLDER})
+    del tasks[WRITER], tasks[HOLDER]
+    assert review(8_400) == (Stage.CLEANUP, set())
+    assert review(8_500) == (Stage.BARRED, {IDLER})
+    assert review(8_000) == (Stage.CLEANUP, set())
+    assert review(7_000) is None
