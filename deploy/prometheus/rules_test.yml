@@ -232,6 +232,19 @@ tests:
       - {eval_time: 9m, alertname: TrimastResultsLost}
   - interval: 1m
     input_series:
+      - {series: 'trimast_master_orphans{cluster="c", instance="m2"}', values: "0x1 3x8 0x4"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: TrimastOrphanedWork}
+      - eval_time: 9m
+        alertname: TrimastOrphanedWork
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "3 jobs or frameworks of c have no owner who may run them."
+              runbook_url: "docs/runbook.md#trimastorphanedwork"
+      - {eval_time: 13m, alertname: TrimastOrphanedWork}
+  - interval: 1m
+    input_series:
       - {series: 'trimast_master_jobs_with_underreplicated_files{cluster="c", instance="m2"}', values: "0x1 3x4 0x4"}
     alert_rule_test:
       - {eval_time: 1m, alertname: TrimastFilesUnderreplicated}

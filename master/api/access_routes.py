@@ -10,6 +10,7 @@ from aiohttp import web
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
+from trimast.master.api.pages import Listing
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.http_credentials import CallerLogin, find_caller_login
@@ -26,6 +27,7 @@ from trimast.master.registry.auth import (
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.clock import ClockReading
 from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.views.possessions import Possession, list_possessions
 from trimast.model.access import (
     Grant,
     IdentityRecord,
@@ -279,6 +281,20 @@ class AccessRoutes:
             digest: The SHA-256 of the secret, in hexadecimal.
         """
         await call.commit(DeleteToken(_parse_digest(digest)))
+
+    @route("GET", "/v1/users/{user}/possessions", Verb.ADMIN)
+    async def list_user_possessions(self, call: Call, user: str) -> Listing[Possession]:
+        """List all that a user owns, ordered by kind and name.
+
+        Args:
+            user: The name of the user, who may be revoked.
+        """
+        return Listing(
+            list_possessions(call.registry),
+            key=lambda possession: f"{possession.kind} {possession.name}",
+            row=lambda possession: possession,
+            matches=lambda possession: possession.owner == user,
+        )
 
     @route("PUT", "/v1/grants/{user}", Verb.ADMIN)
     async def grant_permissions(self, call: Call, user: str, body: Permissions) -> None:

@@ -27,6 +27,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.views.agent_addresses import AgentAddresses
 from trimast.master.views.cluster_counts import SHORT_OF_SPACE, agent_state_of
 from trimast.master.views.job_health import summarize_jobs
+from trimast.master.views.orphans import count_orphans
 from trimast.master.views.rows import disk_use_of, machine_report_of
 from trimast.model.access import Verb
 from trimast.model.disk_use import UserDiskUse
@@ -172,6 +173,7 @@ class StatusRoutes:
             master_identities=registry.access.master_ids,
             lost_results=registry.jobs.list_lost(),
             underreplicated_jobs=dict(self._content_quorum.scarce_jobs),
+            orphans=count_orphans(registry),
         )
 
     def _list_master_tokens(self) -> list[MasterToken]:

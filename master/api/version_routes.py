@@ -132,6 +132,7 @@ class VersionRoutes:
             keeps_count=call.registry.has_rules_of_1_1,
             pinned_image=pinned_image_of(job, version.number),
             check_index=check_index,
+            owner=job.owner,
         )
         submission = await commit_job(call, command, self._hold_files)
         warnings = [*submission.warnings, *warn_about_unpinned_rollback(job, version)]
@@ -149,7 +150,9 @@ class VersionRoutes:
         image = image_name_of(info.run.template)
         if not image or "@" in image:
             raise ApiError(409, f"{info.name} follows no tag; submit it with --image NAME:TAG")
-        command = SubmitJob(info, f"pull-{body.nonce}", keeps_count=True, pulls=True)
+        command = SubmitJob(
+            info, f"pull-{body.nonce}", keeps_count=True, pulls=True, owner=job.owner
+        )
         # The command repeats the definition, and would undo an update that overtakes it.
         if call.registry.has_rules_of_1_2:
             command = replace(command, check_index=job.modify_index)

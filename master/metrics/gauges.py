@@ -19,6 +19,7 @@ from trimast.master.registry.records import AgentRecord, FrameworkState
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster_counts import offered_resources, total_resources, used_resources
 from trimast.master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
+from trimast.master.views.orphans import count_orphans
 from trimast.master.views.pools import find_kept_results
 from trimast.master.views.roles import role_rows
 from trimast.model.ids import JobName
@@ -312,6 +313,12 @@ def _job_metrics(registry: RegistryState, clock_ms: ClusterMs) -> Iterator[Metri
         "Unfinished jobs of the user who has the most. At user_jobs_max, that user's "
         "new jobs are refused.",
         max(jobs.open_of.values(), default=0),
+    )
+    yield _gauge(
+        "trimast_master_orphans",
+        "Unfinished jobs and frameworks whose owners may no longer run them. Such cron jobs start "
+        "no runs: see trimast status.",
+        sum(count_orphans(registry).values()) + len(summary.forbidden),
     )
     longest_wait_s = 0.0
     if summary.longest_waiting is not None:

@@ -8,6 +8,7 @@ from trimast.master.leader.failure_memory import FailureMemory, Scope
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS
 from trimast.master.registry.jobs.records import CronState, Instance, JobRecord, JobState
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.orphans import is_forbidden
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status import (
@@ -37,6 +38,7 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
     running = unreachable = waiting = 0
     failing: list[FailingJob] = []
     set_aside: list[str] = []
+    forbidden: list[str] = []
     kinds: Counter[FailureKind] = Counter()
     longest: WaitingJob | None = None
     for name, job in jobs.records.items():
@@ -49,6 +51,8 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
             if kinds[failure.kind] <= FAILING_JOBS_MAX:
                 failing.append(failure)
         if job.schedule is not None:
+            if len(forbidden) < FAILING_JOBS_MAX and is_forbidden(registry, job):
+                forbidden.append(name)
             continue
         states[jobs.state_of(job)] += 1
         waited_ms = max(0, now_ms - job.submitted_clock_ms)
@@ -69,6 +73,7 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
         failing_counts={kind: kinds[kind] for kind in FailureKind},
         failing=failing,
         set_aside=tuple(set_aside[:FAILING_JOBS_MAX]),
+        forbidden=tuple(forbidden),
     )
 
 

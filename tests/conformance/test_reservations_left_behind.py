@@ -2,7 +2,7 @@
 
 from tests.conformance.scenarios import OPERATOR, PROTOBUF, Served
 from tests.conformance.strict_client import Client
-from trimast.cli.mesos.reservations import release_reservations, reservations_of
+from trimast.cli.mesos.reservations import release_reservations
 from trimast.framework.operations import create_volume, reserve
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.net.http_peer import HttpPeer
@@ -41,14 +41,10 @@ def test_reservations_of_a_client_are_released_and_volumes_only_on_request(serve
         leader = HttpPeer(served.leader)
         agent_id = await leave_reservations(client, served.leader, "c2")
         await leave_reservations(client, served.leader, "c3")
-        [found] = await reservations_of(leader, "c2", timeout_s=10)
-        assert str(found) == f"cpus:0.5;disk:64 for greedy on {agent_id}"
-        [left] = await release_reservations(leader, "c2", destroys=False, timeout_s=5)
-        assert str(left) == f"disk:64 for greedy on {agent_id}"
-        assert left.volumes == [f"c2 of greedy on {agent_id}"]
-        assert await release_reservations(leader, "c2", destroys=True, timeout_s=5) == []
-        [others] = await reservations_of(leader, "c3", timeout_s=10)
-        assert str(others) == str(found)
-        assert await release_reservations(leader, "c3", destroys=True, timeout_s=5) == []
+        for user in ("c2", "c3"):
+            [left] = await release_reservations(leader, user, destroys=False, timeout_s=5)
+            volume = create_volume("greedy", user, "data", disk_mib=64, principal=user)
+            assert (left.agent_id, left.resources) == (agent_id, volume.resources)
+            assert await release_reservations(leader, user, destroys=True, timeout_s=5) == []
 
     served.run(story)

@@ -54,6 +54,7 @@ def submit(cluster: ClusterFile, directory: Path, exit_code: int, **fields: obje
         masters=cluster.master_addresses,
         name="",
         check_index=None,
+        owner=None,
         files=[str(directory / "rayrun.sh"), str(directory / "squares.py")],
         env={"PATH": f"{TOOLS}:/usr/bin:/bin", "RAY_AUTH_TOKEN": os.urandom(32).hex()},
         **{"count": 2, "gang": True, "ports": 8, "cpus": 1, "memory": "2G", **fields},

@@ -132,7 +132,7 @@ def test_a_secret_reaches_its_tasks_and_nothing_else(cluster: JoinedCluster) -> 
     assert json.loads(cluster.run("secret", "list", "--json", user="olga")) == []
     stolen = cluster.run("submit", *USES, "--", "env", user="olga", code=2)
     assert "olga has no secret PW" in stolen
-    change = ("submit", "--name", "plain", "--service", *USES, "--", "env")
+    change = ("submit", "--owner", "alice", "--name", "plain", "--service", *USES, "--", "env")
     assert "only its owner alice" in cluster.run(*change, user="olga", code=2)
     assert "plain" in alice("secret", "delete", "PW", code=1)
 

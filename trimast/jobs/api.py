@@ -66,12 +66,14 @@ class JobApi:
         notify: Callable[[str], None] | None = None,
         *,
         check_index: int | None = None,
+        owner: str | None = None,
     ) -> Submission:
         """Upload the job's files and environment, submit it exactly once, and return the result.
 
         Args:
             notify: Receives a line about a project or requirements that the job does not name.
             check_index: The `modify_index` that the job must have, or 0 if it must not exist.
+            owner: The user whose job this updates, or None for the caller.
 
         Raises:
             BadDescription: The job is invalid. It was not submitted.
@@ -83,18 +85,20 @@ class JobApi:
             notify(line)
         body = attach_sources(self.api, fields, sources, is_local=self.is_local)
         try:
-            return self._submit_once(body, check_index)
+            return self._submit_once(body, check_index, owner)
         except MasterOutdated as error:
             if not body.get("environment"):
                 raise
             if not is_environment_optional(fields):
                 raise InvalidRequest(f"requirements: {error}") from None
             note = f"its packages are not installed ({error})"
-        submission = self._submit_once(detach_environment(body), check_index)
+        submission = self._submit_once(detach_environment(body), check_index, owner)
         submission["notes"] = [*submission.get("notes", ()), note]
         return submission
 
-    def _submit_once(self, body: dict[str, Any], check_index: int | None) -> Submission:
+    def _submit_once(
+        self, body: dict[str, Any], check_index: int | None, owner: str | None
+    ) -> Submission:
         name = body.get("name", "")
         request_id = os.urandom(12).hex()
 
@@ -116,6 +120,7 @@ class JobApi:
                 find_outcome=find_outcome,
                 request_id=request_id,
                 check_index=check_index,
+                owner=owner,
             )
         except InvalidRequest as error:
             # A leader of release 1.0 reports this only in its message.

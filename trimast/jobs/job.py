@@ -461,6 +461,7 @@ def submit(
     name: str = "",
     masters: str | Sequence[str] = "",
     check_index: int | None = None,
+    owner: str | None = None,
     **fields: Any,
 ) -> Job:
     """Submit a job without waiting. Warns with NeverStarts if no agent can ever run it.
@@ -471,16 +472,17 @@ def submit(
         name: The job's name; by default, the program's name and a random suffix.
         masters: HTTP addresses; default: those that the command line would use.
         check_index: Submit only if the job still has this `modify_index`; with 0, only a new job.
+        owner: The user whose job this updates, if it is not yours. Only operators may do that.
         fields: As in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
 
     Raises:
         ValueError: Names the invalid field.
-        Conflict: The name belongs to a finished job, or to one that cannot be updated, or
-            `check_index` does not match.
+        Conflict: The name belongs to a finished job, to another user's, or to one that cannot be
+            updated, or `check_index` does not match.
         ClusterError: The cluster cannot be reached, or refuses the job.
     """
     described = description(command, name=name, **fields)
-    submission = connect(masters).submit(described, check_index=check_index)
+    submission = connect(masters).submit(described, check_index=check_index, owner=owner)
     warn_about(submission)
     return Job(described["name"], as_addresses(masters), submission["index"])
 

@@ -38,6 +38,31 @@ class Level(StrEnum):
     ADMIN = "admin"
 
 
+class PossessionKind(StrEnum):
+    """The kind of an object that belongs to one user."""
+
+    JOB = "job"
+    """An unfinished batch job, service or run of a cron job."""
+    CRON_JOB = "cron_job"
+    FINISHED_JOB = "finished_job"
+    """A finished job, with its output and results."""
+    JOB_UPLOAD = "job_upload"
+    """The files that the user has uploaded for one job. They expire with that job."""
+    FRAMEWORK = "framework"
+    VOLUME = "volume"
+    DELETED_VOLUME = "deleted_volume"
+    """A volume whose agent has yet to confirm that the data is gone."""
+    RESERVATION = "reservation"
+    PERSISTENT_VOLUME = "persistent_volume"
+    """A volume of a framework, on the user's reservation."""
+    SECRET = "secret"
+    GRANT = "grant"
+    LOGIN = "login"
+    SESSION = "session"
+    TOKEN = "token"
+    """An unused token that is for the user, or that the user has created."""
+
+
 class Extent(IntEnum):
     NONE = 0
     OWN = 1

@@ -138,6 +138,7 @@ class JobSummary:
         failing_counts: The number of failing jobs of each kind.
         failing: The 20 oldest failing jobs of each kind.
         set_aside: The 20 oldest jobs that the leader holds because a command about them has raised.
+        forbidden: The 20 oldest cron jobs whose role or Unix user their owners may no longer use.
     """
 
     running: int
@@ -149,6 +150,7 @@ class JobSummary:
     failing_counts: dict[FailureKind, int]
     failing: list[FailingJob]
     set_aside: tuple[str, ...] = ()
+    forbidden: tuple[str, ...] = ()
 
 
 def advise_on_set_aside(name: str) -> str:
@@ -290,6 +292,8 @@ class ClusterSummary:
         lost_results: The number of lost results of each finished job that has some.
         underreplicated_jobs: The unfinished jobs with a file that no majority of the masters holds,
             each with the number of copies of its rarest file. Only the leader knows them.
+        orphans: The number of unfinished jobs and frameworks of each user who was revoked, or may
+            no longer run work.
     """
 
     agents: AgentSummary
@@ -300,6 +304,7 @@ class ClusterSummary:
     master_identities: list[str] = field(default_factory=list)
     lost_results: dict[str, int] = field(default_factory=dict)
     underreplicated_jobs: dict[str, int] = field(default_factory=dict)
+    orphans: dict[str, int] = field(default_factory=dict)
 
 
 def majority_of(members: int) -> int:

@@ -383,6 +383,16 @@ groups:
           summary: "{{ $value }} finished jobs of {{ $labels.cluster }} have lost results."
           runbook_url: "docs/runbook.md#trimastresultslost"
       - record: trimast:problem
+        labels: {alertname: TrimastOrphanedWork}
+        expr: max by (cluster) (trimast_master_orphans) > 0
+      - alert: TrimastOrphanedWork
+        expr: trimast:problem{alertname="TrimastOrphanedWork"} or trimast:held{alertname="TrimastOrphanedWork"}
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} jobs or frameworks of {{ $labels.cluster }} have no owner who may run them."
+          runbook_url: "docs/runbook.md#trimastorphanedwork"
+      - record: trimast:problem
         labels: {alertname: TrimastFilesUnderreplicated}
         expr: max by (cluster) (trimast_master_jobs_with_underreplicated_files) > 0
       - alert: TrimastFilesUnderreplicated

@@ -165,6 +165,7 @@ class ClusterSummary(TypedDict):
     master_identities: NotRequired[list[str]]
     lost_results: NotRequired[dict[str, int]]
     underreplicated_jobs: NotRequired[dict[str, int]]
+    orphans: NotRequired[dict[str, int]]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -440,6 +441,7 @@ class JobSummary(TypedDict):
     failing_counts: dict[str, int]
     failing: list[FailingJob]
     set_aside: NotRequired[list[str]]
+    forbidden: NotRequired[list[str]]
 
 # trimast.master.views.volumes.JobVolumeRow
 class JobVolumeRow(TypedDict):
@@ -673,6 +675,12 @@ class PoolRow(TypedDict):
     keep_results: str
     env: list[str]
     machines: list[MachineRow]
+
+# trimast.master.views.possessions.Possession
+class Possession(TypedDict):
+    owner: str
+    kind: str
+    name: str
 
 # trimast.master.views.details.ReservationRow
 class ReservationRow(TypedDict):

@@ -8,6 +8,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
@@ -71,6 +72,7 @@ from trimast.process.event_loop import Slice, rest, run_in_slices
 log = structlog.get_logger()
 
 _Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX + TIME_CHARS)]
+_User = Annotated[str, msgspec.Meta(max_length=256)]
 _UNFINISHED: Final = (None, JobState.WAITING, JobState.RUNNING)
 _SUGGESTED_JOBS_MAX: Final = 1_000
 
@@ -205,7 +207,12 @@ class JobRoutes:
 
     @route("POST", "/v1/jobs", Verb.RUN, replay=replay_submission)
     async def submit_job(
-        self, call: Call, body: Annotated[str, JobSpec], *, check_index: Count | None = None
+        self,
+        call: Call,
+        body: Annotated[str, JobSpec],
+        *,
+        check_index: Count | None = None,
+        owner: _User = "",
     ) -> Submission:
         """Submit a job, or update the job of that name.
 
@@ -215,6 +222,8 @@ class JobRoutes:
         Args:
             check_index: Respond with 412 unless the job has this `modify_index`. With 0, the job
                 must not exist.
+            owner: The user whose job this updates; by default, you. If the job belongs to somebody
+                else, the response is 409.
         """
         try:
             job = await read_input(len(body), parse_job, body, self._default_store)
@@ -226,7 +235,7 @@ class JobRoutes:
         job = bind_stored_files(call.registry, job, principal.uploader)
         if known := call.registry.jobs.records.get(job.name):
             job = await keep_grace_of_1_0(job, known.info, body)
-        command = SubmitJob(job, call.request_id, check_index=check_index)
+        command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
         return await commit_job(call, command, self._hold_files)
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
@@ -494,6 +503,9 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     job = command.info
     request_id = command.request_id
     before = call.registry.jobs.records.get(job.name)
+    if not call.registry.has_rules_of_1_2:
+        _check_owner(call, command)
+        command = replace(command, owner="")
     try:
         async with require_files(hold_files, call, command):
             response = await call.commit(command)
@@ -514,6 +526,16 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     revision = _find_revision(call, job.name)
     is_changed = not isinstance(response.outcome, Refused)
     return describe_submission(call, revision, is_changed=is_changed, notes=tuple(notes))
+
+
+def _check_owner(call: Call, command: SubmitJob) -> None:
+    """Check the owner in place of the registry, whose earlier rules do not. Raises ApiError."""
+    principal = current_principal()
+    known = call.registry.jobs.records.get(command.info.name)
+    if known is not None and principal.validate_permission(Verb.CONTROL, known.owner):
+        return  # The commit denies the request, and records that.
+    if error := command.validate_owner(call.registry, principal.by):
+        raise ApiError(409, error)
 
 
 def _find_revision(call: Call, name: JobName) -> JobRevision:

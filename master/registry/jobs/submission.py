@@ -1,5 +1,6 @@
 """Commands about whole jobs: submit, update, hold, release, cancel, retry and restart."""
 
+import shlex
 from enum import StrEnum
 from itertools import islice
 
@@ -78,6 +79,7 @@ class SubmitJob(JobCommand):
         pulls: Makes a new version of a service even without a change, to look its tag up again.
         pinned_image: The digest or local image id to which a rollback returns, or "".
         check_index: The `modify_index` that the job must have, 0 if it must not exist, or None.
+        owner: The user whose job this is meant to be, or "" for the submitter.
     """
 
     info: JobInfo
@@ -86,10 +88,13 @@ class SubmitJob(JobCommand):
     pulls: bool = False
     pinned_image: str = ""
     check_index: int | None = None
+    owner: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
         name = self.info.name
+        if state.has_rules_of_1_2 and (error := self.validate_owner(state, commit.by)):
+            return refused(RefusalReason.JOB_EXISTS, error)
         if self._is_repeated(state):
             return APPLIED
         known = state.jobs.records.get(name)
@@ -179,6 +184,24 @@ class SubmitJob(JobCommand):
         known = state.jobs.find(self.info.name)
         return known is not None and known.request_id == self.request_id
 
+    def validate_owner(self, state: RegistryState, user: str) -> str | None:
+        """Return an error unless the job belongs to the user whom the submitter has in mind."""
+        name = self.info.name
+        known = state.jobs.records.get(name)
+        if known is None:
+            if self.owner in ("", user):
+                return None
+            return f"{self.owner} has no job {name}; to submit it as your own, omit --owner"
+        # Without authentication, a job or a request has no user to compare.
+        intended = self.owner or user
+        if not known.owner or intended in ("", known.owner):
+            return None
+        return (
+            f"the job {name} belongs to {known.owner}, so nothing was submitted; choose another "
+            f"name. To change that job, whose files and variables {known.owner} can read, pass "
+            f"--owner {shlex.quote(known.owner)} (`owner` in Python and the HTTP API)"
+        )
+
     def validate_capacity(
         self, state: RegistryState, user: str, budget: JobBudget | None
     ) -> str | None:
@@ -199,7 +222,7 @@ class SubmitJob(JobCommand):
 
     @property
     def since(self) -> int:
-        if self.check_index is not None:
+        if self.check_index is not None or self.owner:
             return 3
         if self.pulls or self.keeps_count or self.pinned_image:
             return 2

@@ -19,6 +19,7 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.outcome import Applied, Outcome
 from trimast.master.registry.tasks import RequestKill
+from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName, TaskId
@@ -129,3 +130,34 @@ def test_a_schedule_is_held_when_its_owner_may_not_run_it_any_more(grant: Grant 
     story.decide(RunCronJob(tick, 120_000))
     assert len(story.state.jobs.records) == 3
     assert story.state.jobs.records[tick].held.startswith("carl")
+
+
+@pytest.mark.parametrize(
+    ("name", "user", "owner", "is_applied"),
+    [
+        (JOB, "olga", "", False),
+        (JOB, "alice", "", False),
+        (JOB, "olga", "dora", False),
+        (JOB, "dora", "carl", False),
+        (JOB, "olga", "carl", True),
+        (JOB, "carl", "", True),
+        ("new", "olga", "carl", False),
+        ("new", "olga", "olga", True),
+    ],
+)
+def test_a_submission_changes_only_a_job_of_the_intended_owner(
+    name: JobName, user: str, owner: str, is_applied: bool
+) -> None:
+    story = a_story_with_users(is_strict=True)
+    story.decide(AdoptRules(3))
+    before = dict(story.state.jobs.records)
+    info = job_from_fields({"name": name, "command": "changed", "service": True})
+    outcome = story.decide(SubmitJob(info, owner=owner), user)
+    assert isinstance(outcome, Applied) is is_applied
+    assert (story.state.jobs.records != before) is is_applied
+
+
+def test_an_update_in_the_log_of_release_1_1_needs_no_owner() -> None:
+    story = a_story_with_users()
+    story.decide(AdoptRules(2))
+    assert isinstance(story.decide(SubmitJob(replace(SERVICE, count=2)), "olga"), Applied)

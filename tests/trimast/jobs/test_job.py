@@ -36,7 +36,7 @@ def test_fields_are_passed_on() -> None:
 
 def test_submit_lists_every_field_as_a_keyword() -> None:
     parameters = inspect.signature(submit).parameters
-    assert set(parameters) == {*ClientJobSpec.__struct_fields__, "masters", "check_index"}
+    assert set(parameters) == {*ClientJobSpec.__struct_fields__, "masters", "check_index", "owner"}
     assert (parameters["cpus"].default, parameters["retries"].default) == (0.1, None)
 
 

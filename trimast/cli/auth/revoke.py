@@ -1,23 +1,40 @@
 """`trimast revoke`: revokes an identity, and removes the work that its user leaves behind."""
 
-from collections.abc import Iterator
+import time
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from typing import Final
 
 import click
 
-from trimast.cli.auth.requests import revoke_identity, show_access
+from trimast.cli.auth.requests import revoke_identity
 from trimast.cli.cluster.frameworks import tear_down
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
-from trimast.cli.errors import Failed, InvalidUsage, run_async
-from trimast.cli.mesos.reservations import (
-    AgentReservations,
-    leading_master,
-    release_reservations,
-    reservations_of,
-)
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
+from trimast.cli.mesos.reservations import leading_master, release_reservations
+from trimast.model.access import PossessionKind
 from trimast.model.identity import IdentityKind
-from trimast.net.responses import FrameworkRow, JobRow, KnownName, KnownToken
+from trimast.model.strings import printable
+from trimast.net.api_client import quote_name
+from trimast.net.errors import NotFound
+from trimast.net.responses import JobVolumeRow, Possession
 
-SHOWN_MAX = 20
+SHOWN_MAX: Final = 20
+RETRY_S: Final = 0.5
+
+_Inventory = Mapping[str, list[str]]
+"""The names of all that a user owns, by kind. A newer master may report further kinds."""
+
+_ACCESS: Final = {PossessionKind.GRANT, PossessionKind.LOGIN, PossessionKind.TOKEN}
+_JOBS: Final = (PossessionKind.CRON_JOB, PossessionKind.JOB)
+_WORK: Final = {*_JOBS, PossessionKind.FRAMEWORK, PossessionKind.RESERVATION}
+"""What --cancel removes."""
+_VOLUMES: Final = {
+    PossessionKind.VOLUME,
+    PossessionKind.DELETED_VOLUME,
+    PossessionKind.PERSISTENT_VOLUME,
+}
+"""What --destroy-volumes removes."""
 
 
 @click.command()
@@ -33,96 +50,134 @@ SHOWN_MAX = 20
 def revoke(kind: str, name: str, cancel: bool, destroy_volumes: bool, target: Target) -> None:
     """Revoke an identity immediately on all its machines, and close its connections.
 
-    A user also loses all permissions and unused tokens, and nobody else can take the name. The
-    user's jobs, cron jobs, frameworks and reservations are listed, and remain unless you pass
-    --cancel.
+    A user also loses all permissions and unused tokens, and nobody else can take the name. All
+    that the user owns is listed. With --cancel, this waits until the work is gone, and exits with 1
+    if some remains. Secrets and the results of jobs are always kept.
     """
     if destroy_volumes and not cancel:
         raise InvalidUsage("--destroy-volumes needs --cancel")
+    if not name:
+        raise InvalidUsage("NAME is empty; see: trimast access")
     masters = resolve_masters(target, waits=cancel)
-    run_async(
-        lambda: _revoke(masters, IdentityKind(kind), name, cancels=cancel, destroys=destroy_volumes)
-    )
+    unwanted: set[str] = set()
+    if cancel:
+        unwanted.update(_WORK)
+    if destroy_volumes:
+        unwanted.update(_VOLUMES)
+    with cli_errors():
+        if kind == IdentityKind.USER:
+            _revoke_user(masters, name, unwanted)
+        else:
+            revoke_identity(masters, IdentityKind(kind), name)
 
 
-async def _revoke(
-    masters: Masters, kind: IdentityKind, name: str, *, cancels: bool, destroys: bool
-) -> None:
-    is_user = kind is IdentityKind.USER
-    # A user's work can still be cancelled after the masters have removed the user.
-    is_gone = is_user and cancels and not _is_known(masters, name)
-    if not is_gone:
-        revoke_identity(masters, kind, name)
-    if not is_user:
-        return
-    with masters.jobs() as client:
-        owned: Iterator[JobRow] = client.api.list("/v1/jobs", owner=name)
-        jobs = [row["name"] for row in owned]
-        frameworks = _frameworks_of(masters, name)
-        leader = await leading_master(masters)
-        reserved = await reservations_of(leader, name, masters.timeout_s)
-        if is_gone and not (jobs or frameworks or reserved):
-            raise Failed(
-                f"there is no user {name}, and no work owned by that name; see: trimast access"
-            )
-        if cancels:
-            for job in jobs:
-                client.cancel(job, f"{name} was revoked")
-            with masters.api() as api:
-                for framework in frameworks:
-                    tear_down(api, framework)
-    outcome = "ended" if cancels else "left"
-    _print_summary(outcome, "jobs", name, jobs)
-    _print_summary(outcome, "frameworks", name, frameworks)
-    if cancels and reserved:
-        if destroys:
-            for agent in reserved:
-                for volume in agent.volumes:
-                    click.echo(f"destroying volume {volume}", err=True)
-        left_over = await release_reservations(
-            leader, name, destroys=destroys, timeout_s=masters.timeout_s
+def _revoke_user(masters: Masters, user: str, unwanted: Collection[str]) -> None:
+    """Revoke a user, remove the possessions of the unwanted kinds, and report on all of them."""
+    try:
+        before = _read_inventory(masters, user)
+    except NotFound:
+        revoke_identity(masters, IdentityKind.USER, user)
+        raise Failed(
+            f"{user} is revoked, but listing or removing their work needs release 1.2 on the "
+            "masters; upgrade them, or use a client of their release"
+        ) from None
+    # A user's work can still be removed after the masters have removed the user.
+    if before.keys() & _ACCESS or not unwanted:
+        revoke_identity(masters, IdentityKind.USER, user)
+    elif not before:
+        raise Failed(
+            f"there is no user {user}, and no work owned by that name; see: trimast access"
         )
-        _print_released(name, reserved, left_over, destroys=destroys)
-    elif reserved:
-        _print_summary("left", "reservations", name, [str(agent) for agent in reserved])
-    if (jobs or frameworks or reserved) and not cancels:
-        click.echo(f"to remove them, run: trimast revoke user {name} --cancel", err=True)
+    left = _remove_all(masters, user, unwanted)
+    for kind, names in before.items():
+        _print_names("ended", kind, user, sorted(set(names).difference(left.get(kind, ()))))
+    for kind, names in left.items():
+        _print_names("left", kind, user, names)
+    if remaining := sorted(left.keys() & unwanted):
+        raise Failed(
+            f"{user} is revoked, but still has {', '.join(map(_format_kind, remaining))}, because "
+            "tasks are still stopping or agents are not connected; repeat this command later"
+        )
+    _print_remedies(user, left)
 
 
-def _print_summary(done: str, what: str, client: str, left: list[str]) -> None:
-    if not left:
-        return
-    names = ", ".join(left[:SHOWN_MAX])
-    if len(left) > SHOWN_MAX:
-        names += f" and {len(left) - SHOWN_MAX} more"
-    click.echo(f"{done} {what} of {client}: {names}", err=True)
-
-
-def _print_released(
-    client: str, reserved: list[AgentReservations], left: list[AgentReservations], *, destroys: bool
-) -> None:
-    if not left:
-        _print_summary("ended", "reservations", client, [str(agent) for agent in reserved])
-        return
-    _print_summary("left", "reservations", client, [str(agent) for agent in left])
-    volumes = [volume for agent in left for volume in agent.volumes]
-    retry_command = f"trimast revoke user {client} --cancel"
-    if volumes and not destroys:
-        _print_summary("left", "volumes", client, volumes)
-        click.echo(f"destroy them with their data: {retry_command} --destroy-volumes", err=True)
-    else:
-        reason = "tasks use them, or their agents are not connected"
-        click.echo(f"{reason}; try again later: {retry_command}", err=True)
-
-
-def _is_known(masters: Masters, user: str) -> bool:
-    access = show_access(masters)
-    named: list[KnownName | KnownToken] = [*access["identities"], *access["tokens"]]
-    users = {entry["name"] for entry in named if entry["kind"] == IdentityKind.USER}
-    return user in users or user in access["grants"]
-
-
-def _frameworks_of(masters: Masters, user: str) -> list[str]:
+def _read_inventory(masters: Masters, user: str) -> _Inventory:
     with masters.api() as api:
-        owned: Iterator[FrameworkRow] = api.list("/v1/frameworks", owner=user)
-        return [row["id"] for row in owned]
+        possessions: list[Possession] = list(api.list(f"/v1/users/{quote_name(user)}/possessions"))
+    inventory: dict[str, list[str]] = {}
+    for possession in possessions:
+        inventory.setdefault(possession["kind"], []).append(possession["name"])
+    return inventory
+
+
+def _remove_all(masters: Masters, user: str, unwanted: Collection[str]) -> _Inventory:
+    """Remove the unwanted kinds until they are gone or the time is up; return what is left."""
+    left = _read_inventory(masters, user)
+    if not unwanted:
+        return left
+    # A revoked user starts no more work, not even through a cron job, so one pass finds all of it.
+    _cancel_work(masters, user, left)
+    deadline_s = time.monotonic() + masters.timeout_s
+    destroys = PossessionKind.VOLUME in unwanted
+    if left.keys() & {PossessionKind.RESERVATION, PossessionKind.PERSISTENT_VOLUME}:
+        run_async(lambda: _release_reservations(masters, user, destroys=destroys))
+    while True:
+        if destroys:
+            _delete_unused_volumes(masters, user)
+        left = _read_inventory(masters, user)
+        if left.keys().isdisjoint(unwanted) or time.monotonic() >= deadline_s:
+            return left
+        time.sleep(RETRY_S)
+
+
+def _cancel_work(masters: Masters, user: str, inventory: _Inventory) -> None:
+    jobs = [name for kind in _JOBS for name in inventory.get(kind, ())]
+    with masters.jobs() as client:
+        for job in jobs:
+            with suppress(NotFound):
+                client.cancel(job, f"{user} was revoked")
+        for framework_id in inventory.get(PossessionKind.FRAMEWORK, ()):
+            with suppress(NotFound):
+                tear_down(client.api, framework_id)
+
+
+async def _release_reservations(masters: Masters, user: str, *, destroys: bool) -> None:
+    leader = await leading_master(masters)
+    await release_reservations(leader, user, destroys=destroys, timeout_s=masters.timeout_s)
+
+
+def _delete_unused_volumes(masters: Masters, user: str) -> None:
+    with masters.api() as api:
+        volumes: list[JobVolumeRow] = list(api.list("/v1/volumes", user=user))
+        for volume in volumes:
+            if volume["task_id"] and volume["is_reachable"]:
+                continue
+            path = f"/v1/volumes/{quote_name(volume['name'])}"
+            api.write("DELETE", path, instance=volume["instance"], user=user, fence=volume["fence"])
+
+
+def _format_kind(kind: str) -> str:
+    return f"{kind.replace('_', ' ')}s"
+
+
+def _print_names(outcome: str, kind: str, user: str, names: list[str]) -> None:
+    if not names:
+        return
+    shown = ", ".join(names[:SHOWN_MAX])
+    if len(names) > SHOWN_MAX:
+        shown += f" and {len(names) - SHOWN_MAX} more"
+    click.echo(printable(f"{outcome} {_format_kind(kind)} of {user}: {shown}"), err=True)
+
+
+def _print_remedies(user: str, left: _Inventory) -> None:
+    cancel = f"trimast revoke user {user} --cancel"
+    if left.keys() & _JOBS:
+        click.echo(f"to keep the jobs, run: trimast handover {user} --to USER", err=True)
+    if left.keys() & _WORK:
+        click.echo(f"to remove the work, run: {cancel}", err=True)
+    if left.keys() & _VOLUMES:
+        click.echo(
+            f"to destroy the volumes and their data, run: {cancel} --destroy-volumes", err=True
+        )
+    if PossessionKind.SECRET in left:
+        click.echo(f"to delete a secret, run: trimast secret delete NAME --user {user}", err=True)

@@ -155,6 +155,7 @@ def diagnose(
         problems += _backup_problems(summary.backup, now_ms)
         problems += _agent_problems(summary, is_local=is_local)
         problems += _job_problems(summary)
+        problems += _owner_problems(summary)
         problems += _pool_problems(summary)
     elif not problems:
         problems.append(Problem("no master reported the agents and jobs", "trimast status"))
@@ -477,6 +478,27 @@ def _format_disk_use(users: Sequence[UserDiskUse]) -> str:
 
 def _advise_on_disk_use(agent_id: str) -> str:
     return f"free space on that disk, or enlarge it; see: trimast volume list --agent {agent_id}"
+
+
+def _owner_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    for user, count in list(summary.orphans.items())[:NAMED_MAX]:
+        work = "1 job or framework" if count == 1 else f"{count} jobs or frameworks"
+        yield Problem(
+            f"{user} was revoked or may not run work, but still owns {work}; cron jobs without "
+            "an owner do not run",
+            f"hand the jobs over: trimast handover {user} --to USER; or remove the user with "
+            f"all work: trimast revoke user {user} --cancel",
+        )
+    if len(summary.orphans) > NAMED_MAX:
+        yield Problem(
+            f"{len(summary.orphans)} users in total have left work behind", "trimast status --json"
+        )
+    for name in summary.jobs.forbidden[:NAMED_MAX]:
+        yield Problem(
+            f"cron job {name} does not run, since its owner may not use its role or Unix user",
+            f"allow that with trimast grant; then: trimast job release {name}; or give it to "
+            f"another user with trimast handover; or: trimast job cancel {name}",
+        )
 
 
 def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:

@@ -100,13 +100,16 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
     metavar="N",
     help="Update the job only if its modify index is still N. With 0, only create it.",
 )
+@click.option("--owner", metavar="USER", help="Update the job of this user, as an operator.")
 @masters_options
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
 def submit(
+    *,
     target: Target,
     each_line: BinaryIO | None,
     waits: bool,
     check_index: int | None,
+    owner: str | None,
     command: tuple[str, ...],
     **options: Any,
 ) -> None:
@@ -141,7 +144,7 @@ def submit(
                 err=True,
             )
     with cli_errors(), masters.jobs() as client:
-        submission = _submit(client, fields, check_index)
+        submission = _submit(client, fields, check_index, owner)
         if not waits:
             print(submission["name"])
             return
@@ -204,9 +207,12 @@ def _read_lines(file: BinaryIO) -> list[str]:
 
 
 def _submit(
-    client: JobApi, fields: Mapping[str, Any], check_index: int | None = None
+    client: JobApi,
+    fields: Mapping[str, Any],
+    check_index: int | None = None,
+    owner: str | None = None,
 ) -> Submission:
-    submission = client.submit(fields, _print_note, check_index=check_index)
+    submission = client.submit(fields, _print_note, check_index=check_index, owner=owner)
     name = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)

@@ -1,4 +1,4 @@
-"""Lists and releases the reservations of a user."""
+"""Releases the reservations of a user."""
 
 import asyncio
 import time
@@ -13,14 +13,7 @@ from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, LeaderMissing
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
 from trimast.model.operation import Operation, OperationKind
-from trimast.model.resource_kind import (
-    kinds_in,
-    only_volumes,
-    plain,
-    selected,
-    volumes_in,
-    without_volumes,
-)
+from trimast.model.resource_kind import only_volumes, selected, without_volumes
 from trimast.model.resources import Resources
 from trimast.net.api_client import RESPONSE_MIN_S
 from trimast.net.http_peer import HttpPeer
@@ -49,20 +42,6 @@ class AgentReservations:
     resources: Resources
     unused: Resources
 
-    def __str__(self) -> str:
-        roles = sorted({kind.role for kind in kinds_in(self.resources)})
-        return ", ".join(f"{self._amount(role)} for {role} on {self.agent_id}" for role in roles)
-
-    @property
-    def volumes(self) -> list[str]:
-        return [
-            f"{volume.persistence_id} of {role} on {self.agent_id}"
-            for role, volume in volumes_in(self.resources)
-        ]
-
-    def _amount(self, role: str) -> Resources:
-        return plain(selected(self.resources, lambda kind: kind.role == role))
-
 
 async def leading_master(masters: Masters) -> HttpPeer:
     """Return the leader's HTTP address. Raises LeaderMissing if there is no leader."""
@@ -74,14 +53,6 @@ async def leading_master(masters: Masters) -> HttpPeer:
 
 def _open_session(timeout_s: float) -> aiohttp.ClientSession:
     return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(max(timeout_s, RESPONSE_MIN_S)))
-
-
-async def reservations_of(
-    leader: HttpPeer, client: str, timeout_s: float
-) -> list[AgentReservations]:
-    """Return the reservations of a user. Raises Failed if the request fails."""
-    async with _open_session(timeout_s) as session:
-        return await _list_reservations(session, leader, client)
 
 
 async def release_reservations(

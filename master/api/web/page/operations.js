@@ -31,9 +31,10 @@ export function inCluster({ localDir }, text) {
 
 /** @param {Api.JobRow} job */
 export function jobOperations(job) {
+  const whose = job.owner ? `This job belongs to ${job.owner}. ` : "";
   /** @param {string} verb @param {string} title @param {string} effect @param {boolean} danger */
   const operation = (verb, title, effect, danger = false) =>
-    ({ title, effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, request: { path: api`/v1/jobs/${job.name}/${verb}`, body: { reason: "in the web UI" } } });
+    ({ title, effect: whose + effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, request: { path: api`/v1/jobs/${job.name}/${verb}`, body: { reason: "in the web UI" } } });
   const is_open = job.ended_at_ms === null;
   return [
     is_open && !job.is_held && job.state !== "cancelled" && operation("hold", "Hold", "No new instances are started. Running instances continue."),
