@@ -27,7 +27,9 @@ from trimast.process.user_paths import (
 )
 
 _NOT_A_FILE: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENXIO}
-BATCH_BYTES: Final = 1024 * 1024
+BATCH_BYTES: Final = 256 * 1024
+"""Each response holds several copies of a batch on its way through HTTP and TLS."""
+SHORT_RANGE_BYTES: Final = 1024 * 1024
 SHORT_BYTES: Final = 32 * 1024
 ROTATION_RETRIES: Final = 2
 PARTS_MAX: Final = 1_000
@@ -128,7 +130,7 @@ def _read_stream(
 
     # A follower that lags behind reads what the next rotation deletes. So a short range is read
     # before its entry is sent, while it is still possible to start again.
-    if part.length <= BATCH_BYTES:
+    if part.length <= SHORT_RANGE_BYTES:
         for _ in range(ROTATION_RETRIES):
             with suppress(OSError):
                 fields, contents = open_stream()

@@ -14,7 +14,7 @@ from trimast.model.addresses import split_host_port
 if TYPE_CHECKING:  # Most commands need no certificates.
     import ssl
 
-CHUNK_BYTES_MAX: Final = 1024 * 1024
+CHUNK_BYTES_MAX: Final = 256 * 1024
 LINE_BYTES_MAX: Final = 65_536
 FIRST_WRITE_BYTES: Final = 65_536
 
