@@ -1,5 +1,6 @@
 """Deletes whole sandboxes, so that none is ever found half deleted. All functions block."""
 
+import io
 import math
 import os
 import subprocess
@@ -20,6 +21,7 @@ TRASH: Final = ".trash"
 """The directory, among the sandboxes, to which they are moved before they are deleted."""
 PROCESSES_MAX: Final = 16
 PATHS_PER_PROCESS: Final = 32
+_ERROR_BYTES_MAX: Final = 500
 
 
 def move_to_trash(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> str:
@@ -98,10 +100,15 @@ def _run_rm(paths: list[str]) -> None:
 def _run(command: list[str]) -> str:
     """Run a command, and return its first error, or "" if it succeeds."""
     try:
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        with subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
+        ) as process:
+            assert process.stderr is not None
+            first_line = process.stderr.readline(_ERROR_BYTES_MAX).decode(errors="replace").strip()
+            while process.stderr.read(io.DEFAULT_BUFFER_SIZE):
+                pass  # There may be an error for each file of a user, so they are not kept.
     except OSError as error:
         return str(error)
-    if done.returncode == 0:
+    if process.returncode == 0:
         return ""
-    first_line = done.stderr.partition(b"\n")[0].decode(errors="replace")[:500]
     return first_line or f"{command[0]} has failed"
