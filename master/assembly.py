@@ -23,6 +23,7 @@ from trimast.master.api.file_routes import FileRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.jobs.waiters import JobWaiters
+from trimast.master.api.lockout_routes import LockoutRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.login_routes import LoginRoutes
 from trimast.master.api.master_routes import MasterRoutes
@@ -248,14 +249,13 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
     leadership = replica.leadership
     prometheus = replica.prometheus
     registry_log = replica.registry_log
-    registry_key = None if access.signer is None else access.signer.registry_key
-    cipher = SecretCipher(registry_key, config.secrets_key, config.local_dir)
+    cipher = SecretCipher(access.find_seal, config.secrets_key, config.local_dir)
     cipher.find_key()  # Read the file now, so that no launch waits for the disk.
     backup_source = BackupSource(
         config=config,
         registry=registry_log.state,
         position=lambda: read_log_position(replica.replicated_log),
-        seal_key=registry_key,
+        seal_key=access.registry_key,
         leadership=leadership,
         find_secrets_key=cipher.find_key,
     )
@@ -528,6 +528,7 @@ def _mount_api(
         AccessRoutes(access, leader_check),
         BackupRoutes(access.unknown_identities, leader_check, leader.backup_sender),
         uploads,
+        LockoutRoutes(access, leader_check),
         MasterRoutes(leader_check),
         StatusRoutes(
             config=config,
@@ -558,7 +559,7 @@ def _mount_api(
         VolumeRoutes(),
         SessionRoutes(leader_check),
         LoginRoutes(leader_check),
-        PoolRoutes(config.default_store, access.identity is None or replica.has_token_key),
+        PoolRoutes(config.default_store, access.identity is None or access.signer is not None),
         TaskRoutes(registry_log.history),
         sandboxes,
         services,

@@ -36,7 +36,6 @@ class Replica:
     metrics: MasterMetrics
     leader_changes: LeaderChanges
     throttle: Throttle
-    has_token_key: bool
     leadership: Leadership
     replicated_log: RaftLog
     directory: PeerDirectory
@@ -67,10 +66,7 @@ async def start_replica(config: MasterConfig) -> Replica:
     registry_log.observers.append(leader_changes.on_applied)
     throttle = Throttle()
     registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
-    token_key = b""
-    if access.signer is not None:
-        token_key = access.signer.registry_key
-    settings = replace(config.leader_settings, token_key=token_key)
+    settings = replace(config.leader_settings, token_key=access.registry_key)
     leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
     access.agent_refused = lambda agent_id: leadership.submit(AgentKeyRefused(agent_id))
     registry_log.request_failed = leadership.refused_requests.add
@@ -106,7 +102,6 @@ async def start_replica(config: MasterConfig) -> Replica:
         metrics=metrics,
         leader_changes=leader_changes,
         throttle=throttle,
-        has_token_key=bool(token_key),
         leadership=leadership,
         replicated_log=replicated_log,
         directory=directory,

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 from aiohttp import web
@@ -29,6 +29,7 @@ from trimast.master.registry.clock import ClockReading
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.views.possessions import Possession, list_possessions
 from trimast.model.access import (
+    AuthorityRecord,
     Grant,
     IdentityRecord,
     Level,
@@ -43,6 +44,9 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.model.token_limits import validate_token_limits
 from trimast.model.units import DAY_MS
 from trimast.net.http_server import JSON_LINES
+
+if TYPE_CHECKING:  # See `master/auth/guard.py`.
+    from trimast.master.auth.certificates import Signer
 
 LOGIN_MAX_MS: Final = 3_650 * DAY_MS
 
@@ -351,21 +355,7 @@ class AccessRoutes:
     @route("POST", "/v1/authority/rotate", Verb.ADMIN)
     async def begin_rotation(self, call: Call, body: NextAuthority) -> None:
         """Trust a new certificate authority in addition to the current one."""
-        signer = self.access.signer
-        access = call.registry.access
-        if signer is None or not access.has_authority:
-            raise ApiError(409, "this master has no key for the authority of the cluster")
-        from trimast.auth.authority import NoAuthority  # See `master/auth/guard.py`.
-
-        files: tuple[bytes, bytes] | None = None
-        if body.chain is not None:
-            files = (body.chain.encode(), body.key.encode())
-        try:
-            authority = await asyncio.to_thread(
-                signer.next_authority, access.authorities[0], files, generate=body.generate
-            )
-        except NoAuthority as error:
-            raise ApiError(400, str(error)) from None
+        authority = await create_next_authority(self.access, call.registry.access, body)
         await call.commit(RotateAuthority(authority))
 
     @route("POST", "/v1/authority/switch", Verb.ADMIN)
@@ -429,6 +419,31 @@ class AccessRoutes:
         except OSError as error:
             raise _unreadable(error) from None
         return web.Response(body=body, content_type=JSON_LINES)
+
+
+def require_signer(master: MasterAccess, access: AccessState) -> "Signer":
+    """Return the signer of this master, or raise ApiError."""
+    if master.signer is None or not access.has_authority:
+        raise ApiError(409, "this master has no key for the authority of the cluster")
+    return master.signer
+
+
+async def create_next_authority(
+    master: MasterAccess, access: AccessState, wanted: NextAuthority
+) -> AuthorityRecord:
+    """Return the authority to rotate to, or raise ApiError."""
+    signer = require_signer(master, access)
+    from trimast.auth.authority import NoAuthority  # See `master/auth/guard.py`.
+
+    files: tuple[bytes, bytes] | None = None
+    if wanted.chain is not None:
+        files = (wanted.chain.encode(), wanted.key.encode())
+    try:
+        return await asyncio.to_thread(
+            signer.next_authority, access.authorities[0], files, generate=wanted.generate
+        )
+    except NoAuthority as error:
+        raise ApiError(400, str(error)) from None
 
 
 def _describe_identity(

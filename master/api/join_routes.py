@@ -16,10 +16,12 @@ from typing import Annotated, Final
 import msgspec
 import structlog
 from aiohttp import web
+from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
 from msgspec.structs import replace
 
 from trimast.auth.access_log import FailedAttempts, current_peer
 from trimast.auth.authority import NoAuthority, authority_to_json
+from trimast.auth.key_wrapping import wrap_key
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.api.errors import ApiError
@@ -83,6 +85,7 @@ class Enrollment:
         level: The level of a user's permissions, or "".
         masters: The `raft`, `grpc` and `http` address of each master.
         registry_key: For a master, the key of the secrets in the registry, in hexadecimal.
+            After a lockout, it is encrypted for the key in the request, and exceeds 32 bytes.
         authority: For a master, the current authority with its sealed key, in JSON.
         replaced_login: The id of the login that was ended to make room for this one, or "".
     """
@@ -271,6 +274,12 @@ class JoinRoutes:
         is_master = kind is IdentityKind.MASTER
         stored = authority_to_json(record.certificate_pem, record.sealed_key)
         login = access.logins.get(signing.key_digest)
+        registry_key = self._signer.seal.key if is_master else b""
+        if is_master and access.lockout is not None:
+            # A stolen master has seen the signing requests of the others, and could replay them.
+            if not isinstance(signing.key, EllipticCurvePublicKey):
+                raise ApiError(400, "request: a master needs an elliptic-curve key")
+            registry_key = wrap_key(registry_key, signing.key)
         return Enrollment(
             replaced_login="" if login is None else format_login_id(login.replaced),
             certificate=certificate.decode("ascii"),
@@ -280,7 +289,7 @@ class JoinRoutes:
                 master_id: {"raft": master.raft, "grpc": master.grpc, "http": master.http}
                 for master_id, master in self._leader_check.directory.masters.items()
             },
-            registry_key=self._signer.registry_key.hex() if is_master else "",
+            registry_key=registry_key.hex(),
             authority=stored.decode("ascii") if is_master else "",
         )
 

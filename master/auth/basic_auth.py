@@ -21,6 +21,7 @@ from prometheus_client import CollectorRegistry, Counter
 
 from trimast.auth.access_log import FailedAttempts
 from trimast.auth.principal import Principal, acting_for, current_principal
+from trimast.master.registry.auth_state import PasswordHashes
 from trimast.model.access import Grant, Level
 from trimast.model.addresses import is_loopback
 from trimast.model.identity import IdentityKind
@@ -72,7 +73,25 @@ class Credentials:
         return hmac.compare_digest(known, self._hash(secret)) and principal in self._hashes
 
     def _hash(self, secret: str) -> bytes:
-        return hashlib.blake2b(secret.encode("utf-8", "surrogateescape"), key=self._salt).digest()
+        return _hash_password(secret, self._salt)
+
+    @property
+    def hashes(self) -> PasswordHashes:
+        """The hashes by which a lockout revokes these passwords."""
+        return PasswordHashes(self._salt, tuple(self._hashes.values()))
+
+
+def _hash_password(secret: str, salt: bytes) -> bytes:
+    return hashlib.blake2b(secret.encode("utf-8", "surrogateescape"), key=salt).digest()
+
+
+def has_revoked_password(request: web.Request, revoked: Iterable[PasswordHashes]) -> bool:
+    """Return whether the request has one of these passwords, under any name."""
+    given = _parse_credentials(request.headers.get("Authorization"))
+    if given is None:
+        return False
+    _, password = given
+    return any(_hash_password(password, file.salt) in file.hashes for file in revoked)
 
 
 def _read_private_file(path: Path) -> str:

@@ -1,6 +1,6 @@
 """Signs certificates with the cluster's authority, and renews the master's own certificate."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -45,20 +45,20 @@ class BadSigningRequest(ValueError):
 class Signer:
     """A signer of certificates for the cluster with the given name."""
 
-    def __init__(self, cluster: str, seal: Seal) -> None:
+    def __init__(self, cluster: str, current_seal: Callable[[], Seal]) -> None:
         self._cluster = cluster
-        self._seal = seal
+        self._current_seal = current_seal
         self._opened: tuple[AuthorityRecord, Authority] | None = None
 
     @property
-    def registry_key(self) -> bytes:
-        """The key that seals secrets in the registry, which new masters receive."""
-        return self._seal.key
+    def seal(self) -> Seal:
+        """The registry key, which new masters receive. Do not keep it: a lockout replaces it."""
+        return self._current_seal()
 
     def new_authority(self) -> AuthorityRecord:
         now = datetime.now(UTC)
         authority = Authority.create(self._cluster, now=now, days=AUTHORITY_DAYS)
-        return AuthorityRecord(*sealed_authority(authority, self._seal))
+        return AuthorityRecord(*sealed_authority(authority, self.seal))
 
     def next_authority(
         self, current: AuthorityRecord, files: tuple[bytes, bytes] | None, *, generate: bool = False
@@ -82,7 +82,7 @@ class Signer:
             raise NoAuthority(f"cannot use this CA: {error}") from error
         if authority.certificate_pem == current.certificate_pem:
             raise NoAuthority("the cluster uses this CA already")
-        return AuthorityRecord(*sealed_authority(authority, self._seal))
+        return AuthorityRecord(*sealed_authority(authority, self.seal))
 
     def certify(
         self,
@@ -112,7 +112,7 @@ class Signer:
 
     def _authority(self, record: AuthorityRecord) -> Authority:
         if self._opened is None or self._opened[0] != record:
-            key = self._seal.open(record.sealed_key)
+            key = self.seal.open(record.sealed_key)
             self._opened = record, Authority.load(record.certificate_pem, key)
         return self._opened[1]
 

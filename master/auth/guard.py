@@ -39,15 +39,16 @@ from trimast.master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from trimast.master.registry.auth_state import AccessState, IdentityKey
+from trimast.master.registry.auth_state import AccessState, IdentityKey, PasswordHashes
 from trimast.master.registry.backups import SetRecoveryKey
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Entry
+from trimast.master.registry.lockout import BeginLockout
 from trimast.master.registry.logins import EndLogin, EndSession, ExpireLogins, ExpireSessions
 from trimast.master.registry.outcome import Outcome
 from trimast.master.server.catch_up import AppliedLog, has_caught_up
-from trimast.model.access import AuthorityRecord, Grant, InitialAccess
+from trimast.model.access import Grant, InitialAccess
 from trimast.model.identity import Identity, IdentityKind, audit_name
 from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
@@ -60,6 +61,7 @@ if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not imp
     from trimast.auth.identification import Identifier, ParsedCertificate
     from trimast.auth.own_identity import OwnIdentity
     from trimast.master.auth.certificates import Signer
+    from trimast.master.auth.keyring import Keyring
 
 log = structlog.get_logger()
 
@@ -133,7 +135,7 @@ class MasterAccess:
         self.has_replayed: Callable[[], bool] = lambda: True
         self.unknown_identities: Final[dict[IdentityKey, None]] = {}
         self._access = access
-        self._seal: Seal | None = None
+        self._keyring: Keyring | None = None
         self._seen_authorities: set[bytes] = set()
         self._has_caught_up = False
         self._identifier: Identifier | None = None
@@ -141,11 +143,11 @@ class MasterAccess:
             self._load(config.identity)
 
     def _load(self, directory: Path) -> None:
-        from trimast.auth.authority import Seal
         from trimast.auth.bootstrap import unpack_identity
         from trimast.auth.identification import Identifier
         from trimast.auth.own_identity import OwnIdentity
         from trimast.master.auth.certificates import Signer
+        from trimast.master.auth.keyring import Keyring
 
         if self._config.join is not None:
             unpack_identity(self._config.join, directory)
@@ -156,11 +158,12 @@ class MasterAccess:
             now=lambda: datetime.now(UTC),
         )
         if (directory / SEAL_FILE).exists():
-            self._seal = Seal.in_directory(directory)
-            self.signer = Signer(self.cluster, self._seal)
+            keyring = Keyring(self.identity)
+            self._keyring = keyring
+            self.signer = Signer(self.cluster, lambda: keyring.seal_after(self._access().lockout))
         # The Raft link refuses the certificate of another master, which must stay as it is.
         if self.identity.identity == Identity(self.cluster, IdentityKind.MASTER, self._config.id):
-            self._refresh_certificate(())
+            self._refresh_certificate(AccessState())
 
     def _on_unknown_identity(self, kind: IdentityKind, name: str) -> None:
         self.unknown_identities[kind, name] = None
@@ -182,15 +185,34 @@ class MasterAccess:
         """The SHA-256 of this master's public key, or b"" without certificates."""
         return b"" if self.identity is None else self.identity.key_digest
 
-    def _refresh_certificate(self, authorities: tuple[AuthorityRecord, ...]) -> None:
-        """Renew or reload the certificate. This blocks."""
-        if self.identity is not None and self._seal is not None:
-            from trimast.master.auth.certificates import refresh_certificate
+    @property
+    def password_hashes(self) -> PasswordHashes | None:
+        return None if self._credentials is None else self._credentials.hashes
 
-            hosts = (self._config.host, *self._config.host_names)
-            refresh_certificate(self.identity, self._seal, authorities, hosts)
-        elif self.identity is not None:
+    def find_seal(self) -> "Seal | None":
+        """Return the current registry key, or None if this master has none."""
+        return None if self.signer is None else self.signer.seal
+
+    def registry_key(self) -> bytes:
+        """Return the bytes of `find_seal`, or b""."""
+        return b"" if self.signer is None else self.signer.seal.key
+
+    def _refresh_certificate(self, access: AccessState) -> None:
+        """Renew or reload the certificate, and store a new registry key. This blocks."""
+        assert self.identity is not None
+        if self._keyring is None:
             self.identity.refresh()
+            return
+        from trimast.master.auth.certificates import refresh_certificate
+
+        seal = self._keyring.seal_after(access.lockout)
+        try:
+            self._keyring.store(seal)
+        except OSError as error:
+            log.error("registry_key_not_written", error=str(error))
+            return
+        hosts = (self._config.host, *self._config.host_names)
+        refresh_certificate(self.identity, seal, access.authorities, hosts)
 
     async def run(self, submit: Callable[[LeaderEvent], None], applied_log: AppliedLog) -> None:
         """Bootstrap the authority, then renew the certificate and expire logins until cancelled.
@@ -232,24 +254,22 @@ class MasterAccess:
                 async with asyncio.timeout(CHECK_EVERY_S):
                     await self._authority_changed.wait()
             self._authority_changed.clear()
-            await disk.run(self._refresh_certificate, self._current_authorities())
+            await disk.run(self._refresh_certificate, self._current_access())
 
-    def _current_authorities(self) -> tuple[AuthorityRecord, ...]:
-        """Return the authorities of the registry, or none while those may be outdated.
+    def _current_access(self) -> AccessState:
+        """Return the access state of the registry, or an empty one while it may be outdated.
 
         A master that replays the log passes through retired authorities. If it adopted one, it
         could no longer connect to its peers, and would never get the rest of the log.
         """
-        return self._access().authorities if self._has_caught_up else ()
+        return self._access() if self._has_caught_up else AccessState()
 
     def on_snapshot_installed(self, index: int, at_ms: int) -> None:
         """Record the gap in the logs, and enforce the revocations that the snapshot contains.
 
         Agents wait at followers, and would otherwise be invited when this master becomes leader.
         """
-        self._on_authorities_changed()
-        self.revoked()
-        self._cancel_outdated_calls()
+        self._enforce_access()
         for audit_log in (self.audit_log, self.launch_log):
             audit_log.record_snapshot(index, at_ms)
 
@@ -282,6 +302,14 @@ class MasterAccess:
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
             self._on_authorities_changed()
+        if isinstance(entry.command, BeginLockout):
+            self._enforce_access()
+
+    def _enforce_access(self) -> None:
+        """React to a change that may have replaced any identity or authority."""
+        self._on_authorities_changed()
+        self.revoked()
+        self._cancel_outdated_calls()
 
     def _has_replaced_login(self, entry: Entry) -> bool:
         command = entry.command
@@ -317,7 +345,7 @@ class MasterAccess:
         from trimast.auth.identification import is_signed_by_any
 
         self._remember_authorities()
-        current = [record.certificate_pem for record in self._current_authorities()]
+        current = [record.certificate_pem for record in self._current_access().authorities]
         if not current or is_signed_by_any(certificate, b"".join(current)):
             return False
         return is_signed_by_any(certificate, b"".join(self._seen_authorities))
@@ -331,6 +359,7 @@ class MasterAccess:
         from cryptography import x509
 
         from trimast.auth.certificates import facts_of, key_digest
+        from trimast.auth.identification import is_signed_by_any
 
         if self._is_of_replaced_authority(certificate):
             return True
@@ -343,7 +372,12 @@ class MasterAccess:
         if not identity:
             return False
         holder = access.identities.get((identity.kind, identity.name))
-        return holder is not None and key not in holder.keys
+        if holder is not None:
+            return key not in holder.keys
+        # An unknown master has usually joined while this one was down, but a thief can invent one.
+        if access.lockout is None:
+            return False
+        return is_signed_by_any(certificate, access.lockout.stolen_authority.certificate_pem)
 
     async def start_grpc(self, server: grpc.aio.Server) -> int:
         """Start the server with this master's certificate, and return its port.

@@ -10,8 +10,8 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from trimast.auth.http_guard import Credential, SessionEnded, caller_certificate_of
-from trimast.auth.principal import Principal, current_principal
-from trimast.master.auth.basic_auth import Authentication, Credentials
+from trimast.auth.principal import Principal, Unidentified, current_principal
+from trimast.master.auth.basic_auth import Authentication, Credentials, has_revoked_password
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.clock import ClusterMs
 from trimast.model.identity import IdentityKind
@@ -56,12 +56,17 @@ class HttpCredentials:
         principal = self._basic.principal(request)
         if principal is None:
             return None
-        if principal.name in self._granted:
-            return partial(self._identify_user, principal.name)
-        return lambda: principal
+        return partial(self._identify_password, request, principal)
 
-    def _identify_user(self, name: str) -> Principal:
+    def _identify_password(self, request: web.Request, principal: Principal) -> Principal:
         self._identifier.require_rules()
+        name = principal.name
+        if has_revoked_password(request, self._access().revoked_passwords):
+            raise Unidentified(
+                f"the password of {name} was revoked after a theft: change it in --credentials"
+            )
+        if name not in self._granted:
+            return principal
         return Principal(IdentityKind.USER, name, self._access().grants.get(name))
 
     def _identify_session(self, digest: bytes) -> Principal:

@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -26,20 +27,23 @@ class SecretCipher:
     """The key of the secrets, which is never in the registry. The first source that is set wins.
 
     Args:
-        registry_key: The key that a master has received when it joined, or None.
+        find_seal: Returns the current registry key, or None if this master has none.
         key_file: The setting `secrets_key`.
         local_dir: The directory of `trimast up`, in which the first secret creates a key.
     """
 
     def __init__(
-        self, registry_key: bytes | None, key_file: Path | None, local_dir: Path | None
+        self, find_seal: Callable[[], "Seal | None"], key_file: Path | None, local_dir: Path | None
     ) -> None:
-        self._key = registry_key
+        self._find_seal = find_seal
+        self._key: bytes | None = None
         self._file = key_file or (local_dir and local_dir / LOCAL_KEY_FILE)
         self._may_create = key_file is None
 
     def find_key(self) -> bytes | None:
         """Return the key, or None if this master has none."""
+        if seal := self._find_seal():
+            return seal.key
         try:
             return self._load_key(create=False)
         except NoSecretsKey:
@@ -67,6 +71,8 @@ class SecretCipher:
         return replace(secret, value=b"", error=f"{secret.name} cannot be decrypted: {reason}")
 
     def _seal(self, *, create: bool) -> "Seal":
+        if seal := self._find_seal():
+            return seal
         key = self._load_key(create=create)
         from trimast.auth.authority import Seal
 

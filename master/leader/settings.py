@@ -1,5 +1,6 @@
 """The settings of a leader. Timeouts and intervals are milliseconds of a monotonic clock."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -36,7 +37,8 @@ class LeaderSettings:
         share_half_life_ms: The half-life of past usage in shares, or 0 to ignore past usage.
         report_retry_first_ms, report_retry_max_ms: The initial and maximum delay before an
             unacknowledged status update is resent.
-        token_key: The key from which the join tokens of pools are derived, or b"" for no tokens.
+        token_key: Returns the key from which the join tokens of pools are derived, or b"" for no
+            tokens. The result changes only with the registry.
     """
 
     offer_interval_ms: int = 20
@@ -59,7 +61,7 @@ class LeaderSettings:
     user_reserved_percent_max: int = 50
     report_retry_first_ms: int = 10_000
     report_retry_max_ms: int = 600_000
-    token_key: bytes = field(default=b"", repr=False)
+    token_key: Callable[[], bytes] = field(default=bytes, repr=False)
 
     def pong_timeout_ms(self, agents: int) -> int:
         """Return how long a ping may stay unanswered before the leader closes the link."""

@@ -233,7 +233,7 @@ def back_up_directory(
         if state.access.has_authority:
             seal_key: bytes | None = Seal.in_directory(identity).key
         else:
-            seal_key = SecretCipher(None, None, found.path.absolute().parent).find_key()
+            seal_key = SecretCipher(lambda: None, None, found.path.absolute().parent).find_key()
         _unseal(str(identity), state.access.authorities, seal_key or b"")
         writer = ArchiveWriter(header, capture(state), seal_key, found.path)
         write_backup(out, writer.parts(), overwrite=overwrite, on_progress=_show_progress)

@@ -86,14 +86,14 @@ class BackupSource:
 
     Attributes:
         position: Returns the current log position of the registry.
-        seal_key: The key that unseals the authority, or None.
+        seal_key: Returns the key that unseals the authority, or b"".
         find_secrets_key: Returns the key of the secrets, or None. It is `seal_key` if that is set.
     """
 
     config: MasterConfig
     registry: RegistryState
     position: Callable[[], LogPosition]
-    seal_key: bytes | None
+    seal_key: Callable[[], bytes]
     leadership: Leadership
     find_secrets_key: Callable[[], bytes | None]
 
@@ -102,6 +102,9 @@ class BackupSource:
         # Both calls run in one event loop iteration, so the position matches the captured state.
         position = self.position()
         snapshot = capture(self.registry)
+        # Read the key before any wait. If a lockout came in between, its new key would be
+        # encrypted for the stolen recovery key in the snapshot.
+        seal_key = self.seal_key()
         header = BackupHeader(
             cluster_id=self.config.cluster,
             configuration=position.configuration,
@@ -113,7 +116,7 @@ class BackupSource:
         )
         key: bytes | None
         if snapshot.access.has_authority:
-            key = self.seal_key
+            key = seal_key or None
         else:
             key = self.find_secrets_key()
         writer = ArchiveWriter(header, snapshot, key, self.config.data_dir)
@@ -216,7 +219,7 @@ class BackupScheduler:
         self._notice_rotation()
         is_recent = self._has_recent_backup(clock_ms)
         is_early = now_ms < self._not_before_ms and backups.recipient == self._tried_recipient
-        is_founding = self._source.seal_key is not None and not registry.access.has_authority
+        is_founding = bool(self._source.seal_key()) and not registry.access.has_authority
         if self._source.leadership.leader is None or is_recent or is_early or is_founding:
             return
         self._not_before_ms = now_ms + min(interval_ms, RETRY_MS)

@@ -38,6 +38,7 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.known_clusters import clusters_directory
 from trimast.master.auth.audit import AuditLog
+from trimast.master.auth.keyring import reseal_authority, with_former_keys
 from trimast.master.recovery.archive import CONTENT_DIRECTORY, NO_SECRETS_KEY, format_incomplete
 from trimast.master.recovery.backup import VerifiedBackup, open_backup
 from trimast.master.recovery.data_directories import (
@@ -186,13 +187,7 @@ def first_master_command(
         _check_clock(backup, now_ms)
         # The lost disks have the old seal, so it must not open the authorities of the future.
         seal = Seal(os.urandom(KEY_BYTES))
-        access.authorities = tuple(
-            replace(record, sealed_key=seal.close(authority.key_pem))
-            for record, authority in zip(access.authorities, backup.authorities, strict=True)
-        )
-        for key, secret in list(backup.state.secrets.items()):
-            sealed = seal.close(Seal(backup.seal_key).open(secret.sealed))
-            backup.state.secrets[key] = replace(secret, sealed=sealed)
+        _reseal(backup, seal)
         revoke_lost_masters(access)
         # The backup knows neither the masters that joined later, nor those of earlier restores.
         own_id = chosen_id or f"{access.new_master_id()}-{os.urandom(_SUFFIX_BYTES).hex()}"
@@ -229,6 +224,28 @@ def first_master_command(
     _warn_if_incomplete(backup)
     result = {"cluster": name, "master_id": own_id, "user": user}
     click.echo(json.dumps(result | {"description": _describe(backup)}))
+
+
+def _reseal(backup: VerifiedBackup, seal: Seal) -> None:
+    """Encrypt the authorities and the secrets of a backup with another registry key."""
+    access = backup.state.access
+    old_seal = with_former_keys(backup.seal_key, access.lockout)
+    access.authorities = tuple(
+        reseal_authority(record, old_seal, seal) for record in access.authorities
+    )
+    for key, secret in list(backup.state.secrets.items()):
+        backup.state.secrets[key] = replace(secret, sealed=seal.close(old_seal.open(secret.sealed)))
+    if access.lockout is not None:
+        stolen = reseal_authority(access.lockout.stolen_authority, old_seal, seal)
+        # After its rotation, a lockout only encrypts the secrets again, which has happened here.
+        is_finished = access.lockout.is_finished or len(access.authorities) == 1
+        access.lockout = replace(
+            access.lockout,
+            stolen_authority=stolen,
+            wrapped_keys=(),
+            former_keys=(),
+            is_finished=is_finished,
+        )
 
 
 def revoke_lost_masters(access: AccessState) -> None:

@@ -13,15 +13,26 @@ from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, 
 from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.refusal import RefusalReason, Refused
 
+LOCKOUT_IN_PROGRESS: Final = refused(
+    RefusalReason.INVALID,
+    "a lockout is in progress; wait for it, or continue it: trimast lockout --resume",
+)
+
 
 class AccessCommand(Command):
     """A command that changes identities or permissions."""
+
+    GIVES_ACCESS: ClassVar[bool] = False
+    """Such commands are refused during a lockout. The leader may have accepted one from the thief
+    just before it applied the beginning of the lockout."""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Apply the change to a copy of the access state, which has no undo log.
 
         Copying is affordable because the access state rarely changes.
         """
+        if self.GIVES_ACCESS and state.access.is_locking_out:
+            return LOCKOUT_IN_PROGRESS
         access = state.access.copy()
         outcome = self.change(access, self._read_time(commit))
         if outcome is APPLIED:
@@ -77,6 +88,8 @@ KEYS_MAX: Final = 16
 
 
 class CreateToken(AccessCommand):
+    GIVES_ACCESS: ClassVar[bool] = True
+
     token: TokenRecord
 
     @property
@@ -137,6 +150,8 @@ class EnrollIdentity(AccessCommand):
         token: The digest of the token.
         login: The origin of a user's key; None for machines, and before the rules of release 1.2.
     """
+
+    GIVES_ACCESS: ClassVar[bool] = True
 
     token: bytes
     identity: IdentityRecord
@@ -269,6 +284,8 @@ class GrantAccess(AccessCommand):
         grant: The new permissions, or None to remove all of them.
     """
 
+    GIVES_ACCESS: ClassVar[bool] = True
+
     user: str
     grant: Grant | None
 
@@ -303,6 +320,8 @@ class MapAccount(AccessCommand):
     """
 
     SINCE: ClassVar[int] = 2
+
+    GIVES_ACCESS: ClassVar[bool] = True
 
     user: str
     login: str
@@ -378,6 +397,8 @@ class RotateAuthority(AccessCommand):
     The old one still signs, because peers that do not know the new one yet could not verify its
     certificates.
     """
+
+    GIVES_ACCESS: ClassVar[bool] = True
 
     authority: AuthorityRecord
 

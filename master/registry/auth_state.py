@@ -71,6 +71,31 @@ class LoginRecord(Value):
     replaced: bytes = b""
 
 
+class PasswordHashes(Value):
+    """The salted hashes of the passwords in one file of `--credentials`."""
+
+    salt: bytes
+    hashes: tuple[bytes, ...]
+
+
+class LockoutRecord(Value):
+    """The latest lockout of a thief; see `lockout.py`.
+
+    Attributes:
+        stolen_authority: The authority that signed when the lockout began.
+        wrapped_keys: For each remaining master, the digest of its public key, and the new registry
+            key encrypted for that public key.
+        former_keys: The earlier registry keys, sealed with the new one.
+        revoked_passwords: The passwords that were valid at this lockout or an earlier one.
+    """
+
+    stolen_authority: AuthorityRecord
+    wrapped_keys: tuple[tuple[bytes, bytes], ...]
+    former_keys: tuple[bytes, ...]
+    revoked_passwords: tuple[PasswordHashes, ...]
+    is_finished: bool = False
+
+
 @dataclass(slots=True)
 class AccessState:
     """The certificate authorities, identities, tokens and permissions of a cluster.
@@ -92,6 +117,7 @@ class AccessState:
         sessions: The links and sessions of browsers, by digest.
         accounts: The Unix account of each user. It outlasts a revocation, as files do.
         logins: The origin of each login that has used a token since release 1.2, by its key.
+        lockout: The latest lockout, or None if there has been none.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -107,7 +133,16 @@ class AccessState:
     sessions: dict[bytes, BrowserSession] = field(default_factory=dict)
     accounts: dict[str, UnixAccount] = field(default_factory=dict)
     logins: dict[bytes, LoginRecord] = field(default_factory=dict)
+    lockout: LockoutRecord | None = None
     _rules: AccessRules = NO_RULES
+
+    @property
+    def is_locking_out(self) -> bool:
+        return self.lockout is not None and not self.lockout.is_finished
+
+    @property
+    def revoked_passwords(self) -> tuple[PasswordHashes, ...]:
+        return () if self.lockout is None else self.lockout.revoked_passwords
 
     @property
     def has_authority(self) -> bool:
@@ -310,6 +345,7 @@ class AccessState:
             tokens=dict(self.tokens),
             grants=dict(self.grants),
             version=self.version,
+            lockout=self.lockout,
             revoked_masters=self.revoked_masters,
             revoked_users=dict(self.revoked_users),
             retired_masters=self.retired_masters,

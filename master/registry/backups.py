@@ -4,6 +4,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.auth import LOCKOUT_IN_PROGRESS
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.command import JobCommand, weight_of
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
@@ -30,8 +31,13 @@ class SetRecoveryKey(Command):
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
         if state.backups.recipient == self.recipient:
             return refused(RefusalReason.NOTHING_TO_DO, "this is the recovery key already")
-        state.backups = replace(state.backups, recipient=self.recipient, scheduled_at_ms=0)
+        if state.access.is_locking_out:  # See `AccessCommand.GIVES_ACCESS`.
+            return LOCKOUT_IN_PROGRESS
+        self.store(state)
         return APPLIED
+
+    def store(self, state: RegistryState) -> None:
+        state.backups = replace(state.backups, recipient=self.recipient, scheduled_at_ms=0)
 
     def __str__(self) -> str:
         return f"encrypt backups for {self.recipient}"

@@ -9,6 +9,7 @@ from trimast.master.registry import (
     epochs,
     failovers,
     frameworks,
+    lockout,
     logins,
     maintenance,
     pools,
@@ -42,6 +43,7 @@ _SUBJECTS: Final = (
     requests,
     survivors,
     volume_commands,
+    lockout,
 )
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
-from trimast.master.registry.auth_state import BrowserSession, LoginRecord
+from trimast.master.registry.auth_state import BrowserSession, LockoutRecord, LoginRecord
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
@@ -154,6 +154,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "backups": list[BackupRecord],
     "restore": list[RestoreRecord],
     "clock": list[ClockReading],
+    "lockout": list[LockoutRecord],
     "identity": list[ClusterIdentity],
     "agents": list[AgentRecord],
     "removed_agents": list[AgentId],
@@ -234,6 +235,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "backups": [snapshot.backups],
         "restore": [snapshot.restore],
         "clock": {snapshot.clock} - {None},
+        "lockout": {access.lockout} - {None},
         # Earlier releases do not know this section, so it is left out until there is an id.
         "identity": {snapshot.identity} - {ClusterIdentity()},
         "agents": snapshot.agents,
@@ -349,6 +351,8 @@ class SnapshotDecoder:
                 access.authorities = record.authorities
                 access.revoked_masters = record.revoked_masters
                 access.retired_masters = record.retired_masters
+            case "lockout":
+                access.lockout = record
             case "backups" | "clock" | "identity" | "restore" | "slurm_ids":
                 setattr(state, section, record)
             case "instances":

@@ -314,10 +314,15 @@ _NONCE_BYTES: Final = 12
 
 
 class Seal:
-    """Encrypts secrets with a 32-byte key that only the masters have, each in a file."""
+    """Encrypts secrets with a 32-byte key that only the masters have, each in a file.
 
-    def __init__(self, key: bytes) -> None:
+    Attributes:
+        former_keys: Replaced keys, which only decrypt.
+    """
+
+    def __init__(self, key: bytes, former_keys: tuple[bytes, ...] = ()) -> None:
         self.key: Final = key
+        self.former_keys: Final = former_keys
         self._cipher = AESGCM(key)
 
     @classmethod
@@ -341,6 +346,8 @@ class Seal:
         try:
             return self._cipher.decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)
         except (InvalidTag, ValueError) as error:
+            if self.former_keys:
+                return Seal(self.former_keys[0], self.former_keys[1:]).open(sealed)
             raise TlsFilesRefused(
                 f"{SEAL_FILE} is not that of this cluster: copy it from another master"
             ) from error

@@ -6,7 +6,7 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,10 +15,11 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from trimast.auth.authority import key_to_pem, new_key
+from trimast.auth.authority import KEY_BYTES, key_to_pem, new_key
 from trimast.auth.certificates import key_digest
 from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import KEY_FILE, Addresses, write_private
+from trimast.auth.key_wrapping import unwrap_key
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.addresses import address_in, is_loopback
 from trimast.model.identity import MASTER_HOST, is_name
@@ -112,7 +113,11 @@ async def join(
         "addresses": addresses,
         "request": request_for(key),
     }
-    return await _request_with_token(token, JOIN_PATH, body)
+    enrolled = await _request_with_token(token, JOIN_PATH, body)
+    is_wrapped = len(enrolled.registry_key) > KEY_BYTES
+    if is_wrapped:
+        return replace(enrolled, registry_key=unwrap_key(enrolled.registry_key, key))
+    return enrolled
 
 
 async def is_key_known(token: JoinToken, key: ec.EllipticCurvePrivateKey) -> bool:

@@ -87,6 +87,7 @@ _AUTH: Final = {
         "account": ("auth.permissions:account", "Map a user to a Unix account."),
         "revoke": ("auth.revoke:revoke", "Revoke the identity of a user or a machine."),
         "audit": ("auth.audit:audit", "Print or verify the audit log."),
+        "lockout": ("auth.lockout:lockout", "End all access that a theft has given."),
         "tls": ("auth.tls:tls", "Provision certificates offline, or rotate the authority."),
     }
 }

@@ -283,7 +283,7 @@ class IdentityRecord(Value):
     Attributes:
         keys: The SHA-256 of each public key. A user may have several machines.
         addresses: For a master, "raft/grpc/http", each as host:port.
-        enrolled_at_ms: The time of the enrollment. Nothing depends on it.
+        enrolled_at_ms: The cluster time of the enrollment. A lockout revokes recent machines.
         trusted: The traits that an agent may claim. None until it registers, unless its token or an
             operator has set them. Partial traits have no hostname.
     """

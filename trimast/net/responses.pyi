@@ -513,6 +513,21 @@ class ListedEvent(TypedDict):
     agent_id: str
     framework_id: str
 
+# trimast.master.api.lockout_routes.LockoutPlan
+class LockoutPlan(TypedDict):
+    kept_masters: list[str]
+    removed_masters: list[str]
+    revoked: list[str]
+
+# trimast.master.api.lockout_routes.LockoutProgress
+class LockoutProgress(TypedDict):
+    has_advanced: bool
+    is_finished: bool
+    lagging_masters: list[str]
+    lagging_agents: list[str]
+    remedies: list[str]
+    advice: list[str]
+
 # trimast.master.api.log_routes.LogLine
 class LogLine(TypedDict):
     offset: int

@@ -129,7 +129,7 @@ def _request(state: LeaderState, pool: PoolRecord, spare: int, now_ms: int) -> l
 
 def _derive_secret(state: LeaderState, machine_id: AgentId) -> bytes:
     """Return the secret of a machine's join token, which every master can compute again."""
-    key = state.settings.token_key
+    key = state.settings.token_key()
     if not key:
         return b""
     data = machine_id.encode()

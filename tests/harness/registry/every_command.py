@@ -30,6 +30,7 @@ from trimast.master.registry.agents import (
     UpdateAgent,
 )
 from trimast.master.registry.auth import MapAccount
+from trimast.master.registry.auth_state import LockoutRecord, PasswordHashes
 from trimast.master.registry.backups import (
     RecordBackup,
     RecordBackupFailure,
@@ -75,6 +76,7 @@ from trimast.master.registry.jobs.submission import (
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.jobs.survivors import RecordSurvivors
 from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
+from trimast.master.registry.lockout import BeginLockout, FinishLockout, ResealSecret, Suspects
 from trimast.master.registry.logins import (
     AgeCredentials,
     CreateLink,
@@ -106,6 +108,7 @@ from trimast.master.registry.tasks import (
     UpdateTaskStatus,
 )
 from trimast.master.registry.versions import AdoptRules
+from trimast.model.access import AuthorityRecord
 from trimast.model.agent import BrokenGpu, HeldVolume, Incarnation
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId
@@ -266,6 +269,21 @@ EVERY_COMMAND: Final[list[Command]] = [
     RecordAgentStall(AGENT, "why"),
     RecordBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
     SetRecoveryKey("age1recipient"),
+    BeginLockout(
+        replaces=AuthorityRecord(b"old", b"sealed"),
+        authority=AuthorityRecord(b"new", b"sealed"),
+        lockout=LockoutRecord(
+            AuthorityRecord(b"old", b"resealed"),
+            ((b"m2", b"wrapped"),),
+            (b"former",),
+            (PasswordHashes(b"salt", (b"hash",)),),
+        ),
+        suspects=Suspects(("m1",), 7_000, ("m4",)),
+        login=None,
+        recipient="age1next",
+    ),
+    ResealSecret(SecretKey("PW"), b"sealed", b"resealed"),
+    FinishLockout(AuthorityRecord(b"new", b"sealed")),
     RecordBackup(MasterId("m1"), "age1recipient", "/backups/prod.backup"),
     RecordBackupFailure(MasterId("m1"), "the disk is full"),
     ReleaseHold((JobName("train"),), is_last=True),

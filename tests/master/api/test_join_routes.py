@@ -40,7 +40,7 @@ class Master:
         self.agents = 0
         self.asked: list[CommandRequested] = []
         self.now_s = 0.0
-        self.signer = Signer("prod", Seal(b"k" * KEY_BYTES))
+        self.signer = Signer("prod", lambda: Seal(b"k" * KEY_BYTES))
         self.decide(CreateAuthority(self.signer.new_authority(), (), "alice"))
         digest = JoinToken(IdentityKind.AGENT, b"", SECRET, ()).digest
         self.decide(CreateToken(TokenRecord(digest, IdentityKind.AGENT, "", 1, NOW_MS + 1_000)))

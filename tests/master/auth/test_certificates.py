@@ -15,7 +15,7 @@ SEAL = Seal(b"k" * KEY_BYTES)
 
 
 def test_a_certificate_is_for_the_key_and_the_name_that_the_cluster_gives() -> None:
-    key, signer = new_key(), Signer("prod", SEAL)
+    key, signer = new_key(), Signer("prod", lambda: SEAL)
     authority = signer.new_authority()
     request = SigningRequest(request_for(key))
     pem = signer.certify(authority, IdentityKind.AGENT, "S7", request)
@@ -26,9 +26,9 @@ def test_a_certificate_is_for_the_key_and_the_name_that_the_cluster_gives() -> N
 
 
 def test_a_master_with_another_registry_key_cannot_sign() -> None:
-    authority = Signer("prod", SEAL).new_authority()
+    authority = Signer("prod", lambda: SEAL).new_authority()
     request = SigningRequest(request_for(new_key()))
-    other = Signer("prod", Seal(b"o" * KEY_BYTES))
+    other = Signer("prod", lambda: Seal(b"o" * KEY_BYTES))
     with pytest.raises(TlsFilesRefused):
         other.certify(authority, IdentityKind.AGENT, "S7", request)
 

@@ -26,7 +26,7 @@ from trimast.master.auth import certificates
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.http_credentials import HttpCredentials
 from trimast.master.config import MasterConfig
-from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.auth_state import AccessState, LockoutRecord
 from trimast.master.registry.clock import ClusterMs
 from trimast.model.access import AuthorityRecord, IdentityRecord
 from trimast.model.identity import IdentityKind
@@ -196,3 +196,13 @@ def test_a_master_without_rules_does_not_call_a_session_ended() -> None:
     assert credential is not None
     with pytest.raises(RulesMissing):
         credential()
+
+
+def test_an_invented_master_is_refused_as_soon_as_a_lockout_begins(tmp_path: Path) -> None:
+    stolen = record_of("blue")
+    state = AccessState(authorities=(stolen, record_of("next")))
+    access = joined_master(tmp_path, state)
+    forged = ssl.PEM_cert_to_DER_cert(issued(IdentityKind.MASTER, "m9").certificate_pem.decode())
+    assert not access.is_revoked_master(forged)
+    state.lockout = LockoutRecord(stolen, (), (), ())
+    assert access.is_revoked_master(forged)

@@ -69,7 +69,7 @@ def a_source(registry: RegistryState, data_dir: Path = Path("/none")) -> BackupS
     config = MasterConfig(data_dir=data_dir, cluster="prod", backups_kept=2, disk_reserve_bytes=0)
     leadership = cast(Any, FakeLeadership(registry))
     return BackupSource(
-        config, registry, lambda: LogPosition(9, 2, THREE), None, leadership, lambda: None
+        config, registry, lambda: LogPosition(9, 2, THREE), bytes, leadership, lambda: None
     )
 
 
@@ -344,7 +344,7 @@ def test_a_network_file_system_counts_as_a_store(
 
 @pytest.mark.parametrize("has_failed_over", [False, True])
 def test_a_rotation_makes_one_backup_due(tmp_path: Path, has_failed_over: bool) -> None:
-    source = dataclasses.replace(a_source(RegistryState()), seal_key=bytes(32))
+    source = dataclasses.replace(a_source(RegistryState()), seal_key=lambda: bytes(32))
     source.registry.access.authorities = (AuthorityRecord(b"old", b"sealed"),)
     source.record(SetRecoveryKey(new_recovery_key().recipient))
     leader = BackupScheduler(source, tmp_path)

@@ -76,7 +76,7 @@ def test_hosts_that_the_constraints_forbid_are_left_out() -> None:
 
 
 def test_a_rotation_replaces_the_ca_of_the_operator_only_on_request() -> None:
-    signer, ca = Signer("blue", Seal(b"k" * 32)), Ca("ours", ROOT)
+    signer, ca = Signer("blue", lambda: Seal(b"k" * 32)), Ca("ours", ROOT)
     request = ca.chain, key_to_pem(ca.key)
     current = signer.next_authority(signer.new_authority(), request)
     assert current.certificate_pem == ca.pem

@@ -45,6 +45,7 @@ ARGUMENTS = {
     "account": "ann --assigned",
     "job move": "x.0",
     "job scale": "x 2",
+    "lockout": "--since 1d --yes",
     "master add": MEMBER,
     "master replace": f"m2 {MEMBER}",
     "revoke": "user ann",

@@ -57,3 +57,18 @@ def load_ca(cluster: str, ca_cert: Path | None, ca_key: Path | None) -> Authorit
             err=True,
         )
     return authority
+
+
+generate_option = click.option(
+    "--generate", is_flag=True, help="Replace your own CA by one that the cluster creates."
+)
+
+
+def describe_next_ca(files: tuple[bytes, bytes] | None, *, generate: bool) -> dict[str, object]:
+    """Return the `NextAuthority` of the HTTP API, or raise InvalidUsage."""
+    if files is None:
+        return {"generate": generate}
+    if generate:
+        raise InvalidUsage("--generate and --ca-cert cannot be combined")
+    chain, key = (pem.decode(errors="replace") for pem in files)
+    return {"chain": chain, "key": key}

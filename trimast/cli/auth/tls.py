@@ -7,7 +7,13 @@ from cryptography import x509
 
 from trimast.auth.authority import is_generated
 from trimast.auth.bootstrap import provision_cluster
-from trimast.cli.auth.ca_options import ca_options, load_ca, read_ca_files
+from trimast.cli.auth.ca_options import (
+    ca_options,
+    describe_next_ca,
+    generate_option,
+    load_ca,
+    read_ca_files,
+)
 from trimast.cli.auth.requests import change_access, show_access
 from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
@@ -92,9 +98,7 @@ def provision(
 
 @tls.command("rotate")
 @ca_options
-@click.option(
-    "--generate", is_flag=True, help="Replace your own CA by one that the cluster creates."
-)
+@generate_option
 @masters_options
 def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Target) -> None:
     """Replace the certificate authority of a running cluster, in three steps.
@@ -105,10 +109,11 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
     master or an agent that is down during two consecutive steps may have to join again.
 
     The first step chooses the new authority: your intermediate CA, or one that the cluster creates.
+
+    A rotation keeps all logins valid, including stolen ones. After a theft, use `trimast lockout`.
     """
     files = read_ca_files(ca_cert, ca_key)
-    if files is not None and generate:
-        raise InvalidUsage("--generate and --ca-cert cannot be combined")
+    body = describe_next_ca(files, generate=generate)
     masters = resolve_masters(target)
     access = show_access(masters)
     authorities = access["authorities"]
@@ -123,8 +128,6 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
     with cli_errors():
         _, waiting_masters = find_voting_and_waiting(masters)
     if len(authorities) <= 1:
-        texts = [pem.decode(errors="replace") for pem in files or ()]
-        body = {"generate": generate, **dict(zip(("chain", "key"), texts, strict=False))}
         change_access(masters, "POST", "/v1/authority/rotate", body)
         done = "1 of 3: both authorities are trusted"
         done += (

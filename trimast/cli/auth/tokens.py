@@ -57,7 +57,7 @@ def _uses_option(kind: IdentityKind) -> Callable[[CommandT], CommandT]:
     )
 
 
-def _parse_duration(option: str, text: str) -> int:
+def parse_duration(option: str, text: str) -> int:
     """Return a positive duration in milliseconds, or raise InvalidUsage."""
     try:
         parsed_ms = duration_ms(text)
@@ -90,7 +90,7 @@ def _create(
     **more: Any,
 ) -> None:
     """Create and print a token. For the `level` of a user, see `new_user_token`."""
-    valid_ms = _parse_duration("--for", valid)
+    valid_ms = parse_duration("--for", valid)
     if level is None:
         created = new_token(masters, kind, name=name, valid_ms=valid_ms, **more)
     else:
@@ -189,7 +189,7 @@ def for_user(
     secret = _read_chosen_secret(secret_file)
     expiry: dict[str, Any] = {}  # Masters of release 1.0 refuse the field.
     if login_for is not None:
-        expiry["login_ms"] = _parse_duration("--login-for", login_for)
+        expiry["login_ms"] = parse_duration("--login-for", login_for)
     if level is None:
         click.echo(
             f"# unless {name} has permissions already: trimast grant {name} developer", err=True

@@ -11,6 +11,7 @@ from tests.harness.registry.access_commands import FOUND
 from tests.harness.registry.story import Story
 from tests.harness.registry.users import a_story_with_users
 from tests.simulation.seeds import seeds_from, with_long
+from trimast.auth.authority import Seal
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.events import CommandRequested
@@ -112,7 +113,7 @@ def test_each_launch_gets_the_current_value_if_it_still_may() -> None:
 
 
 def test_masters_need_the_same_key(tmp_path: Path) -> None:
-    first, second = (SecretCipher(None, None, tmp_path) for _ in range(2))
+    first, second = (SecretCipher(lambda: None, None, tmp_path) for _ in range(2))
     assert first.find_key() is None
     secret = TaskSecret("PW", "PW", "", first.encrypt(b"hunter2"))
     order = RunTask(JOBS, a_job().info.run.template, 1, "", secrets=(secret,))
@@ -125,10 +126,12 @@ def test_masters_need_the_same_key(tmp_path: Path) -> None:
 
     assert b"hunter2" not in secret.value
     assert decrypt(second).value == b"hunter2"
-    assert "another key" in decrypt(SecretCipher(bytes(32), None, None)).error
-    assert "cannot read the key" in decrypt(SecretCipher(None, tmp_path / "none", None)).error
+    assert "another key" in decrypt(SecretCipher(lambda: Seal(bytes(32)), None, None)).error
+    assert (
+        "cannot read the key" in decrypt(SecretCipher(lambda: None, tmp_path / "none", None)).error
+    )
     with pytest.raises(NoSecretsKey, match="--secrets-key"):
-        SecretCipher(None, None, None).encrypt(b"hunter2")
+        SecretCipher(lambda: None, None, None).encrypt(b"hunter2")
 
 
 LEVELS = {"carl": Level.DEVELOPER, "dora": Level.DEVELOPER, "olga": Level.OPERATOR}

@@ -13,7 +13,7 @@ from trimast.model.task_lifecycle import TaskState
 
 def full_pool(**fields: Any) -> MachineCluster:
     """Return a cluster whose pool has its only machine, which runs a job."""
-    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=b"key"))
+    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
     cluster.set_pool(max=1, boot_timeout="12h", keep_results="1h")
     cluster.wait(SETTLE_MS)
     cluster.submit(**fields)

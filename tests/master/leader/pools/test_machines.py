@@ -54,7 +54,7 @@ class Situation:
 
 
 def prepare(situation: Situation) -> MachineCluster:
-    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=b"key"))
+    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
     state = cluster.leader.state
     if situation.stage in (Stage.ACTIVE, Stage.DRAINING):
         cluster.connect(AGENT)

@@ -22,7 +22,7 @@ from trimast.model.task_lifecycle import TaskState
 
 @pytest.fixture
 def cluster() -> MachineCluster:
-    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=b"key"))
+    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
     cluster.set_pool()
     return cluster
 

@@ -1,0 +1,342 @@
+"""The routes behind `trimast lockout`. All progress is in the registry, so any leader continues.
+
+Modules that need `cryptography` are imported late; see `master/auth/guard.py`.
+"""
+
+import asyncio
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from trimast.auth.principal import current_principal
+from trimast.auth.recovery_key import is_recipient
+from trimast.master.api.access_routes import NextAuthority, create_next_authority, require_signer
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Body, Call, Count, route
+from trimast.master.auth.guard import MasterAccess
+from trimast.master.registry.auth import FinishRotation, SwitchAuthority
+from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.lockout import (
+    EXPOSURES,
+    BeginLockout,
+    FinishLockout,
+    ResealSecret,
+    Suspects,
+)
+from trimast.master.registry.records import AgentState
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.model.access import AuthorityRecord, IdentityRecord, Verb
+from trimast.model.addresses import host_in
+from trimast.model.identity import IdentityKind
+from trimast.process.fair_threads import FairThreads
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
+
+    from trimast.master.auth.lockout import RotationProbe
+
+PROBES_MAX: Final = 16
+"""The number of concurrent handshakes, which bounds the work of one event loop iteration."""
+PROBING_MAX_S: Final = 20.0
+
+
+class Theft(Body, frozen=True):
+    """What was stolen, and the keys that replace those of the caller.
+
+    Attributes:
+        stolen: The ids of the stolen masters and agents; empty for a laptop or a backup.
+        since_ms: The earliest time of the theft, by the leader's wall clock.
+        kept: The ids of machines to keep, although they have joined since, or share a host with a
+            stolen one.
+        authority: The next certificate authority.
+        recipient: The public half of the next recovery key.
+        login_key: The SHA-256 of the caller's next public key, in base64. A master needs none.
+    """
+
+    stolen: tuple[str, ...]
+    since_ms: Count
+    kept: tuple[str, ...]
+    authority: NextAuthority
+    recipient: str
+    login_key: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class LockoutPlan:
+    """What a lockout would do to the machines.
+
+    Attributes:
+        kept_masters: The masters that get the new keys.
+        removed_masters: The voting masters that must be removed first.
+        revoked: The kind and id of each machine that loses its identity.
+    """
+
+    kept_masters: list[str]
+    removed_masters: list[str]
+    revoked: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class LockoutProgress:
+    """The result of an attempt to take the next step of a lockout.
+
+    Attributes:
+        has_advanced: Whether a step was taken.
+        is_finished: Whether no step is left.
+        lagging_masters, lagging_agents: The machines that have not confirmed the previous step.
+        remedies: What a finished lockout has done.
+        advice: What people must still do then.
+    """
+
+    has_advanced: bool
+    is_finished: bool
+    lagging_masters: list[str]
+    lagging_agents: list[str]
+    remedies: list[str]
+    advice: list[str]
+
+
+class LockoutRoutes:
+    """The routes that plan, begin and advance a lockout."""
+
+    def __init__(self, access: MasterAccess, leader_check: LeaderCheck) -> None:
+        self._access = access
+        self._leader_check = leader_check
+        self._disk = FairThreads("lockout")
+        self._probe: RotationProbe | None = None
+
+    @route("POST", "/v1/lockout/plan", Verb.ADMIN, is_read=True, has_secret=True)
+    async def plan_lockout(self, call: Call, body: Theft) -> LockoutPlan:
+        """Check that a lockout is possible, and show which machines it would revoke."""
+        plan, _ = await self._prepare(call, body)
+        return plan
+
+    @route("POST", "/v1/lockout", Verb.ADMIN, has_secret=True)
+    async def begin_lockout(self, call: Call, body: Theft) -> None:
+        """End all logins, sessions, tokens and passwords, and replace the keys of the cluster.
+
+        This closes the caller's connection too. Get a certificate for `login_key` by a renewal.
+        """
+        plan, command = await self._prepare(call, body)
+        if plan.removed_masters:
+            raise ApiError(409, f"first remove the masters {', '.join(plan.removed_masters)}")
+        await call.commit(command)
+
+    async def _prepare(self, call: Call, theft: Theft) -> tuple[LockoutPlan, BeginLockout]:
+        from trimast.master.auth.lockout import create_lockout
+
+        access = call.leader.state.registry.access
+        seal = require_signer(self._access, access).seal
+        if not call.registry.has_rules_of_1_2:
+            raise ApiError(409, "first upgrade all masters, or remove them: trimast master remove")
+        if not is_recipient(theft.recipient):
+            raise ApiError(400, "recipient: is not the public half of a recovery key")
+        suspects = _find_suspects(call.registry, theft)
+        plan = self._plan(access, suspects)
+        login = _next_login(access, theft, plan)
+        authority = await create_next_authority(self._access, access, theft.authority)
+        _check_new_key(access, authority)
+        keys = [await self._fetch_key(access, name) for name in plan.kept_masters]
+        passwords = self._access.password_hashes
+        lockout, authority = create_lockout(access, seal, authority, keys, passwords)
+        command = BeginLockout(
+            replaces=access.authorities[0],
+            authority=authority,
+            lockout=lockout,
+            suspects=suspects,
+            login=login,
+            recipient=theft.recipient,
+        )
+        return plan, command
+
+    def _voters(self) -> dict[str, str]:
+        """Return the HTTP address of each voting master."""
+        masters = self._leader_check.directory.masters
+        return {name: address.http for name, address in masters.items()}
+
+    def _plan(self, access: AccessState, suspects: Suspects) -> LockoutPlan:
+        voters = self._voters()
+        kept: list[str] = []
+        revoked: list[str] = []
+        for (kind, name), identity in access.identities.items():
+            if kind is IdentityKind.AGENT and suspects.includes(identity):
+                revoked.append(f"{kind} {name}")
+            if kind is not IdentityKind.MASTER:
+                continue
+            # A master without a vote gets no log, and so could not learn the new keys.
+            if name not in voters or name in suspects.stolen:
+                revoked.append(f"{kind} {name}")
+            elif suspects.includes(identity):
+                raise ApiError(
+                    409,
+                    f"master {name} at {voters[name]} has joined since the theft: pass --keep "
+                    f"{name} if it is yours, and otherwise name it as stolen",
+                )
+            else:
+                kept.append(name)
+        if not kept:
+            raise ApiError(
+                409,
+                "no master would remain: first run `trimast join --replace ID` on another machine",
+            )
+        return LockoutPlan(kept, sorted(voters.keys() - kept), revoked)
+
+    async def _fetch_key(self, access: AccessState, name: str) -> "EllipticCurvePublicKey":
+        from trimast.master.auth.lockout import fetch_public_key
+
+        identity = self._access.identity
+        if identity is not None and name == identity.identity.name:
+            return identity.private_key.public_key()
+        address = self._voters().get(name, "")
+        digest = access.identities[IdentityKind.MASTER, name].keys[0]
+        key = await fetch_public_key(address, digest, access.authorities[0])
+        if key is None:
+            raise ApiError(
+                409,
+                f"master {name} does not respond at {address}, so it cannot get the new keys: "
+                "start it, or name it as stolen",
+            )
+        return key
+
+    @route("POST", "/v1/lockout/advance", Verb.ADMIN, is_repeatable=True)
+    async def advance_lockout(self, call: Call, *, skip_agents: bool = False) -> LockoutProgress:
+        """Take the next step of a lockout, if the machines have followed the previous one.
+
+        Args:
+            skip_agents: Wait only for the masters. Unreachable agents are never waited for.
+        """
+        access = call.leader.state.registry.access
+        if access.lockout is None or (access.lockout.is_finished and len(access.authorities) > 1):
+            raise ApiError(409, "no lockout has begun: run `trimast lockout` without --resume")
+        addresses: dict[str, str] = {}
+        absent_agents: list[str] = []
+        for agent_id, agent in call.registry.agents.items():
+            if agent.state is AgentState.ACTIVE:
+                addresses[agent_id] = agent.info.http_address
+            elif access.key_of_agent(agent_id):
+                absent_agents.append(agent_id)
+        masters = await self._find_lagging_masters(access)
+        agents = await self._find_lagging(access, IdentityKind.AGENT, addresses)
+        is_current = call.registry.access.authorities == access.authorities
+        can_advance = is_current and not masters and (skip_agents or not agents)
+        if can_advance and access.is_locking_out:
+            await self._take_step(call, access)
+        return LockoutProgress(
+            has_advanced=can_advance and access.is_locking_out,
+            is_finished=can_advance and not call.registry.access.is_locking_out,
+            lagging_masters=masters,
+            lagging_agents=agents + absent_agents,
+            remedies=[f"{row.remedy}: {row.name}" for row in EXPOSURES if row.remedy],
+            advice=[row.advice for row in EXPOSURES if row.advice],
+        )
+
+    async def _find_lagging_masters(self, access: AccessState) -> list[str]:
+        # Behind NAT, a master may not reach its own advertised address.
+        own_id = self._leader_check.directory.own_id
+        peers = {name: address for name, address in self._voters().items() if name != own_id}
+        lagging = await self._find_lagging(access, IdentityKind.MASTER, peers)
+        assert self._access.identity is not None
+        if self._access.identity.authorities_pem != access.authorities_pem:
+            lagging.append(own_id)
+        return lagging
+
+    async def _find_lagging(
+        self, access: AccessState, kind: IdentityKind, addresses: dict[str, str]
+    ) -> list[str]:
+        """Return those of the machines that have an identity, and have not followed yet."""
+        probe = await self._load_probe(access)
+        lagging = {name for name in addresses if (kind, name) in access.identities}
+        pending = list(lagging)
+        now_s = asyncio.get_running_loop().time
+        end_s = now_s() + PROBING_MAX_S
+
+        async def check_pending() -> None:
+            while pending and now_s() < end_s:
+                name = pending.pop()
+                if await probe.has_followed(addresses[name], access.identities[kind, name].keys[0]):
+                    lagging.remove(name)
+                await asyncio.sleep(0)
+
+        await asyncio.gather(*(check_pending() for _ in range(PROBES_MAX)))
+        return sorted(lagging)
+
+    async def _load_probe(self, access: AccessState) -> "RotationProbe":
+        from trimast.master.auth.lockout import RotationProbe
+
+        if self._probe is None or self._probe.authorities != access.authorities:
+            seal = require_signer(self._access, access).seal
+            identity = self._access.identity
+            assert identity is not None
+            try:
+                self._probe = await self._disk.run(RotationProbe, identity, seal, access)
+            except OSError as error:
+                raise ApiError(409, f"cannot write to {identity.directory}: {error}") from None
+        return self._probe
+
+    async def _take_step(self, call: Call, access: AccessState) -> None:
+        if access.has_retired_authority:
+            await call.commit(FinishRotation())
+        elif len(access.authorities) > 1:
+            await call.commit(SwitchAuthority())
+        else:
+            await self._reseal_secrets(call)
+            await call.commit(FinishLockout(access.authorities[0]))
+
+    async def _reseal_secrets(self, call: Call) -> None:
+        from trimast.master.auth.lockout import reseal
+
+        signer = require_signer(self._access, call.registry.access)
+        for secret in list(call.registry.secrets.values()):
+            if sealed := reseal(secret.sealed, signer.seal):
+                await call.commit(ResealSecret(secret.key, secret.sealed, sealed), is_last=False)
+            await asyncio.sleep(0)
+
+
+def _find_suspects(registry: RegistryState, theft: Theft) -> Suspects:
+    """Return the suspects, including the other processes on the stolen hosts. Raises ApiError."""
+    access = registry.access
+    hosts: list[tuple[str, str]] = [
+        (agent_id, agent.info.hostname) for agent_id, agent in registry.agents.items()
+    ]
+    known = {*access.retired_masters, *registry.agents, *registry.removed_agents}
+    for (kind, name), identity in access.identities.items():
+        if kind is not IdentityKind.USER:
+            known.add(name)
+        if kind is IdentityKind.MASTER:
+            hosts.append((name, host_in(identity.addresses.rpartition("/")[2])))
+    for name in (*theft.stolen, *theft.kept):
+        if name not in known:
+            raise ApiError(400, f"there is no master or agent {name}: see trimast access")
+        if name in theft.stolen and name in theft.kept:
+            raise ApiError(400, f"{name} cannot be both stolen and kept")
+    stolen_hosts = {host for name, host in hosts if name in theft.stolen}
+    neighbors = {name for name, host in hosts if host in stolen_hosts and name not in theft.kept}
+    stolen = tuple(sorted({*theft.stolen, *neighbors}))
+    # The cluster clock pauses during an outage, which can only make more machines suspect.
+    return Suspects(stolen, theft.since_ms - registry.clock.skew_ms, theft.kept)
+
+
+def _next_login(access: AccessState, theft: Theft, plan: LockoutPlan) -> IdentityRecord | None:
+    """Return the only login that remains, or None if the caller is a master. Raises ApiError."""
+    caller = current_principal()
+    if caller.kind is IdentityKind.MASTER:
+        if caller.name not in plan.kept_masters:
+            raise ApiError(409, f"{caller.by} would be revoked: run this on another machine")
+        return None
+    if len(theft.login_key) != 32 or theft.login_key in access.names_of_keys:
+        raise ApiError(400, "login_key: must be the SHA-256 of a new public key")
+    return IdentityRecord(IdentityKind.USER, caller.name, (theft.login_key,))
+
+
+def _check_new_key(access: AccessState, authority: AuthorityRecord) -> None:
+    from trimast.auth.identification import key_in
+
+    exposed = list(access.authorities)
+    if access.lockout is not None:
+        exposed.append(access.lockout.stolen_authority)
+    if key_in(authority.certificate_pem) in {key_in(old.certificate_pem) for old in exposed}:
+        raise ApiError(
+            400,
+            "the masters have had the key of this CA, so the thief may have it: pass a CA with a "
+            "new key, or continue an interrupted lockout with --resume",
+        )

@@ -1,0 +1,297 @@
+"""After `trimast lockout`, a copy of a master's machine is worthless.
+
+The thief uses none of our client's checks, and knows the new public CA certificate.
+"""
+
+import json
+import re
+import shutil
+import socket
+import ssl
+from base64 import b64encode
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from http.client import HTTPSConnection
+from pathlib import Path
+
+import grpc
+import pytest
+
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
+from trimast.auth import enrollment
+from trimast.auth.authority import Authority, Seal, new_key, read_authority
+from trimast.auth.identity_directory import read_authorities, write_identity, write_private
+from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.paths import JOIN_PATH, RENEW_PATH
+from trimast.master.auth import permissions
+from trimast.master.recovery.backup import open_backup
+from trimast.model.identity import MASTER_HOST, Identity, IdentityKind
+from trimast.model.join_token import parse_token
+
+pytestmark = pytest.mark.timeout(400)
+
+GRPC_METHODS = {
+    *permissions.FOR_ALL,
+    *permissions.FOR_AGENTS,
+    *permissions.FOR_MACHINES,
+    *permissions.FOR_MASTERS,
+    *permissions.VERBS,
+}
+PASSWORD = f"Basic {b64encode(b'ci:hunter2').decode()}"
+DISCONNECTED = 0
+
+
+def careless_context(identity: Path | None) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    if identity is not None:
+        context.load_cert_chain(identity / "cert.pem", identity / "key.pem")
+    return context
+
+
+@dataclass(frozen=True)
+class Client:
+    """An HTTP client that accepts any server."""
+
+    identity: Path | None = None
+    authorization: str = ""
+
+    def send(self, address: str, method: str, path: str, body: object = None) -> tuple[int, bytes]:
+        headers = {"Authorization": self.authorization, "Content-Type": "application/json"}
+        data = None if body is None else json.dumps(body)
+        context = careless_context(self.identity)
+        with closing(HTTPSConnection(address, context=context, timeout=60)) as connection:
+            try:
+                connection.request(method, path, data, headers)
+                response = connection.getresponse()
+            except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
+                return DISCONNECTED, b""
+            return response.status, response.read()
+
+
+@dataclass
+class Loot:
+    identities: list[Path]
+    forged: list[Path]
+    tokens: list[str]
+    session: str
+    seal: Seal
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
+    with closing(JoinedCluster(tmp_path, in_process=True)) as joined:
+        yield joined
+
+
+def steal(cluster: JoinedCluster, tokens: list[str]) -> Loot:
+    """Copy the first machine with its logins, and derive more credentials from them."""
+    machine = cluster.machines[0]
+    copy = cluster.directory / "stolen"
+    for kind in ("master", "agent"):
+        shutil.copytree(machine / kind / "identity", copy / kind)
+    for user in ("admin", "prometheus"):
+        shutil.copytree(cluster.directory / "users" / user / "prod", copy / user)
+    cluster.log_in("mal", "admin")
+    cluster.set_up("join", cluster.token("agent"), "--id", "planted", "--no-start")
+    planted = [cluster.directory / "users/mal/prod", cluster.machines[-1] / "agent/identity"]
+    identities = [*copy.iterdir(), *planted]
+
+    seal = Seal.in_directory(copy / "master")
+    stored = read_authority(copy / "master")
+    assert stored is not None
+    authority = Authority.load(stored[0], seal.open(stored[1]))
+    forged = []
+    for kind, name in (("master", "m2"), ("master", "m9"), ("agent", "worker")):
+        identity = Identity("prod", IdentityKind(kind), name)
+        issued = authority.issue(identity, now=datetime.now(UTC), days=1)
+        write_identity(
+            copy / name,
+            authorities_pem=stored[0],
+            certificate_pem=issued.certificate_pem,
+            key_pem=issued.key_pem,
+        )
+        forged.append(copy / name)
+
+    link = re.split("[#=]", cluster.run("web", "--link").strip())[-1]
+    session = "5" * 64
+    leader = f"{cluster.address(cluster.leader())}:5050"
+    status, body = Client().send(leader, "POST", "/v1/sessions", {"link": link, "secret": session})
+    assert status == 200, body
+    for client in (
+        Client(copy / "admin"),
+        Client(None, PASSWORD),
+        Client(None, f"Bearer {session}"),
+    ):
+        assert client.send(leader, "GET", "/v1/jobs")[0] == 200
+    tokens = [*tokens, cluster.token("master"), cluster.token("user", "mal", "--level", "admin")]
+    return Loot(identities, forged, tokens, session, seal)
+
+
+def assert_http_refuses(loot: Loot, masters: list[str], agent: str) -> None:
+    # A certificate that fails in the handshake reaches no route at all.
+    for identity in (*loot.identities, *loot.forged):
+        for address in (*masters, agent):
+            assert Client(identity).send(address, "GET", "/health")[0] == DISCONNECTED
+    paths = json.loads(Client().send(masters[0], "GET", "/openapi.json")[1])["paths"]
+    routes = [("GET", "/state"), ("POST", "/api/v1"), ("POST", "/api/v1/scheduler")]
+    for template, operations in paths.items():
+        path = re.sub(r"\{\w+\}", "x", template)
+        routes += [
+            (method.upper(), path)
+            for method, operation in operations.items()
+            if operation["x-permission"]
+        ]
+    for client in (Client(None, PASSWORD), Client(None, f"Bearer {loot.session}")):
+        assert client.send(agent, "GET", "/state")[0] == 401
+        for master in masters:
+            for method, path in routes:
+                assert client.send(master, method, path)[0] == 401, (client, method, path)
+
+
+def assert_grpc_and_raft_refuse(identity: Path, host: str, authorities_pem: bytes) -> None:
+    key, certificate = ((identity / name).read_bytes() for name in ("key.pem", "cert.pem"))
+    credentials = grpc.ssl_channel_credentials(authorities_pem, key, certificate)
+    options = [("grpc.ssl_target_name_override", MASTER_HOST)]
+    with grpc.secure_channel(f"{host}:5052", credentials, options) as channel:
+        for method in GRPC_METHODS:
+            call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
+            with pytest.raises(grpc.RpcError) as refusal:
+                call(b"", timeout=60)
+            assert refusal.value.code() is grpc.StatusCode.UNAVAILABLE
+    with (
+        socket.create_connection((host, 5053), timeout=60) as plain,
+        careless_context(identity).wrap_socket(plain) as raft,
+        pytest.raises(ssl.SSLError, match="ALERT"),
+    ):
+        raft.recv(1)
+
+
+def assert_nothing_earns_a_certificate(loot: Loot, leader: str) -> None:
+    def assert_refused(path: str, body: object) -> None:
+        statuses = []
+
+        def is_decided() -> bool:
+            statuses.append(Client().send(leader, "POST", path, body)[0])
+            return statuses[-1] != 429
+
+        assert eventually(is_decided)
+        assert statuses[-1] == 403
+
+    for identity in loot.identities:
+        request = enrollment.request_for(OwnIdentity(identity).private_key)
+        assert_refused(RENEW_PATH, {"request": request})
+    for token in map(parse_token, loot.tokens):
+        body = {"kind": token.kind, "secret": token.secret.hex(), "addresses": "a:1/a:2/a:3"}
+        assert_refused(JOIN_PATH, body | {"request": enrollment.request_for(new_key())})
+
+
+def assert_secret_is_usable(cluster: JoinedCluster) -> None:
+    assert "swordfish" in cluster.run("run", "--secret", "PW", "--", "printenv", "PW")
+
+
+@pytest.mark.parametrize("is_interrupted", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_thief_keeps_nothing_and_tasks_keep_running(
+    cluster: JoinedCluster, is_interrupted: bool
+) -> None:
+    directory = cluster.directory
+    write_private(directory / "passwords", b"ci hunter2\n")
+    cluster.master_settings["credentials"] = str(directory / "passwords")
+    for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+    cluster.set_up("join", for_masters)
+    cluster.set_up("join", for_masters)
+    cluster.set_up("join", for_agents, "--id", "worker")
+    stolen, m2, m3, worker = cluster.machines
+    cluster.log_in("prometheus", "viewer")
+    (directory / "value").write_text("swordfish")
+    cluster.run("secret", "set", "PW", "--file", str(directory / "value"))
+    pids = directory / "pids"
+    cluster.run("submit", "--cpus", "0.1", "--", "sh", "-c", f"echo $$ >> {pids}; exec sleep 600")
+    assert eventually(pids.exists)
+    cluster.run(
+        "join",
+        for_agents,
+        "--id",
+        "beside",
+        "--dir",
+        str(stolen),
+        "--address",
+        cluster.address(stolen),
+    )
+    loot = steal(cluster, [for_agents])
+    old_authority = read_authorities(m2 / "master/identity")
+
+    command = ("lockout", "m1", "--since", "1h", "--yes", "--keep", "m2", "--keep", "worker")
+    assert "pass --keep m3" in cluster.run(*command, code=1)
+    with cluster.begin(*command, "--keep", "m3") as lockout:
+
+        def is_switched() -> bool:
+            return not read_authorities(worker / "agent/identity").startswith(old_authority)
+
+        eventually(lambda: is_switched() or lockout.poll() is not None, within_s=120)
+        if is_interrupted:
+            lockout.kill()
+        cluster.restart_leader()
+        printed, errors = lockout.communicate()
+        assert is_switched(), errors
+    if is_interrupted:
+        cluster.restart(worker, "agent")  # It renews at its start, which saves the test a minute.
+        printed += cluster.run("lockout", "--resume")
+    else:
+        assert lockout.returncode == 0, errors
+    assert "master m1, agent beside, agent planted" in printed
+    assert "PW of " in printed
+    assert "trimast token user prometheus --level viewer" in printed
+
+    hosts = [cluster.address(m2), cluster.address(m3)]
+    assert_http_refuses(loot, [f"{host}:5050" for host in hosts], f"{cluster.address(worker)}:5051")
+    assert_secret_is_usable(cluster)
+    [pid] = pids.read_text().split()
+    assert Path("/proc", pid).exists()
+
+    # The remaining masters and a new one share a key that opens all, and the stolen one nothing.
+    cluster.set_up("join", cluster.token("master"))
+    [key] = {
+        Seal.in_directory(machine / "master/identity").key
+        for machine in (m2, m3, cluster.machines[-1])
+    }
+    assert key != loot.seal.key
+    write_private(directory / "recovery", RECOVERY_KEY.findall(printed)[0].encode())
+    cluster.run("backup", "--out", str(directory / "backup"))
+    with open_backup(str(directory / "backup"), str(directory / "recovery"), "prod") as backup:
+        [secret] = backup.state.secrets.values()
+        assert Seal(key).open(secret.sealed) == b"swordfish"
+        assert backup.state.access.revoked_passwords
+
+    assert_nothing_earns_a_certificate(loot, f"{cluster.address(cluster.leader())}:5050")
+    for identity in (*loot.identities, *loot.forged):
+        for host in hosts:
+            assert_grpc_and_raft_refuse(identity, host, read_authorities(m2 / "master/identity"))
+
+
+@pytest.mark.long
+def test_a_cluster_can_be_restored_after_lockouts_by_a_user_and_a_master(
+    cluster: JoinedCluster,
+) -> None:
+    directory = cluster.directory
+    cluster.set_up("init", "--cluster", "prod")
+    [master] = cluster.machines
+    (directory / "value").write_text("swordfish")
+    cluster.run("secret", "set", "PW", "--file", str(directory / "value"))
+    command = ("lockout", "--since", "1h", "--yes")
+    assert "no master would remain" in cluster.run(*command, "m1", code=1)
+    cluster.run(*command, "--keep", "m1")
+    printed = cluster.run(*command, "--keep", "m1", "--dir", str(master))
+    write_private(directory / "recovery", RECOVERY_KEY.findall(printed)[0].encode())
+    cluster.run("backup", "--out", str(directory / "backup"), "--dir", str(master))
+    cluster.kill(master)
+    shutil.rmtree(directory / "users")
+    cluster.set_up(
+        "init", "--restore", str(directory / "backup"), "--key-file", str(directory / "recovery")
+    )
+    cluster.set_up("join", cluster.token("agent"))
+    assert_secret_is_usable(cluster)
