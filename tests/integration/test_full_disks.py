@@ -104,10 +104,18 @@ def test_a_volume_that_fills_a_disk_is_deleted_after_a_failover(cluster: JoinedC
     cluster.run("submit", "--wait", "--volume", "v:data:1M", "--", "true", user="mal")
     [data] = disk.rglob("volumes/roles/*/*/data")
     fill_up(data)
-    assert eventually(lambda: "short_of_space" in cluster.run("agents"))
+
+    def is_real_size_listed() -> bool:
+        [row] = json.loads(cluster.run("volume", "list", "--json"))
+        return int(row["used_bytes"] or 0) >> 20 > DISK_MIB // 2
+
+    assert eventually(is_real_size_listed)
     use_up_inodes(disk)
     cluster.restart(cluster.leader())
-    assert eventually(lambda: "short_of_space" in cluster.run("agents"))
+    assert eventually(is_real_size_listed)
+    with cluster.begin("status") as status:
+        output, _ = status.communicate()
+    assert "mal has" in output
 
     cluster.run("volume", "delete", "v", "--yes", user="mal")
     assert shutil.disk_usage(disk).free >> 20 > DISK_MIB // 2
