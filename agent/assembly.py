@@ -222,6 +222,7 @@ class RunningAgent:
             owner_of=self._access.owner_of_launch,
             host_of=lambda key, fence: host_of_task(self._state, key, fence),
             on_found=lambda paths: self._checksums.recover(paths, running),
+            find_handover=self._access.find_handover,
         )
         running.update(
             self._sandbox_of(task) for task in self._state.tasks.values() if task.is_live
@@ -289,7 +290,9 @@ class RunningAgent:
         config = self._config
         work_dir = self._work_dir
         accounts = ClusterAccounts(work_dir.path / "meta", self._access.accounts)
-        self._volumes = Volumes(work_dir.volumes, self.submit, accounts.find_former_uids)
+        self._volumes = Volumes(
+            work_dir.volumes, self.submit, accounts.find_former_uids, config.client_image_uids
+        )
         environments = EnvironmentProvider(
             self._caches,
             build_rules(config, self._state.info.hostname),

@@ -21,6 +21,7 @@ from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.api.drill_routes import DrillRoutes
 from trimast.master.api.file_routes import FileRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
+from trimast.master.api.handover_routes import HandoverRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.jobs.waiters import JobWaiters
 from trimast.master.api.lockout_routes import LockoutRoutes
@@ -557,6 +558,7 @@ def _mount_api(
         RoleRoutes(),
         SecretRoutes(leader.cipher),
         VolumeRoutes(),
+        HandoverRoutes(),
         SessionRoutes(leader_check),
         LoginRoutes(leader_check),
         PoolRoutes(config.default_store, access.identity is None or access.signer is not None),

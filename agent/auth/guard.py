@@ -21,7 +21,7 @@ from trimast.auth.hash_chain import ChainedFile
 from trimast.auth.http_guard import HttpAccess, Routes, restrict_to_local_users
 from trimast.auth.identity_directory import write_private
 from trimast.auth.local_users import LocalUsers
-from trimast.model.access import NO_RULES, AccessRules, Grant, Verb
+from trimast.model.access import NO_RULES, AccessRules, Grant, Handover, Verb
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
@@ -86,6 +86,7 @@ class AgentAccess:
             is_missing=owners.is_missing,
         )
         app.middlewares.append(self._http.middleware)
+        app.middlewares.append(owners.protect_former_owner)
         app.middlewares.append(self._client_calls.middleware)
 
     def keep(self, rules: AccessRules) -> None:
@@ -110,6 +111,9 @@ class AgentAccess:
         if account is None:
             return ""
         return account.login
+
+    def find_handover(self, job: str) -> Handover | None:
+        return self._rules.handovers.get(job)
 
     def record_owners(self, runs: Iterable[RunTask]) -> None:
         """Record the owners of tasks that a master has ordered to run."""
@@ -242,6 +246,7 @@ class RulesFile:
         }
         self._grants = dict(rules.grants)
         self.accounts = {account.user: account for account in rules.accounts}
+        self.handovers = {str(handover.job): handover for handover in rules.handovers}
 
     def _read(self) -> AccessRules:
         try:

@@ -6,12 +6,17 @@ from pathlib import Path
 from typing import Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.auth.access_log import record_refused
+from trimast.auth.principal import current_principal
+from trimast.model.access import Verb
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
+from trimast.net.http_server import json_error
 
 ORDERED_MAX: Final = 20_000
 UNKNOWN: Final = ""
@@ -66,7 +71,27 @@ class RequestOwners:
         sandbox = self._sandbox_of(request)
         if sandbox is None:
             return UNKNOWN
-        return owner_of(sandbox)
+        return self._sandboxes.current_owner_of(sandbox)
+
+    @web.middleware
+    async def protect_former_owner(
+        self, request: web.Request, handler: Handler
+    ) -> web.StreamResponse:
+        """Refuse commands in a task from before a handover, whose uid reaches other work too."""
+        if not request.path.startswith(("/exec/", "/attach/", "/stdin/")):
+            return await handler(request)
+        sandbox = self._sandbox_of(request)
+        if sandbox is None:
+            return await handler(request)
+        started_for = owner_of(sandbox)
+        if current_principal().validate_permission(Verb.EXEC, started_for) is None:
+            return await handler(request)
+        error = (
+            f"this task is from before the handover, and still runs as {started_for}; wait for its"
+            " replacement, or replace it with `trimast job restart`"
+        )
+        record_refused(f"{request.method} {request.path}", error)
+        return json_error(403, error)
 
     def is_missing(self, request: web.Request) -> bool:
         """Return whether the request names a task without a sandbox on this agent.

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from trimast.agent.core.container_ids import fence_of
-from trimast.agent.sandbox.sandboxes import Sandboxes, validate_read_access
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.process.user_paths import check_hard_link, open_beneath, open_directory
 
@@ -75,7 +75,7 @@ class PathLookup:
         """Return the sandboxes that the current user may read, keyed by their request paths."""
         found: dict[str, str] = {}
         for key, path in self._sandboxes.all_launches():
-            if validate_read_access(path) is None:
+            if self._sandboxes.validate_read_access(path) is None:
                 found[str(path)] = str(path)
                 name = f"/frameworks/{key.framework_id}/executors/{key.task_id}/runs/latest"
                 found[name] = str(path)  # Launches are in order, so the newest one wins.

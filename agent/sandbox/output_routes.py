@@ -16,7 +16,7 @@ from trimast.agent.sandbox.contents import validate_not_deleted
 from trimast.agent.sandbox.file_routes import OFFSET_MAX, STATUS_OF_ERRNO, BadQuery, parse_number
 from trimast.agent.sandbox.files import SandboxPath, open_file
 from trimast.agent.sandbox.output_files import BATCH_BYTES, read_results
-from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
@@ -106,7 +106,8 @@ class OutputRoutes:
             record_refused(f"read {what}", denial)
             return json_error(403, denial)
         if current_principal().kind is not None:  # Without certificates, no owner is known.
-            for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
+            owners = {self._sandboxes.current_owner_of(run.sandbox) for run in found.values()}
+            for owner in sorted(owners):
                 record_read(what, owner)
         return await self._send_runs(request, job, since, found, query)
 
@@ -121,7 +122,7 @@ class OutputRoutes:
             return json_error(400, str(error))
 
         def validate_owner(sandbox: Path) -> str | None:
-            if owner_of(sandbox) != owner:
+            if self._sandboxes.current_owner_of(sandbox) != owner:
                 return "a sandbox belongs to another user"
             return None
 
@@ -193,7 +194,7 @@ class OutputRoutes:
         readable = list[int]()
         for fence in self._sandboxes.fences_of(key):
             sandbox = self._sandboxes.find(key, fence)
-            if sandbox is not None and validate_read_access(sandbox) is None:
+            if sandbox is not None and self._sandboxes.validate_read_access(sandbox) is None:
                 readable.append(fence)
         return web.json_response({"fences": readable})
 
@@ -286,9 +287,10 @@ def find_runs(
     numbers: Collection[int],
     attempt: int,
     *,
-    validate: Callable[[Path], str | None] = validate_read_access,
+    validate: Callable[[Path], str | None] | None = None,
 ) -> tuple[dict[int, Run], str]:
     """Return one attempt of each instance, like `newest_runs`."""
+    validate = validate or sandboxes.validate_read_access
     found: dict[int, Run] = {}
     for number in sorted(numbers):
         key = TaskKey(JOBS, task_id_of(job, number, attempt))
@@ -320,7 +322,7 @@ def newest_runs(
         run = Run(key, attempt, int(path.name), path)
         is_wanted = name == job and (numbers is None or number in numbers)
         if is_wanted and run.fence >= max(since, newest.get(number, run).fence):
-            denial = validate_read_access(path)
+            denial = sandboxes.validate_read_access(path)
             if denial is None:
                 newest[number] = run
             else:

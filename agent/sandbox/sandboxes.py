@@ -15,7 +15,7 @@ from urllib.parse import quote, unquote
 from trimast.agent.sandbox.contents import Note, Size
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_principal
-from trimast.model.access import Verb
+from trimast.model.access import Handover, Verb
 from trimast.model.ids import JOBS, AgentId, FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.clock import monotonic_ms
 
@@ -65,6 +65,7 @@ class Sandboxes:
         host_of: Returns the executor in whose sandbox a task runs, and the fence of its launch;
             None for a task with its own sandbox.
         on_found: Receives the sandboxes of jobs from before the start, in a worker thread.
+        find_handover: Returns the latest handover of the job with a name, or None.
 
     Attributes:
         is_complete: Set when all sandboxes are known. Until then, none may be reported as missing.
@@ -82,11 +83,13 @@ class Sandboxes:
         owner_of: Callable[[TaskKey, int], str] = lambda _key, _fence: "",
         host_of: Callable[[TaskKey, int | None], tuple[TaskKey, int] | None] = lambda *_: None,
         on_found: Callable[[list[Path]], None] = lambda _paths: None,
+        find_handover: Callable[[str], Handover | None] = lambda _job: None,
     ) -> None:
         self.root: Final = root
         self._owner_of = owner_of
         self._host_of = host_of
         self._on_found = on_found
+        self._find_handover = find_handover
         self._clock = FileClock()
         self._launches: dict[TaskKey, dict[int, Path]] = {}
         self._lock = threading.Lock()
@@ -169,6 +172,23 @@ class Sandboxes:
         """Return the user of a sandbox without reading the disk, or "" if unknown."""
         record = self._records.get(sandbox)
         return "" if record is None else record.owner
+
+    def current_owner_of(self, sandbox: Path) -> str:
+        """Return the user with access to a sandbox. After a handover, that is not `owner_of`."""
+        record = self._records.get(sandbox)
+        if record is not None and record.key.framework_id == JOBS:
+            job = record.key.task_id.rsplit(".", 2)[0]
+            handover = self._find_handover(job)
+            if handover is not None and handover.covers(record.fence):
+                return handover.owner
+        return owner_of(sandbox)
+
+    def validate_read_access(self, sandbox: Path) -> str | None:
+        """Return why the current user may not read a sandbox's files, or None if they may."""
+        principal = current_principal()
+        if principal.validate_permission(Verb.LOGS) is None:
+            return None  # This user may read all files.
+        return principal.validate_permission(Verb.LOGS, self.current_owner_of(sandbox))
 
     def written_paths(self) -> tuple[list[Path], list[Path]]:
         """Return the sandboxes of live tasks, and those that were released since the last call."""
@@ -404,11 +424,3 @@ def owner_of(sandbox: Path) -> str:
             return file.read(_OWNER_BYTES_MAX).decode()
     except (OSError, ValueError):
         return ""
-
-
-def validate_read_access(sandbox: Path) -> str | None:
-    """Return why the current user may not read a sandbox's files, or None if they may."""
-    principal = current_principal()
-    if principal.validate_permission(Verb.LOGS) is None:
-        return None  # This user may read all files.
-    return principal.validate_permission(Verb.LOGS, owner_of(sandbox))

@@ -23,6 +23,7 @@ import structlog
 from trimast.agent.core.effects import LinkVolumes
 from trimast.agent.core.events import VolumesGone, VolumesLinked
 from trimast.agent.core.volumes import Step, plan
+from trimast.agent.runtime.uids import IMAGE_UIDS
 from trimast.agent.sandbox.collector.trash import remove_trees
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE
 from trimast.auth.principal import current_user, working_for
@@ -33,7 +34,13 @@ from trimast.model.resource_kind import VolumeName
 from trimast.process.durable_files import DISK_FULL_ERRNOS, replace_file, sync_directory
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
-from trimast.process.user_paths import change_owners, make_directory, open_beneath, open_directory
+from trimast.process.user_paths import (
+    change_owners,
+    make_directory,
+    open_beneath,
+    open_directory,
+    shift_owners,
+)
 
 log = structlog.get_logger()
 
@@ -63,6 +70,7 @@ class Volumes:
     Args:
         root: The volumes' directory, which is created with the first volume.
         find_former_uids: Returns the uids that the user of a uid had before.
+        image_uids: The uids from which each user gets a block for images.
     """
 
     def __init__(
@@ -70,7 +78,9 @@ class Volumes:
         root: Path,
         on_event: Callable[[VolumesGone | VolumesLinked], None],
         find_former_uids: Callable[[int], set[int]] = lambda _uid: set(),
+        image_uids: range = range(0),
     ) -> None:
+        self._image_uids = image_uids
         self._find_former_uids = find_former_uids
         self._root = root
         self._on_event = on_event
@@ -149,10 +159,7 @@ class Volumes:
                 f"its volume {key.name} is missing from {self._root}; bring it back, or give up its"
                 f" data: trimast volume delete {key.name} --instance {key.number}"
             )
-        former_uid = volume_path.stat().st_uid
-        if sandbox is None and former_uid not in (os.geteuid(), owner[0]):
-            # The agent has got `image_uids`, whose namespace cannot use files of the former uid.
-            change_owners(volume_path, {former_uid}, owner)
+        self._convert_files(volume_path, owner)
         _hand_over_data(volume_path, owner)
         self._hand_over(volume_path, owner, keeps_files=sandbox is None)
         if sandbox is not None:
@@ -229,6 +236,20 @@ class Volumes:
                     f" {volume_path} was removed, or could not be created"
                 )
             _create_link(sandbox, volume.container_path, volume_path, owner)
+
+    def _convert_files(self, volume_path: Path, owner: Owner) -> None:
+        """Give a task the files of the previous one, whose uid differs after a job's handover.
+
+        The uid also changes when the agent gets `image_uids`.
+        """
+        former_uid = volume_path.stat().st_uid
+        if former_uid in (os.geteuid(), owner[0]):
+            return
+        if former_uid in self._image_uids and owner[0] in self._image_uids:
+            # Inside the container, each file keeps its owner.
+            shift_owners(volume_path, range(former_uid, former_uid + IMAGE_UIDS), owner[0])
+        elif owner[0] != os.geteuid():  # Root needs no change, and could not give the files back.
+            change_owners(volume_path, {former_uid}, owner)
 
     def _hand_over_all(self, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
         for role, volume in wanted:

@@ -259,6 +259,13 @@ class Call:
             raise NotLeader
         return self._leader
 
+    @property
+    def outcome_index(self) -> int:
+        """The log index at which a replayed request was decided, or 0 if that is forgotten."""
+        assert self._change is not None
+        record = self.registry.requests.find(self._change.request)
+        return 0 if record is None else record.index
+
     async def commit(self, command: Command, *, is_last: bool = True) -> RespondToOperator:
         """Commit a command, or raise ApiError. A command that changes nothing succeeds.
 

@@ -28,6 +28,7 @@ from trimast.master.leader.frameworks.subscription import (
     on_tasks_retired,
 )
 from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
+from trimast.master.leader.jobs.handover import on_handover_decided
 from trimast.master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.reports import on_instance_reports_decided
@@ -54,6 +55,7 @@ from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.eviction import FinishManifests
+from trimast.master.registry.jobs.handover import HandOverJobs
 from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
@@ -121,6 +123,8 @@ def on_command_requested(
         if error is not None:  # A follower of release 1.0 could hang while it parses the labels.
             refusal = Refused(RefusalReason.JOB_EXISTS, f"labels: {error}")
             return [RespondToOperator(event.request, refusal, 0)]
+    if isinstance(command, HandOverJobs):
+        budget = budget_for(state.settings, state.registry.grant_of(command.recipient))
     if (
         isinstance(command, SetRoles)
         and (error := validate_role_limits(state, command)) is not None
@@ -229,6 +233,8 @@ def on_command_decided(
             effects += on_volumes_changed(state, command.agent_id, now_ms)
             update_jobs(state, [task.instance_id.job for task in stopped], now_ms)
             return _respond_to_operator(event) + effects
+        case HandOverJobs():
+            return on_handover_decided(state, event, now_ms) + _respond_to_operator(event)
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)
         case ReleaseHold() as command:

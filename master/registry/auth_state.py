@@ -14,6 +14,7 @@ from trimast.model.access import (
     AccessRules,
     AuthorityRecord,
     Grant,
+    Handover,
     IdentityRecord,
     KnownIdentity,
     Level,
@@ -22,6 +23,7 @@ from trimast.model.access import (
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentTraits
 from trimast.model.identity import IdentityKind
+from trimast.model.ids import JobName
 from trimast.model.value import Value
 
 TOKENS_MAX: Final = 10_000
@@ -118,6 +120,7 @@ class AccessState:
         accounts: The Unix account of each user. It outlasts a revocation, as files do.
         logins: The origin of each login that has used a token since release 1.2, by its key.
         lockout: The latest lockout, or None if there has been none.
+        handovers: The latest handover of each job. The next one drops those of removed jobs.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -134,6 +137,7 @@ class AccessState:
     accounts: dict[str, UnixAccount] = field(default_factory=dict)
     logins: dict[bytes, LoginRecord] = field(default_factory=dict)
     lockout: LockoutRecord | None = None
+    handovers: dict[JobName, Handover] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
     @property
@@ -215,6 +219,7 @@ class AccessState:
                 tuple(self.grants.items()),
                 tuple(self.accounts.values()),
                 self.revoked_masters,
+                tuple(self.handovers.values()),
             )
         return self._rules
 
@@ -353,4 +358,5 @@ class AccessState:
             sessions=dict(self.sessions),
             accounts=dict(self.accounts),
             logins=dict(self.logins),
+            handovers=dict(self.handovers),
         )

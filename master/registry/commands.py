@@ -24,6 +24,7 @@ from trimast.master.registry.command import Command
 from trimast.master.registry.jobs import (
     cron,
     eviction,
+    handover,
     lost_results,
     progress,
     reports,
@@ -38,6 +39,7 @@ _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, pools, backups),
     *(submission, starts, reports, surges, cron, auth, logins, secrets, failovers, versions),
     eviction,
+    handover,
     lost_results,
     progress,
     requests,

@@ -50,7 +50,7 @@ from trimast.master.server.compat.stored_jobs import (
     restore_record,
     restore_submission,
 )
-from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, TokenRecord
+from trimast.model.access import AuthorityRecord, Grant, Handover, IdentityRecord, TokenRecord
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, JobName, MasterId
@@ -182,6 +182,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "logins": list[LoginRecord],
     "sessions": list[BrowserSession],
     "accounts": list[UnixAccount],
+    "handovers": list[Handover],
     "operations": list[OperationRecord],
     "jobs": list[_StoredJob],
     "instances": list[tuple[JobName, int, Instance]],
@@ -264,6 +265,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "logins": access.logins.values(),
         "sessions": access.sessions.values(),
         "accounts": access.accounts.values(),
+        "handovers": access.handovers.values(),
         "operations": snapshot.operations,
         "jobs": (_StoredJob.from_record(job) for job, _ in snapshot.jobs),
         "instances": (
@@ -410,6 +412,8 @@ class SnapshotDecoder:
                 access.sessions[record.digest] = record
             case "accounts":
                 access.accounts[record.user] = record
+            case "handovers":
+                access.handovers[record.job] = record
             case "operations":
                 state.add_operation(record)
             case "jobs":

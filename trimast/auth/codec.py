@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from trimast.model.access import AccessRules, Grant, KnownIdentity
+from trimast.model.access import AccessRules, Grant, Handover, KnownIdentity
 from trimast.model.accounts import UnixAccount
 from trimast.model.identity import IdentityKind
 from trimast.net.message_map import MessageMap
@@ -11,6 +11,7 @@ from trimast.net.messages import BATCH_BYTES_MAX, in_batches
 from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 _GRANT: Final = MessageMap(Grant, access_pb2.Grant)
+_HANDOVER: Final = MessageMap(Handover, agent_link_pb2.Handover)
 
 
 def grant_to_proto(grant: Grant) -> access_pb2.Grant:
@@ -49,6 +50,7 @@ def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
             for account in rules.accounts
         ),
         revoked_masters=rules.revoked_masters,
+        handovers=map(_HANDOVER.write, rules.handovers),
     )
 
 
@@ -61,6 +63,7 @@ def split_access_rules(rules: agent_link_pb2.AccessRules) -> list[agent_link_pb2
         *(part(identities=batch) for batch in in_batches(rules.identities)),
         *(part(grants=batch) for batch in in_batches(rules.grants)),
         *(part(accounts=batch) for batch in in_batches(rules.accounts)),
+        *(part(handovers=batch) for batch in in_batches(rules.handovers)),
         part(revoked_masters=rules.revoked_masters),
         part(version=rules.version, authorities_pem=rules.authorities_pem, has_more=False),
     ]
@@ -82,4 +85,5 @@ def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
             UnixAccount(account.user, account.uid, account.login) for account in message.accounts
         ),
         tuple(message.revoked_masters),
+        tuple(map(_HANDOVER.read, message.handovers)),
     )

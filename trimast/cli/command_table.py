@@ -86,6 +86,7 @@ _AUTH: Final = {
         "grant": ("auth.permissions:grant", "Grant permissions to a user."),
         "account": ("auth.permissions:account", "Map a user to a Unix account."),
         "revoke": ("auth.revoke:revoke", "Revoke the identity of a user or a machine."),
+        "handover": ("auth.handover:handover", "Give the jobs of a user to another user."),
         "audit": ("auth.audit:audit", "Print or verify the audit log."),
         "lockout": ("auth.lockout:lockout", "End all access that a theft has given."),
         "tls": ("auth.tls:tls", "Provision certificates offline, or rotate the authority."),

@@ -9,6 +9,7 @@ from trimast.model.accounts import UnixAccount
 from trimast.model.agent import AgentTraits
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.identity import IdentityKind
+from trimast.model.ids import JobName
 from trimast.model.value import Value
 
 
@@ -235,6 +236,23 @@ class KnownIdentity(Value):
     keys: tuple[bytes, ...]
 
 
+class Handover(Value):
+    """The latest change of a job's owner, who also gets the launches from before it.
+
+    Attributes:
+        job_index, index: The log indexes of the job's submission and of the handover.
+    """
+
+    job: JobName
+    job_index: int
+    index: int
+    owner: str
+
+    def covers(self, fence: int) -> bool:
+        """Return whether a launch is of this job, and not of another one with its name."""
+        return self.job_index < fence <= self.index
+
+
 class AccessRules(Value):
     """The access rules that the masters send to agents.
 
@@ -245,6 +263,7 @@ class AccessRules(Value):
         grants: The permissions of each user, by name.
         accounts: The Unix accounts of users.
         revoked_masters: The keys of the masters that agents must not follow.
+        handovers: The jobs that have changed their owner.
     """
 
     version: int = 0
@@ -253,6 +272,7 @@ class AccessRules(Value):
     grants: tuple[tuple[str, Grant], ...] = ()
     accounts: tuple[UnixAccount, ...] = ()
     revoked_masters: tuple[bytes, ...] = ()
+    handovers: tuple[Handover, ...] = ()
 
 
 NO_RULES: Final = AccessRules()

@@ -291,6 +291,11 @@ class Grid(TypedDict):
     per_cell: int
     cells: str
 
+# trimast.master.api.handover_routes.HandoverResult
+class HandoverResult(TypedDict):
+    jobs: list[str]
+    warnings: list[str]
+
 # trimast.master.views.details.HeldOffer
 class HeldOffer(TypedDict):
     agent_id: str

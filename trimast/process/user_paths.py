@@ -12,7 +12,7 @@ import ctypes
 import errno
 import os
 import stat
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from typing import Final
@@ -131,12 +131,28 @@ def make_directory(parent: int, name: str, mode: int = 0o777) -> bool:
 
 def change_owners(root: os.PathLike[str], uids: Container[int], owner: tuple[int, int]) -> None:
     """Give everything below a directory that has one of the uids to an owner. Raises OSError."""
+    for path, info in _open_entries(root):
+        if info.st_uid in uids:
+            os.chown(path, *owner)
+
+
+def shift_owners(root: os.PathLike[str], ids: range, first: int) -> None:
+    """Move the uids and gids below a directory to the range from `first` on. Raises OSError."""
+
+    def shift(number: int) -> int:
+        return number - ids.start + first if number in ids else number
+
+    for path, info in _open_entries(root):
+        if info.st_uid in ids or info.st_gid in ids:
+            os.chown(path, shift(info.st_uid), shift(info.st_gid))
+
+
+def _open_entries(root: os.PathLike[str]) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield a path for each open entry of a tree. It means the entry itself, also a symlink."""
     for entry in walk_tree(root):
         file = os.open(entry.name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=entry.parent)
         try:
-            if os.fstat(file).st_uid in uids:
-                # This changes the open entry itself, also if that is a symlink.
-                os.chown(f"/proc/self/fd/{file}", *owner)
+            yield f"/proc/self/fd/{file}", os.fstat(file)
         finally:
             os.close(file)
 

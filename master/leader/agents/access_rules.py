@@ -28,6 +28,11 @@ def on_access_decided(
 ) -> list[LeaderEffect]:
     if isinstance(outcome, Refused) or not _concerns_agents(command):
         return []
+    return announce_access_rules(state, now_ms)
+
+
+def announce_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Begin to send changed rules to all agents."""
     # Those that still wait keep their places, or frequent changes would never reach the last.
     state.agents.without_rules |= dict.fromkeys(state.agents.links)
     return share_access_rules(state, now_ms)

@@ -280,7 +280,7 @@ class JobRecord(Value):
         first_attempt: The attempt number of an instance that starts for the first time or after a
             retry of the job. No earlier task of the instance has had this number.
         ended_at_ms: The wall clock time at which the job finished, or None.
-        owner: The user who submitted the job, or "" if unknown.
+        owner: The user who submitted the job or got it in a handover, or "" if unknown.
         version: The version that the instances should run, counted from 1.
         newest_version: The last version submitted. It differs from `version` after a rollback.
         good: The version to roll back to, or None if there is no update or no such version.
@@ -306,6 +306,7 @@ class JobRecord(Value):
         updated_index: See `modify_index`. It is 0 until `info` changes under the rules of 1.2.
         input_changes: The changes of its inputs that may lie between its instances.
         submit_skew_ms, end_skew_ms: The skews of its two wall times; see `registry/clock.py`.
+        store_owner: The former owner in whose directory of the store its results are, or None.
     """
 
     info: JobInfo
@@ -347,6 +348,7 @@ class JobRecord(Value):
     input_changes: tuple[InputChange, ...] = ()
     submit_skew_ms: int = 0
     end_skew_ms: int = 0
+    store_owner: str | None = None
 
     @property
     def submitted_clock_ms(self) -> ClusterMs:
@@ -439,7 +441,8 @@ class JobRecord(Value):
     @property
     def store_prefix(self) -> str:
         """The directory of the job in a result store."""
-        return job_prefix(self.owner, self.info.name, self.index, self.submitted_at_ms)
+        owner = self.owner if self.store_owner is None else self.store_owner
+        return job_prefix(owner, self.info.name, self.index, self.submitted_at_ms)
 
     @property
     def versions(self) -> list[JobInfo]:

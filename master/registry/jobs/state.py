@@ -264,6 +264,8 @@ class JobsState:
     def put_past(self, record: JobRecord) -> None:
         """Keep the result of a job that is not in `records`."""
         name = record.info.name
+        if earlier := self.past.pop(name, None):
+            drop_key(self.past_of, earlier.owner, name)
         self.past[name] = record
         self.past_of.setdefault(record.owner, {})[name] = None
 
@@ -304,7 +306,8 @@ class JobsState:
         if before is not None and after is not None:
             was_open = before.ended_at_ms is None
             is_open = after.ended_at_ms is None
-            if was_open is is_open and _spec_ids(before) == _spec_ids(after):
+            has_same_account = was_open is is_open and before.owner == after.owner
+            if has_same_account and _spec_ids(before) == _spec_ids(after):
                 return  # The usual case, which only compares object identities.
         if before is not None:
             add(self.bytes_of, before.owner, -self.sizes.pop(name))

@@ -1080,6 +1080,7 @@ class AccessRules(_message.Message):
     HAS_MORE_FIELD_NUMBER: _builtins.int
     ACCOUNTS_FIELD_NUMBER: _builtins.int
     REVOKED_MASTERS_FIELD_NUMBER: _builtins.int
+    HANDOVERS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     authorities_pem: _builtins.bytes
     """All trusted certificate authorities."""
@@ -1097,6 +1098,8 @@ class AccessRules(_message.Message):
     def revoked_masters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """SHA-256 of the public key of each master that the agent must not follow."""
 
+    @_builtins.property
+    def handovers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Handover]: ...
     def __init__(
         self,
         *,
@@ -1107,14 +1110,45 @@ class AccessRules(_message.Message):
         has_more: _builtins.bool = ...,
         accounts: _abc.Iterable[Global___UnixAccount] | None = ...,
         revoked_masters: _abc.Iterable[_builtins.bytes] | None = ...,
+        handovers: _abc.Iterable[Global___Handover] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "authorities_pem", b"authorities_pem", "grants", b"grants", "has_more", b"has_more", "identities", b"identities", "revoked_masters", b"revoked_masters", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "authorities_pem", b"authorities_pem", "grants", b"grants", "handovers", b"handovers", "has_more", b"has_more", "identities", b"identities", "revoked_masters", b"revoked_masters", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AccessRules: _TypeAlias = AccessRules  # noqa: Y015
+
+@_typing.final
+class Handover(_message.Message):
+    """Gives the launches of a job with a fence above `job_index`, up to `index`, to a new owner."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    JOB_FIELD_NUMBER: _builtins.int
+    JOB_INDEX_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    job: _builtins.str
+    job_index: _builtins.int
+    index: _builtins.int
+    owner: _builtins.str
+    def __init__(
+        self,
+        *,
+        job: _builtins.str = ...,
+        job_index: _builtins.int = ...,
+        index: _builtins.int = ...,
+        owner: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["index", b"index", "job", b"job", "job_index", b"job_index", "owner", b"owner"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Handover: _TypeAlias = Handover  # noqa: Y015
 
 @_typing.final
 class UnixAccount(_message.Message):

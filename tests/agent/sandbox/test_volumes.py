@@ -315,3 +315,16 @@ def test_a_failed_deletion_is_repeated_instead_of_reported(
 
     asyncio.run(story())
     assert not os.listdir(tmp_path / "volumes" / "trash")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change owners")
+def test_the_users_of_an_image_keep_their_files_after_a_handover(tmp_path: Path) -> None:
+    held = VolumeKey("ann", "db", 0).held_since(7)
+    mount = VolumeMount("/data", held.persistence_id)
+    volumes = Volumes(tmp_path, lambda _event: None, image_uids=range(100_000, 300_000))
+    volumes.reconcile_now((VolumeRecord(held),))
+    table = volumes.attach(mount, (100_000, 100_000), None) / "data" / "table"
+    table.touch()
+    os.chown(table, 100_999, 100_070)
+    volumes.attach(mount, (200_000, 200_000), None)
+    assert (table.stat().st_uid, table.stat().st_gid) == (200_999, 200_070)

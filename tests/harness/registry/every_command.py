@@ -55,6 +55,7 @@ from trimast.master.registry.frameworks import (
 )
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.eviction import EvictJobs, FinishManifests
+from trimast.master.registry.jobs.handover import HandOverJobs
 from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import ReservedRoom, StopReason, Survivor
@@ -289,6 +290,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     ReleaseHold((JobName("train"),), is_last=True),
     SetSecret(SecretKey("PASSWORD", user="alice"), b"sealed", is_text=True),
     DeleteSecret(SecretKey("PASSWORD", role="eng")),
+    HandOverJobs("ann", "bob", (JOB,), uses_existing_secrets=True),
     AdoptVolumes(AGENT, ("data+0+7+ann",)),
     DeleteVolume(VolumeKey("ann", "data", 0), AGENT, 7),
     UpdateAgent(AGENT, AGENT_INFO, Incarnation("first", "machine"), is_stopping=True),

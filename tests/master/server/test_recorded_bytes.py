@@ -79,7 +79,7 @@ from trimast.master.server.registry_codec import (
     command_to_bytes,
     snapshot_chunks,
 )
-from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
+from trimast.model.access import AccessRules, Grant, Handover, KnownIdentity, Level
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
@@ -341,6 +341,7 @@ def a_full_registry() -> RegistryState:
     state.access.logins[b"key"] = LoginRecord(b"key", "laptop", "10.0.0.9", 7, b"parent", b"old")
     state.access.sessions[b"link"] = BrowserSession(b"link", b"key", 9, is_link=True)
     state.access.accounts["carl"] = UnixAccount("carl", choose_uid("carl"), "cmiller")
+    state.access.handovers[batch] = Handover(batch, 4, 9, "ann")
     ended = TaskRecord(FRAMEWORK, a_task(TaskId("t8")), 98, 1_098, TaskState.FINISHED)
     state.completed_tasks[ended.key, ended.fence] = ended
     cpus = Quantities((Quantity("cpus", 0),))

@@ -37,7 +37,7 @@ DETAILS_OF_LISTED = """
     tasks used held volume_mib operations tasks_of_executor extra_bytes next_of states_of
     instances waiting prefetched postponed failing surging running finished dependents readers
     past_of sizes bytes_of open_of finished_of route_claims attempts survivors_on survivors_of
-    manifests identities login_expiries logins
+    manifests identities login_expiries logins handovers
 """
 HISTORY = """
     completed_tasks completed_frameworks usage requests unused_attempts revoked_users accounts
@@ -45,7 +45,7 @@ HISTORY = """
 OF_THE_CLUSTER = """
     epoch leader_id agents roles machines pools pool_machines at_ms clock backups identity
     removed_agents restore slurm_ids command_version rules_version changes skew_ms commit_index
-    has_rules_of_1_1 has_rules_of_1_2 authorities version revoked_masters retired_masters
+    has_rules_of_1_1 has_rules_of_1_2 authorities version revoked_masters retired_masters lockout
 """
 
 

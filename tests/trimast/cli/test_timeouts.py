@@ -42,6 +42,7 @@ MEMBER = "m4=127.0.0.1:1/127.0.0.1:2/127.0.0.1:3"
 ARGUMENTS = {
     "backup": "--out backup",
     "grant": "ann viewer",
+    "handover": "ann --to bob",
     "account": "ann --assigned",
     "job move": "x.0",
     "job scale": "x 2",

@@ -1,0 +1,38 @@
+"""`trimast handover USER --to USER`: gives the jobs of one user to another."""
+
+import click
+
+from trimast.cli.connection import Target, masters_options, open_api
+from trimast.net.responses import HandoverResult
+
+
+@click.command()
+@click.argument("user")
+@click.argument("jobs", nargs=-1)
+@click.option("--to", "recipient", required=True, metavar="USER", help="The new owner.")
+@click.option(
+    "--use-existing-secrets",
+    is_flag=True,
+    help="If the new owner has a secret of the same name, let the jobs use that one.",
+)
+@masters_options
+def handover(
+    user: str, jobs: tuple[str, ...], recipient: str, use_existing_secrets: bool, target: Target
+) -> None:
+    """Give all unfinished jobs of USER, or the named JOBS, to another user.
+
+    Their secrets, files, volumes, versions and output go with them. Either all jobs change their
+    owner, or none does. This works before and after `trimast revoke user`.
+    """
+    request = {
+        "user": user,
+        "to": recipient,
+        "jobs": jobs,
+        "use_existing_secrets": use_existing_secrets,
+    }
+    with open_api(target) as api:
+        result: HandoverResult = api.write("POST", "/v1/handovers", request)
+    for name in result["jobs"]:
+        click.echo(f"{name} now belongs to {recipient}")
+    for warning in result["warnings"]:
+        click.echo(f"warning: {warning}", err=True)
