@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
 from trimast.agent.results.syncfs import can_sync_whole
+from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.accounts import is_login_account
 from trimast.process.durable_files import write_all
 from trimast.process.system_calls import sync_whole
@@ -66,7 +67,8 @@ class DirectoryWriter:
         self._directories: dict[str, int] = {}
         """The open directories by path: the parents of the latest object."""
         self._chown: tuple[int, int] | None = None
-        self._keys_by_inode: dict[int, str] = {}
+        self._written = FileSet()
+        """The inode of each written object, both alone and with its key."""
         with _translate_errors():
             store = open_below_root(destination.root, destination.below, _DIRECTORY)
             try:
@@ -91,7 +93,9 @@ class DirectoryWriter:
                 os.unlink(name, dir_fd=parent)  # An earlier try has written it.
                 file = open_beneath(parent, name, _NEW, self._mode & 0o644)
             try:
-                self._keys_by_inode[os.fstat(file).st_ino] = key
+                inode = os.fstat(file).st_ino
+                self._written.add(str(inode))
+                self._written.add(f"{inode}/{key}")
                 self._give_away(file)
                 for chunk in chunks:
                     write_all(file, chunk)
@@ -137,10 +141,10 @@ class DirectoryWriter:
 
     def _check_distinct(self, key: str, existing: os.stat_result) -> None:
         """Raise StoreError if a key leads to the file of another key, as where case is ignored."""
-        other_key = self._keys_by_inode.get(existing.st_ino, key)
-        if other_key != key:
+        inode = existing.st_ino
+        if str(inode) in self._written and f"{inode}/{key}" not in self._written:
             raise StoreError(
-                f"its file system takes {other_key} and {key} for the same file; rename one",
+                f"its file system takes {key} and a similar name for the same file; rename one",
                 is_permanent=True,
             )
 

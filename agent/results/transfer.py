@@ -24,9 +24,8 @@ from trimast.stores.result_store import (
     FILE_SCHEME,
     MANIFEST_SUFFIX,
     Bucket,
-    Manifest,
+    ManifestBuilder,
     StoredFile,
-    encode_manifest,
     open_bucket,
 )
 
@@ -74,13 +73,14 @@ class Transfer:
         self._sandbox = sandbox
         self._stores = stores
         self._rotation = rotation
-        self._stored: dict[str, StoredFile] = {}
+        self._stored = FileSet()
+        self._manifest = ManifestBuilder(plan.prefix, plan.outputs)
         self._position = self._furthest = 0
         self._read_error: StoreError | None = None
 
     @property
     def stored_bytes(self) -> int:
-        return sum(file.size for file in self._stored.values())
+        return self._manifest.file_bytes
 
     def run(self) -> None:
         """Make one try. Raises StoreError."""
@@ -95,7 +95,9 @@ class Transfer:
             if not plan.store.startswith(FILE_SCHEME):
                 self._copy(files, open_bucket(plan.store))
                 return
-            self._stored.clear()  # After a failed fsync, nothing is certain.
+            # After a failed fsync, nothing is certain.
+            self._stored = FileSet()
+            self._manifest = ManifestBuilder(plan.prefix, plan.outputs)
             with closing(DirectoryWriter(self._find_destination())) as directory:
                 self._copy(files, directory)
                 directory.sync()
@@ -180,7 +182,7 @@ class Transfer:
             mode = 0o755 if fields.get("is_executable") else 0o644
             dropped = fields.get("dropped", 0)
             link = fields.get("link", "")
-            self._stored[path] = StoredFile(
+            file = StoredFile(
                 path=path,
                 size=size,
                 sha256=digest.hexdigest(),
@@ -188,8 +190,10 @@ class Transfer:
                 dropped=dropped,
                 link=link,
             )
-        manifest = encode_manifest(prefix, Manifest([*self._stored.values()], self._plan.outputs))
-        store.write(prefix + MANIFEST_SUFFIX, len(manifest), [manifest])
+            self._manifest.add(file)
+            self._stored.add(path)
+        manifest_bytes, chunks = self._manifest.encode()
+        store.write(prefix + MANIFEST_SUFFIX, manifest_bytes, chunks)
 
     def _read(self, entries_max: int | None = None) -> Generator[_File, None, None]:
         files = read_results(self._sandbox, "*", self._rotation, self._plan.outputs, entries_max)

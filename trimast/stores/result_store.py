@@ -10,6 +10,7 @@ import os
 import re
 import stat
 import threading
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -45,6 +46,7 @@ _PARSED_BYTES_MAX: Final = 128 * 1024
 _ENTRY_START: Final = b'{"path": '
 """No string in a manifest can contain this, since its quotes would be escaped."""
 CHUNK_BYTES: Final = 1024 * 1024
+_BLOCK_BYTES: Final = 64 * 1024
 _PART_BYTES: Final = 5 * 1024 * 1024
 _PARTS_MAX: Final = 9_000
 _RETRIES: "Final[RetryConfig]" = {
@@ -124,19 +126,43 @@ def _not_stored(manifest: Manifest, what: str) -> NotStored:
     return NotStored(f"the attempt has no {what:.300}{remedy}", is_permanent=True)
 
 
-def encode_manifest(prefix: str, manifest: Manifest) -> bytes:
-    """Return a manifest as JSON. `stream_manifest` depends on its spacing and order of keys."""
-    fields = {"version": 1, "prefix": prefix, "outputs": manifest.outputs}
-    digest = _ManifestDigest()
-    data = bytearray(json.dumps(fields).removesuffix("}").encode() + b', "files": [')
-    for number, file in enumerate(manifest.files):
+class ManifestBuilder:
+    """Encodes a manifest as JSON. `stream_manifest` depends on its spacing and order of keys.
+
+    The entries are kept compressed, in about 50 bytes each. A temporary file would take less
+    memory, but results must also be able to leave a full disk.
+
+    Attributes:
+        file_bytes: The total size of the files that were added.
+    """
+
+    def __init__(self, prefix: str, outputs: Sequence[str]) -> None:
+        self.file_bytes = 0
+        self._fields = {"version": 1, "prefix": prefix, "outputs": outputs}
+        self._digest = _ManifestDigest()
+        self._separator = b""
+        self._blocks: list[bytes] = []
+        self._bytes_in_blocks = 0
+        head = json.dumps(self._fields).removesuffix("}")
+        self._pending = bytearray(f'{head}, "files": ['.encode())
+
+    def add(self, file: StoredFile) -> None:
         entry = {name: getattr(file, name) for name in StoredFile.__slots__}
-        digest.add(entry)
-        if number:
-            data += b", "
-        data += json.dumps(entry).encode()
-    data += f'], "sha256": "{digest.finish(fields)}"}}\n'.encode()
-    return bytes(data)
+        self.file_bytes += file.size
+        self._digest.add(entry)
+        self._pending += self._separator + json.dumps(entry).encode()
+        self._separator = b", "
+        if len(self._pending) >= _BLOCK_BYTES:
+            self._blocks.append(zlib.compress(self._pending))
+            self._bytes_in_blocks += len(self._pending)
+            self._pending.clear()
+
+    def encode(self) -> tuple[int, Iterator[bytes]]:
+        """Return the size of the manifest in bytes, and its chunks. A retry may call this again."""
+        digest = self._digest.finish(self._fields)
+        tail = bytes(self._pending) + f'], "sha256": "{digest}"}}\n'.encode()
+        chunks = chain(map(zlib.decompress, self._blocks), [tail])
+        return self._bytes_in_blocks + len(tail), chunks
 
 
 def _digest_of(fields: object) -> str:
@@ -156,8 +182,9 @@ class _ManifestDigest:
 
     def finish(self, other_fields: object) -> str:
         rest = json.dumps(other_fields, sort_keys=True).removeprefix("{")
-        self._hash.update(f"], {rest}".encode())
-        return self._hash.hexdigest()
+        whole = self._hash.copy()
+        whole.update(f"], {rest}".encode())
+        return whole.hexdigest()
 
 
 def read_manifest(store: StoreReader, prefix: str, bytes_max: int = MANIFEST_BYTES_MAX) -> Manifest:

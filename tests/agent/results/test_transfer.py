@@ -330,7 +330,7 @@ def test_a_file_system_that_confuses_two_names_fails_the_upload(tmp_path: Path) 
     with closing(directory.DirectoryWriter(destination)) as writer:
         writer.write("ann/A", 1, [b"1"])
         os.link(tmp_path / "ann/A", tmp_path / "ann/a")  # As if it ignored case.
-        with pytest.raises(StoreError, match="ann/A and ann/a for the same file"):
+        with pytest.raises(StoreError, match="ann/a and a similar name for the same file"):
             writer.write("ann/a", 1, [b"2"])
 
 
