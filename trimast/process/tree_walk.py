@@ -1,4 +1,4 @@
-"""Walks a user's directory tree in bounded memory, however wide or deep that tree is.
+"""Walks a user's directory tree in bounded memory and steps, however wide or deep that tree is.
 
 No symlink is followed. See docs/decisions/0128-work-whose-size-a-user-chooses.md.
 """
@@ -7,13 +7,16 @@ import errno
 import heapq
 import os
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
 from itertools import islice
 from typing import Final, NamedTuple
 
 DEPTH_MAX: Final = 256
 """Each level of a walk takes a stack frame and up to two descriptors."""
 PATH_CHARS_MAX: Final = 4096
+ENTRIES_MAX: Final = 20_000_000
+"""This ends the walk of a tree that keeps growing. A timeout would blame users for a slow disk."""
 SORTED_NAMES_MAX: Final = 40_000
 """The names that a sorted walk may hold. Each level gets half of what its parents have left."""
 PASSES_MAX: Final = 200
@@ -72,6 +75,7 @@ def walk_tree(
     enters: Callable[[str], bool] = lambda _path: True,
     on_error: Callable[[str, OSError], None] = raise_error,
     is_sorted: bool = False,
+    entries_max: int | None = ENTRIES_MAX,
 ) -> Iterator[TreeEntry]:
     """Yield all that is below a directory. Each subdirectory directly follows its contents.
 
@@ -81,11 +85,12 @@ def walk_tree(
         on_error: Called for a path that cannot be read or is too deep. Unless it raises, the walk
             continues without the contents of that path.
         is_sorted: Visit the files of each directory by name, and then its subdirectories by name.
+        entries_max: With more entries than this, the walk calls `on_error` and stops.
 
     Raises OSError, which is a `TreeTooLarge` if a limit is the cause.
     """
 
-    def visit(directory: int, prefix: str, names_max: int) -> Iterator[TreeEntry]:
+    def visit(directory: int, prefix: str, names_max: int) -> Generator[TreeEntry, None, None]:
         if is_sorted:
             batches = _read_sorted(directory, max(BATCH_NAMES_MIN, names_max // 2))
         else:
@@ -113,7 +118,11 @@ def walk_tree(
 
     top = os.open(root, _DIRECTORY)
     try:
-        yield from visit(top, "", SORTED_NAMES_MAX)
+        with closing(visit(top, "", SORTED_NAMES_MAX)) as entries:
+            yield from islice(entries, entries_max)
+            if surplus := next(entries, None):
+                error = TreeTooLarge(f"more than {entries_max:,} files and directories")
+                on_error(surplus.path, error)
     finally:
         os.close(top)
 

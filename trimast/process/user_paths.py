@@ -149,7 +149,8 @@ def shift_owners(root: os.PathLike[str], ids: range, first: int) -> None:
 
 def _open_entries(root: os.PathLike[str]) -> Iterator[tuple[str, os.stat_result]]:
     """Yield a path for each open entry of a tree. It means the entry itself, also a symlink."""
-    for entry in walk_tree(root):
+    # With a limit, a large volume would stay divided between two owners, and be of use to neither.
+    for entry in walk_tree(root, entries_max=None):
         file = os.open(entry.name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=entry.parent)
         try:
             yield f"/proc/self/fd/{file}", os.fstat(file)

@@ -23,6 +23,10 @@ from trimast.model.jobs.image_reference import is_local
 COMMAND_TIMEOUT_S: Final = 60.0
 PING_TIMEOUT_S: Final = 330.0
 """Longer than the stall monitor waits for a busy component."""
+OUTPUT_BYTES_MAX: Final = 32 * 1024 * 1024
+"""The authors of images and registries choose much of what podman prints."""
+ERROR_BYTES_MAX: Final = 64 * 1024
+_CHUNK_BYTES: Final = 64 * 1024
 _STORAGE_COMMANDS: Final = ("pull", "rm", "rmi")
 """Commands that lock podman's storage for a time that depends on the image or the task."""
 _NOT_AN_INDEX: Final = "single images as manifest lists"
@@ -333,7 +337,11 @@ async def _run(
         raise PodmanFailed(f"{command[0]} cannot be run: {error.strerror}") from None
     try:
         async with asyncio.timeout(timeout_s):
-            output, errors = await process.communicate()
+            output, errors = await asyncio.gather(
+                _read_tail(process.stdout, OUTPUT_BYTES_MAX + 1),
+                _read_tail(process.stderr, ERROR_BYTES_MAX),
+            )
+            await process.wait()
     except TimeoutError:
         raise PodmanFailed(f"{name} timed out after {timeout_s:g} s") from None
     finally:
@@ -341,12 +349,24 @@ async def _run(
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, 9)
             await process.wait()
+    if len(output) > OUTPUT_BYTES_MAX:
+        raise PodmanFailed(f"the output of {name} exceeds the limit of {OUTPUT_BYTES_MAX} bytes")
     assert process.returncode is not None
     return (
         process.returncode,
         output.decode("utf-8", "replace"),
         errors.decode("utf-8", "replace"),
     )
+
+
+async def _read_tail(stream: asyncio.StreamReader | None, bytes_max: int) -> bytearray:
+    """Read a pipe until it is closed, and return its last bytes."""
+    assert stream is not None
+    tail = bytearray()
+    while chunk := await stream.read(_CHUNK_BYTES):
+        tail += chunk
+        del tail[:-bytes_max]
+    return tail
 
 
 def environment() -> dict[str, str]:

@@ -31,9 +31,8 @@ from trimast.stores.confined_store import open_confined
 from trimast.stores.errors import ObjectLost
 from trimast.stores.result_store import (
     MANIFEST_SUFFIX,
-    Manifest,
+    ManifestBuilder,
     StoredFile,
-    encode_manifest,
     read_manifest,
     stream_manifest,
 )
@@ -190,6 +189,9 @@ def test_a_tree_beyond_a_limit_is_never_taken_for_a_smaller_one(
     monkeypatch.setattr(file_set, "FILES_MAX", 2)
     with pytest.raises(TreeTooLarge, match="limit of 2 files"):
         contents.record_input(tmp_path)
+    assert len(list(walk_tree(tmp_path, entries_max=3))) == 3
+    with pytest.raises(TreeTooLarge, match="more than 2 files"):
+        list(walk_tree(tmp_path, entries_max=2))
     monkeypatch.setattr(tree_walk, "DEPTH_MAX", 2)
     with pytest.raises(TreeTooLarge, match="2 levels"):
         list(walk_tree(tmp_path))
@@ -199,7 +201,13 @@ def test_a_tree_beyond_a_limit_is_never_taken_for_a_smaller_one(
 
 def test_a_large_manifest_is_verified_and_read_in_little_memory(tmp_path: Path) -> None:
     files = [StoredFile(f'{number:02000}, {{"path": é}}], ', size=1) for number in range(2000)]
-    data = encode_manifest("0", Manifest(files, ["*"]))
+    builder = ManifestBuilder("0", ["*"])
+    for file in files:
+        builder.add(file)
+    size_bytes, _ = builder.encode()
+    _, chunks_of_retry = builder.encode()
+    data = b"".join(chunks_of_retry)
+    assert len(data) == size_bytes
     path = tmp_path / f"0{MANIFEST_SUFFIX}"
     path.write_bytes(data)
     store = open_confined(f"file://{tmp_path}")

@@ -148,3 +148,22 @@ def test_a_ping_waits_for_a_hung_podman_once_a_task_has_needed_it(
 def test_errors_of_a_registry_are_classified(name: str, errors: str, is_transient: bool) -> None:
     error = classify_registry_error("pull", name, errors)
     assert isinstance(error, RegistryUnavailable) is is_transient
+
+
+def test_too_much_output_is_an_error(rules: PodmanRules, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("trimast.agent.runtime.podman.client.OUTPUT_BYTES_MAX", 2)
+    with pytest.raises(PodmanFailed, match="exceeds the limit of 2 bytes"):
+        ask(rules, Podman.list_images)
+
+
+def test_an_image_is_charged_to_the_first_user_who_pulls_it(rules: PodmanRules) -> None:
+    provide(rules, "far", "ann")
+    provide(rules, "far", "bob")
+
+    def list_charged(device: int) -> list[str]:
+        images = Images(Podman(rules), rules, Path.home() / "receipts")
+        return list(asyncio.run(images.collector.measure(device)))
+
+    store = Path(asyncio.run(Podman(rules).find_store()))
+    assert list_charged(store.stat().st_dev) == ["ann"]
+    assert list_charged(store.stat().st_dev + 1) == []
