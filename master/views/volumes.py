@@ -106,11 +106,13 @@ def _explain_instance(
     homes = ", ".join(sorted(needs.homes))
     if any(state.agents.active_link(home) is None for home in needs.homes):
         names = " ".join(volume.key.name for volume in needs.existing)
+        command = f"trimast volume delete {names} --instance {number}"
+        if len(needs.homes) == 1:
+            command += f" --agent {homes}"
         return [
             f"{name} waits for {homes}, which has its data",
             *_explain_moves(state, needs.homes),
-            "to give that data up and start empty: "
-            f"trimast volume delete {names} --instance {number}",
+            f"to give that data up and start empty: {command}",
         ]
     if obstacle and homes:
         return [f"{name} has its data on {homes}, but {obstacle}"]

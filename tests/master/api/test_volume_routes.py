@@ -34,7 +34,10 @@ def test_a_volume_outlives_its_job_until_it_is_deleted(tmp_path: Path) -> None:
         assert list(api.list("/v1/volumes")) == []
 
 
-def test_the_command_deletes_only_free_volumes_after_a_confirmation(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("option", "exit_code"), [("", 1), ("--agent {}", 0)])
+def test_the_command_deletes_only_free_volumes_after_a_confirmation(
+    tmp_path: Path, option: str, exit_code: int
+) -> None:
     with closing(ServedCluster(tmp_path)) as served:
         served.core.submit(count=2, volumes=["db:data:10M"])
         served.finish("job.0.0")
@@ -44,8 +47,8 @@ def test_the_command_deletes_only_free_volumes_after_a_confirmation(tmp_path: Pa
         assert len(served.core.registry.job_volumes) == 2
         first = min(served.core.registry.job_volumes.values(), key=lambda volume: volume.key)
         served.lose(first.agent_id)
-        result = run(served, "delete db --instance 0 --yes")
-        assert result.exit_code == 0
+        result = run(served, f"delete db --instance 0 --yes {option.format(first.agent_id)}")
+        assert result.exit_code == exit_code
         assert "its data stays until the agent returns" in result.output
         assert [key.number for key in served.core.registry.job_volumes] == [1]
 

@@ -77,7 +77,8 @@ def delete_volumes(
     An instance that waits for them then starts with empty ones. With --agent and no NAMES, this
     selects the volumes of all users on that agent.
 
-    The command fails unless reachable agents free the space within a minute, or within --timeout.
+    The command fails unless the space is freed within a minute, or within --timeout. For an
+    unreachable agent that you name with --agent, it is enough that its volumes are given up.
     """
     if not names and not agent:
         raise InvalidUsage("name a volume, or pass --agent; see: trimast volume list")
@@ -100,6 +101,10 @@ def delete_volumes(
                 "DELETE", path, instance=row["instance"], user=row["user"], fence=row["fence"]
             )
     confirm_deletions(target, chosen)
+    if not agent and not all(row["is_reachable"] for row in chosen):
+        raise Failed(
+            "the space on unreachable agents is not free yet; see: trimast volume list --deleting"
+        )
 
 
 def confirm_deletions(target: Target, deleted: list[JobVolumeRow]) -> None:
