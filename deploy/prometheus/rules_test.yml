@@ -408,6 +408,7 @@ tests:
     input_series:
       - {series: 'trimast_agent_disk_full{instance="a1"}', values: "0x4 1x85 0x10"}
       - {series: 'trimast_agent_disk_free_bytes{instance="old"}', values: "1000000000x4 0x85 1000000000x10"}
+      - {series: 'trimast_agent_disk_free_bytes{instance="old-without-reserve"}', values: "0x100"}
       - {series: 'trimast_log_disk_free_inodes{instance="h1"}', values: "5000x4 7x95"}
       - {series: 'trimast_master_info{instance="h1", master="m1"}', values: "1x100"}
     alert_rule_test:
