@@ -488,7 +488,9 @@ class RunningAgent:
         # An agent that may no longer pull could not get its images back.
         if self._config.image_keep_ms and self._config.image_pull != ImagePull.NEVER.value:
             collecting = self._containerizer.images.collector.keep_collecting(
-                self._config.image_keep_ms / 1000, self._disk_space.is_short
+                self._config.image_keep_ms / 1000,
+                # Unused images must not keep their user over the share.
+                lambda: self._disk_space.is_short() or self._disk.is_reserve_open,
             )
             self._background_tasks.append(start_critical_task(collecting))
         log.info(

@@ -21,13 +21,13 @@ from trimast.agent.disk.shares import NOBODY, Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.disk_usage import LOAD_MAX, measure_tree
+from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.auth.principal import current_user, working_for
 from trimast.model.disk_use import VolumeDiskUse
 from trimast.model.ids import LaunchId, TaskKey
-from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
+from trimast.model.jobs.volumes import VOLUME_ROLE
 from trimast.model.resource_kind import volumes_in
 from trimast.process.clock import monotonic_ms
 from trimast.process.fair_threads import FairThreads
@@ -91,6 +91,7 @@ class _Holdings:
     Attributes:
         private: The sandbox and the layers of each launch that has not been released.
         shared: The volumes and caches to which each launch can write.
+        requested_bytes: The `disk` that each task has requested.
         items: The measurements. The key of a task's deleted files is its launch.
     """
 
@@ -99,6 +100,7 @@ class _Holdings:
     volumes: list[Path] = field(default_factory=list)
     caches: list[Path] = field(default_factory=list)
     environments: list[Path] = field(default_factory=list)
+    requested_bytes: dict[LaunchId, int] = field(default_factory=dict)
     items: dict[Path | LaunchId, _Item] = field(default_factory=dict)
 
 
@@ -128,6 +130,8 @@ class DiskAccounts:
         self._kernel_counts: dict[str, Size] = {}
         self._remainders = deque[tuple[int, Size]]()
         """The least use outside all accounts in each recent minute, with the time of its start."""
+        self._foreign = Size()
+        """What other programs used when all accounts could last be measured."""
 
     @property
     def is_complete(self) -> bool:
@@ -140,12 +144,15 @@ class DiskAccounts:
         Args:
             is_urgent: Also measure the large trees that are not due.
         """
-        holdings = self._list_holdings(await asyncio.to_thread(self._sources.volumes.list_paths))
+        volumes = await asyncio.to_thread(self._sources.volumes.list_users)
+        holdings = self._list_holdings(volumes)
         for user in self._holdings.keys() - holdings.keys():
             del self._holdings[user]
         for user in holdings.keys() - self._in_progress.keys():
             with working_for(user):
-                measuring = self._measure_user(user, holdings[user], is_urgent=is_urgent)
+                measuring = self._measure_user(
+                    user, holdings[user], is_urgent=is_urgent, is_first=not self._holdings
+                )
                 self._in_progress[user] = start_critical_task(measuring)
         await asyncio.wait(self._in_progress.values(), timeout=timeout_s)
 
@@ -196,10 +203,16 @@ class DiskAccounts:
         remainder = disk_used
         for account in accounts.values():
             remainder = _subtract(remainder, account.total)
-        growth = _subtract(remainder, self._find_usual_remainder(remainder))
+        usual = self._find_usual_remainder(remainder)
+        growth = _subtract(remainder, usual)
         unmeasured = [account for account in accounts.values() if not account.is_measured]
+        if self._holdings and self.is_complete and not unmeasured:
+            self._foreign = usual
+        self._foreign = Size(*map(min, self._foreign, remainder))
         for account in unmeasured:
-            account.pinned = account.pinned.plus(remainder)
+            # An unprivileged agent cannot read parts of ordinary containers. If their user paid
+            # for the whole machine, they would be stopped instead of the one who fills the disk.
+            account.pinned = account.pinned.plus(_subtract(remainder, self._foreign))
         if not unmeasured and len(accounts.keys() - {NOBODY}) > 1:
             # Somebody may have written this since they were measured, or where no walk finds it.
             # Without an account for it, the largest of the other users would pay.
@@ -227,16 +240,20 @@ class DiskAccounts:
             pids[LaunchId(executor.key.process_key, executor.fence)] = executor.pid
         return pids
 
-    def _list_holdings(self, volumes: list[Path]) -> dict[str, _Holdings]:
+    def _list_holdings(self, volumes: Mapping[Path, str]) -> dict[str, _Holdings]:
         sources = self._sources
         holdings = defaultdict[str, _Holdings](_Holdings, {NOBODY: _Holdings()})
-        volume_users = {path: self._volume_users.get(path) or _creator_of(path) for path in volumes}
+        volume_users = {
+            path: user or self._volume_users.get(path, NOBODY) for path, user in volumes.items()
+        }
         volumes_by_sandbox = self._list_attached_volumes()
         for (key, fence), sandbox in sources.sandboxes.live().items():
             user = sources.sandboxes.owner_at(sandbox)
             attached = volumes_by_sandbox.get(sandbox, [])
             holdings[user].private[LaunchId(key, fence)] = [sandbox]
             holdings[user].shared[LaunchId(key, fence)] = attached
+            if task := sources.state.tasks.get(key):
+                holdings[user].requested_bytes[LaunchId(key, fence)] = find_requested_bytes(task)
             volume_users.update(dict.fromkeys(attached, user))
         self._volume_users = volume_users
         for path, user in volume_users.items():
@@ -263,7 +280,9 @@ class DiskAccounts:
                 attached.setdefault(sandbox, []).extend(paths)
         return attached
 
-    async def _measure_user(self, user: str, holdings: _Holdings, *, is_urgent: bool) -> None:
+    async def _measure_user(
+        self, user: str, holdings: _Holdings, *, is_urgent: bool, is_first: bool
+    ) -> None:
         sources = self._sources
         previous = self._holdings.get(user, _Holdings()).items
         pids = {
@@ -293,6 +312,9 @@ class DiskAccounts:
         for path in (*holdings.volumes, *holdings.caches, *holdings.environments):
             await measure(path)
         self._holdings[user] = holdings
+        if is_first:
+            # Otherwise all that an idle task wrote before the agent's restart would be growth.
+            self.settle(user)
         if user == NOBODY:  # One listing serves all users, and a busy podman delays none of them.
             self._images = await sources.measure_images(self._device)
         del self._in_progress[user]
@@ -319,6 +341,7 @@ def _sum_holdings(
                 private=_sum(item.size for item in private),
                 growth=_sum(item.growth for item in writable),
                 is_measured=all(item.is_measured for item in writable),
+                requested_bytes=holdings.requested_bytes.get(launch, 0),
             )
     refilled = Size()
     if account.tasks:
@@ -364,13 +387,6 @@ def _limit_uids(work_dir: Path, owners: list[tuple[str, int]], room: Size) -> di
             if user_counts[uid] == 1 and uid != os.geteuid() and not has_account(uid):
                 used[user] = used.get(user, Size()).plus(limit_growth(work_dir, uid, room))
     return used
-
-
-def _creator_of(volume: Path) -> str:
-    parsed = parse_volume_id(volume.name)
-    if parsed is None or volume.parent.name != VOLUME_ROLE:
-        return NOBODY
-    return parsed[0].owner
 
 
 def _sum(sizes: Iterable[Size]) -> Size:

@@ -63,6 +63,7 @@ class DiskGuard:
         self._work_dir = work_dir
         self._state = sources.state
         self._sandboxes = sources.sandboxes
+        self._volumes = sources.volumes
         self._submit = submit
         self._limits = limits
         self._reserve = reserve
@@ -96,12 +97,16 @@ class DiskGuard:
         return free.plus(self.ballast.size), total
 
     def admit(self, order: StartProcess) -> int | None:
-        """Return the size limit for the files of a launch in bytes, if any. Thread-safe.
+        """Return the size limit for the files of a launch in bytes, if any.
+
+        This runs in a worker thread. From now on, the volumes of the launch count for its user.
 
         Raises:
             Unavailable: Its user exceeds their share, so it must wait or run on another agent.
         """
         user = self._sandboxes.owner_of_launch(order.key, order.fence)
+        for mount in order.options.mounts:
+            self._volumes.record_user(mount.volume_id, user)
         restriction = self._policy.restrictions.get(user)
         if restriction is None:
             return None

@@ -35,11 +35,18 @@ class TaskUse:
     Attributes:
         private: What can be freed once it has exited.
         growth: How much all that it can write to has grown since the last `DiskAccounts.settle`.
+        requested_bytes: The `disk` that it has requested, or 0.
     """
 
     private: Size
     growth: Size
     is_measured: bool = True
+    requested_bytes: int = 0
+
+    @property
+    def is_within_request(self) -> bool:
+        used_bytes = max(self.private.bytes, self.growth.bytes)
+        return self.is_measured and 0 < used_bytes <= self.requested_bytes
 
 
 @dataclass(slots=True)
@@ -159,30 +166,40 @@ class SharePolicy:
             growth = account.pinned.plus(stopped_at, -1)
             if self._exceeds(growth, _USER_GROWTH_MAX):
                 return Restriction(Stage.BARRED, reason, frozenset(account.tasks), stopped_at)
-        to_stop = {
-            launch
-            for launch, task in account.tasks.items()
-            if not task.is_measured or self._exceeds(task.growth, _TASK_GROWTH_MAX)
-        }
+        excess = 0
         if is_shared:
-            to_stop |= self._choose_holders(account, unit, share, writers=to_stop)
+            excess = account.pinned[unit] - share
+        # Stopping the other tasks may be enough. A request says nothing about inodes.
+        beyond_request = {
+            launch: task
+            for launch, task in account.tasks.items()
+            if unit == FILES or not task.is_within_request
+        }
+        to_stop = self._choose_tasks(beyond_request, unit, excess)
+        if not to_stop:
+            to_stop = self._choose_tasks(account.tasks, unit, excess)
         if to_stop:
             return Restriction(Stage.STOPPING, reason, frozenset(to_stop), stopped_at)
         return Restriction(Stage.CLEANUP, reason, frozenset(), stopped_at or account.pinned)
 
-    def _choose_holders(
-        self, account: Account, unit: int, share: int, writers: set[LaunchId]
+    def _choose_tasks(
+        self, tasks: Mapping[LaunchId, TaskUse], unit: int, excess: int
     ) -> set[LaunchId]:
-        """Return the largest tasks that must exit besides the writers, to free room for others."""
-        sizes = {launch: task.private[unit] for launch, task in account.tasks.items()}
-        excess = account.pinned[unit] - share - sum(sizes[launch] for launch in writers)
+        """Return the tasks that write, and the largest others that must exit to free `excess`."""
+        writers = {
+            launch
+            for launch, task in tasks.items()
+            if not task.is_measured or self._exceeds(task.growth, _TASK_GROWTH_MAX)
+        }
+        sizes = {launch: task.private[unit] for launch, task in tasks.items()}
+        excess -= sum(sizes[launch] for launch in writers)
         holders: set[LaunchId] = set()
         for launch in sorted(sizes, key=sizes.__getitem__, reverse=True):
             is_large = sizes[launch] > _USER_GROWTH_MAX * self._reserve[unit]
             if excess > 0 and is_large and launch not in writers:
                 holders.add(launch)
                 excess -= sizes[launch]
-        return holders
+        return writers | holders
 
     def _exceeds(self, size: Size, factor: float) -> bool:
         return any(size[unit] > factor * self._reserve[unit] for unit in (BYTES, FILES))

@@ -42,13 +42,18 @@ class DiskLimits:
         """Return a task's limit in bytes in any phase, or None if it has none."""
         if not (self.has_quota or self.usual_bytes):
             return None
-        milli_mib = resources_from_text(task.metadata.resources).scalar_milli("disk")
-        requested_bytes = milli_mib * MIB // 1000
+        requested_bytes = find_requested_bytes(task)
         if requested_bytes and self.has_quota:
             return requested_bytes
         if not self.usual_bytes:
             return None
         return max(requested_bytes, self.usual_bytes)
+
+
+def find_requested_bytes(task: Task) -> int:
+    """Return the `disk` that a task has requested, or 0."""
+    milli_mib = resources_from_text(task.metadata.resources).scalar_milli("disk")
+    return milli_mib * MIB // 1000
 
 
 _BLOCK_BYTES: Final = 512

@@ -3,7 +3,8 @@
 Their directories are `volumes/roles/<role>/<persistence id>` in the work directory, as in Mesos,
 with spaces for the slashes of a role. For each, a file below `made/` records the fence of the
 volume that exists there. Destroyed volumes are moved to `trash/` first, and unexpected files to
-`aside/`. A volume is reported as destroyed only when its last file is gone.
+`aside/`. A volume is reported as destroyed only when its last file is gone. After a handover, a
+file below `users/` names the user whose disk account has the volume.
 
 The task of a job gets only the directory `data` inside its volume. Whatever owner and mode an image
 gives that, the directory around it keeps other users out.
@@ -169,12 +170,40 @@ class Volumes:
     def path_of(self, role: str, persistence_id: str) -> Path:
         return self._path("roles", role, persistence_id)
 
-    def list_paths(self) -> list[Path]:
-        """Return the directories of all volumes, or none if the disk fails. This blocks."""
+    def record_user(self, volume_id: str, user: str) -> None:
+        """Charge a named volume to a user, who differs from its creator after a handover.
+
+        This blocks. After a failure, which is logged, the next task repeats it.
+        """
+        if not user or self._read_user(VOLUME_ROLE, volume_id) in ("", user):
+            return
+        note = self._path("users", VOLUME_ROLE, volume_id)
         try:
-            return list(self._root.glob("roles/*/*"))
+            with self._lock:
+                self._make_directories(note.parent)
+                replace_file(note, user.encode(), draft=self._root / _NEW, sync=True)
+        except OSError as error:
+            log.warning("volume_user_not_recorded", path=str(note), error=str(error))
+
+    def list_users(self) -> dict[Path, str]:
+        """Return the directory of each volume with its user, or with "" for a framework's volume.
+
+        This blocks. The result is empty if the disk fails.
+        """
+        try:
+            paths = list(self._root.glob("roles/*/*"))
         except OSError:
-            return []
+            return {}
+        return {path: self._read_user(path.parent.name, path.name) for path in paths}
+
+    def _read_user(self, role: str, volume_id: str) -> str:
+        parsed = parse_volume_id(volume_id)
+        if parsed is None or role != VOLUME_ROLE:
+            return ""
+        with contextlib.suppress(OSError):
+            return self._path("users", role, volume_id).read_text("utf-8", "replace")
+        key, _ = parsed
+        return key.owner
 
     def link_soon(self, sandbox: Path, order: LinkVolumes, user: str) -> None:
         """Link volumes into the sandbox of a user's executor, which may then write to them."""
@@ -299,6 +328,7 @@ class Volumes:
             case Step.MISS:
                 log.error("volume_missing", **_log_fields(volume), path=str(volume_path))
             case Step.REMOVE:
+                self._path("users", volume.role, volume.persistence_id).unlink(missing_ok=True)
                 self._move_to_trash(volume_path, volume)
                 _remove(marker)
                 log.info("volume_destroyed", **_log_fields(volume), path=str(volume_path))

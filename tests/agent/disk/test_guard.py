@@ -28,7 +28,7 @@ from trimast.model.units import MIB
 class Rig:
     """A task of bob with a limit of 1 MiB. He also has 1 MiB each of images, results and input."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, reserve_bytes: int = 0) -> None:
         self.state = agent_with_running_task().state
         self.boxes = Sandboxes(root / "s", owner_of=lambda key, _: "bob" if key == KEY else "ann")
         self.sandbox = self.boxes.create(AGENT, KEY, 7)
@@ -55,7 +55,7 @@ class Rig:
             sources,
             self._submit,
             limits=DiskLimits(has_quota=False, usual_bytes=MIB),
-            reserve=Size(),
+            reserve=Size(reserve_bytes),
             every_ms=1_000,
             registry=self.registry,
         )
@@ -133,3 +133,32 @@ def test_a_quota_is_the_present_use_plus_the_room(
     monkeypatch.setattr(kernel_quotas, "quotactl_fd", quotactl_fd)
     assert kernel_quotas.limit_growth(tmp_path, 70_000, Size(MIB, 3)) == Size(MIB, 7)
     assert requests[SET_USER_QUOTA] == (2048, 0, 0, 10, 0, 0, 0, 0, 5)
+
+
+def test_an_unreadable_directory_is_not_charged_for_other_programs(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def forbid(_path: Path, _on_forbidden: object) -> Size:
+        raise PermissionError
+
+    monkeypatch.setattr(guard, "read_disk", lambda _path: (Size(100 * MIB), Size(9_000 * MIB)))
+    rig.review()
+    monkeypatch.setattr(accounts, "measure_tree", forbid)
+    monkeypatch.setattr(guard, "read_disk", lambda _path: (Size(90 * MIB), Size(9_000 * MIB)))
+    assert rig.review() == []
+    [use] = rig.guard.report().users
+    assert use.used_bytes // MIB == 3 + 10
+
+
+def test_a_restart_on_a_full_disk_stops_a_task_only_once_it_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(accounts, "LOAD_MAX", 0)
+    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
+    monkeypatch.setattr(guard, "read_disk", lambda _path: (Size(), Size(9_000 * MIB)))
+    rig = Rig(tmp_path, reserve_bytes=2 * MIB)
+    (rig.sandbox / "old").write_bytes(bytes(MIB // 4))
+    assert rig.review() == []
+    (rig.sandbox / "new").write_bytes(bytes(MIB // 4))
+    [stop] = rig.review()
+    assert "bob exceeds their share" in stop.over.reason

@@ -90,3 +90,15 @@ def test_a_user_is_stopped_may_clean_up_and_is_barred_if_they_write_instead() ->
     assert review(8_500) == (Stage.BARRED, {IDLER})
     assert review(8_000) == (Stage.CLEANUP, set())
     assert review(7_000) is None
+
+
+def test_a_task_within_its_request_is_stopped_last() -> None:
+    policy = SharePolicy(RESERVE)
+    tasks = {
+        HOLDER: TaskUse(private=Size(6_000), growth=Size(100), requested_bytes=7_000),
+        WRITER: TaskUse(private=Size(2_000), growth=Size(100), requested_bytes=1_000),
+    }
+    for expected in (WRITER, HOLDER):
+        policy.review({"mal": Account(Size(8_000), tasks=tasks), "bob": BOB}, Size())
+        assert policy.restrictions["mal"].to_stop == {expected}
+        del tasks[expected]

@@ -328,3 +328,14 @@ def test_the_users_of_an_image_keep_their_files_after_a_handover(tmp_path: Path)
     os.chown(table, 100_999, 100_070)
     volumes.attach(mount, (200_000, 200_000), None)
     assert (table.stat().st_uid, table.stat().st_gid) == (200_999, 200_070)
+
+
+def test_a_volume_still_counts_for_its_new_user_after_a_restart(tmp_path: Path) -> None:
+    held = VolumeKey("ann", "db", 0).held_since(7)
+    volumes = volumes_in(tmp_path)
+    volumes.reconcile_now((VolumeRecord(held),))
+    for user in ("ann", "bob", "ann"):
+        volumes.record_user(held.persistence_id, user)
+        assert list(volumes_in(tmp_path).list_users().values()) == [user]
+    volumes.reconcile_now((VolumeRecord(held, is_doomed=True),))
+    assert not list(tmp_path.rglob(held.persistence_id))

@@ -42,6 +42,7 @@ from trimast.agent.core.executor_messages import Launch, Shutdown
 from trimast.agent.core.executors.shutdown import ProcessOutcome, executor_environment
 from trimast.agent.core.log_effects import LogExecutorEvent
 from trimast.agent.core.records import ExecutorEnded
+from trimast.agent.core.tasks.task import OverDisk
 from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model import agent_link
 from trimast.model.agent_link import KillTask, ShutDownExecutor
@@ -278,3 +279,13 @@ def test_other_events_do_not_prolong_the_life_of_an_idle_executor() -> None:
     reports(agent, 1, TaskState.FINISHED)
     on_disk(agent, RULES.executor_idle_ms - 1)
     assert Shutdown() in told(feed(agent, ev.DeadlinePassed(), now_ms=RULES.executor_idle_ms))
+
+
+def test_an_executor_is_killed_once_if_its_user_exceeds_their_share_of_the_disk() -> None:
+    agent = agent_with_executor()
+    exceeded = ev.DiskExceeded(EXECUTOR.process_key, FENCE, OverDisk(0, 0, "over the share"))
+    assert feed(agent, replace(exceeded, fence=FENCE + 1)) == []
+    assert feed(agent, exceeded) == [KillProcess(EXECUTOR.process_key, FENCE)]
+    assert feed(agent, exceeded) == []
+    feed(agent, EXIT)
+    assert last_of(agent) == (TaskState.FAILED, StatusReason.CONTAINER_LIMITATION_DISK)
