@@ -36,6 +36,17 @@ _State = Literal[
 
 
 @dataclass(frozen=True, slots=True)
+class RemovedAgent:
+    """The result of a removal.
+
+    Attributes:
+        has_valid_key: Whether its key remains, because not all masters run release 1.2.
+    """
+
+    has_valid_key: bool
+
+
+@dataclass(frozen=True, slots=True)
 class AgentDetails:
     """An agent with its reserved resources.
 
@@ -164,8 +175,11 @@ class AgentRoutes:
             raise ApiError(409, error)
         await call.commit(DrainAgent(agent.agent_id, None))
 
-    @route("DELETE", "/v1/agents/{agent_id}", Verb.OPERATE)
-    async def remove_agent(self, call: Call, agent_id: str) -> None:
+    async def _replay_removal(self, call: Call, _outcome: object) -> RemovedAgent:
+        return _describe_removal(call, call.request.match_info["agent_id"])
+
+    @route("DELETE", "/v1/agents/{agent_id}", Verb.OPERATE, replay=_replay_removal)
+    async def remove_agent(self, call: Call, agent_id: str) -> RemovedAgent:
         """Remove an unreachable or stopped agent permanently. Its tasks are reported as gone.
 
         Args:
@@ -178,6 +192,7 @@ class AgentRoutes:
                 f"the brake is engaged; {BRAKE_REMEDY}",
             )
         await call.commit(RemoveAgent(AgentId(agent_id)))
+        return _describe_removal(call, agent_id)
 
     @route("GET", "/v1/brake", Verb.VIEW)
     async def show_brake(self, call: Call) -> Brake:
@@ -242,3 +257,7 @@ def _find_trusted(call: Call, agent_id: str) -> AgentTraits:
     if identity is None or identity.trusted is None:
         return AgentTraits()
     return identity.trusted
+
+
+def _describe_removal(call: Call, agent_id: str) -> RemovedAgent:
+    return RemovedAgent(has_valid_key=bool(call.registry.access.key_of_agent(agent_id)))

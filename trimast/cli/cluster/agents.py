@@ -7,7 +7,7 @@ from itertools import groupby, takewhile
 import click
 
 from trimast.cli.completion import complete_agent
-from trimast.cli.connection import Target, masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api, resolve_masters
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import pluralize, printable
@@ -160,7 +160,8 @@ def remove(agent_id: str, target: Target) -> None:
     Its tasks are reported as gone, and job instances are rescheduled on other agents. Volumes of
     jobs must be given up first, with `trimast volume delete --agent`.
 
-    Its key is revoked once all masters run release 1.2, so it can return only with a token.
+    Its key is revoked, so it can return only with a token. During an upgrade from release 1.1, the
+    key remains, and a warning says how to revoke it.
     """
     with open_api(target) as api:
 
@@ -169,8 +170,16 @@ def remove(agent_id: str, target: Target) -> None:
                 return False
             return {}
 
-        api.write("DELETE", _path(agent_id), find_outcome=find_outcome)
+        removal = api.write("DELETE", _path(agent_id), find_outcome=find_outcome)
     click.echo(f"{agent_id} has been removed", err=True)
+    # A leader of an earlier release keeps every key, and does not send the field.
+    has_valid_key = removal.get("has_valid_key", True)
+    if has_valid_key and resolve_masters(target).own_identity() is not None:
+        click.echo(
+            "warning: not all masters run release 1.2, so this has not revoked its key, and it can "
+            f"return; run: trimast revoke agent {agent_id}",
+            err=True,
+        )
 
 
 @click.command("release-brake")
