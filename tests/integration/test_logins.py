@@ -17,6 +17,7 @@ from trimast.auth.client_context import context_trusting
 from trimast.auth.enrollment import load_or_create_key, request_for
 from trimast.auth.identity_directory import read_authorities
 from trimast.auth.paths import RENEW_PATH
+from trimast.cli.auth.permissions import NOTHING
 from trimast.model.identity import MASTER_HOST
 
 
@@ -98,6 +99,16 @@ def test_a_viewer_ends_only_their_own_logins_and_sessions(cluster: JoinedCluster
     shutil.copytree(cluster.directory / "users" / "vera", cluster.directory / "users" / "copy")
     cluster.run("logout", user="vera")
     assert "login has ended" in cluster.run("jobs", user="copy", code=1)
+
+
+def test_a_user_without_permissions_ends_only_their_own_login(cluster: JoinedCluster) -> None:
+    cluster.log_in("nina", "viewer")
+    session = open_session(cluster, "nina")
+    cluster.run("grant", "nina", NOTHING)
+    [admin] = [row for row in json.loads(cluster.run("logins", "--json")) if row["is_current"]]
+    assert ask_as_browser(cluster, f"DELETE /v1/logins/{admin['id']}?force=true", session) == 404
+    cluster.run("logout", user="nina")
+    assert json.loads(cluster.run("logins", "nina", "--json")) == []
 
 
 def test_the_last_administrator_stays_logged_in(cluster: JoinedCluster) -> None:

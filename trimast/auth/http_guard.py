@@ -143,11 +143,14 @@ class HttpAccess:
             return json_error(401, str(reason))
         except Unidentified as reason:
             return _unidentified(str(reason))
-        if request.method == "DELETE" and request.path.startswith(_LOGOUT_PREFIX):
+        is_logout = request.method == "DELETE" and request.path.startswith(_LOGOUT_PREFIX)
+        if is_logout:
             # A logout must get its response. The connection's next request is authenticated again.
             del self._connections[request.protocol]
         owner = self._owner_of(request)
-        if owner is None:
+        if is_logout and principal.is_enrolled:
+            error = None  # Users need no permission to end their logins. The route checks whose.
+        elif owner is None:
             error = principal.validate_any_permission(verb)
         else:
             error = principal.validate_permission(verb, owner)
