@@ -15,6 +15,7 @@ from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.http_credentials import CallerLogin, find_caller_login
 from trimast.master.registry.auth import (
+    LOCKOUT_IN_PROGRESS,
     CreateToken,
     DeleteToken,
     FinishRotation,
@@ -361,11 +362,13 @@ class AccessRoutes:
     @route("POST", "/v1/authority/switch", Verb.ADMIN)
     async def switch_authority(self, call: Call) -> None:
         """Sign with the new certificate authority, as the second step of a rotation."""
+        _require_no_lockout(call.registry.access)
         await call.commit(SwitchAuthority())
 
     @route("POST", "/v1/authority/finish", Verb.ADMIN)
     async def finish_rotation(self, call: Call) -> None:
         """Stop trusting the old certificate authority, as the last step of a rotation."""
+        _require_no_lockout(call.registry.access)
         await call.commit(FinishRotation())
 
     @route("GET", "/v1/audit", Verb.OPERATE, content_type=JSON_LINES)
@@ -419,6 +422,12 @@ class AccessRoutes:
         except OSError as error:
             raise _unreadable(error) from None
         return web.Response(body=body, content_type=JSON_LINES)
+
+
+def _require_no_lockout(access: AccessState) -> None:
+    # A step by hand would not wait for the machines, and those left behind would trust the thief.
+    if access.is_locking_out:
+        raise ApiError(409, LOCKOUT_IN_PROGRESS.detail)
 
 
 def require_signer(master: MasterAccess, access: AccessState) -> "Signer":

@@ -4,13 +4,17 @@ Modules that need `cryptography` are imported late; see `master/auth/guard.py`.
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.auth.recovery_key import is_recipient
 from trimast.master.api.access_routes import NextAuthority, create_next_authority, require_signer
 from trimast.master.api.errors import ApiError
+from trimast.master.api.pages import Listing
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.registry.auth import FinishRotation, SwitchAuthority
@@ -25,9 +29,16 @@ from trimast.master.registry.lockout import (
 from trimast.master.registry.records import AgentState
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.views.suspect_work import (
+    SuspectWork,
+    Work,
+    describe_work,
+    is_suspect,
+    key_of_work,
+)
 from trimast.model.access import AuthorityRecord, IdentityRecord, Verb
-from trimast.model.addresses import host_in
 from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId
 from trimast.process.fair_threads import FairThreads
 
 if TYPE_CHECKING:
@@ -69,11 +80,13 @@ class LockoutPlan:
         kept_masters: The masters that get the new keys.
         removed_masters: The voting masters that must be removed first.
         revoked: The kind and id of each machine that loses its identity.
+        masters_without_agent: The stolen masters at whose address no agent is known.
     """
 
     kept_masters: list[str]
     removed_masters: list[str]
     revoked: list[str]
+    masters_without_agent: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +145,7 @@ class LockoutRoutes:
         if not is_recipient(theft.recipient):
             raise ApiError(400, "recipient: is not the public half of a recovery key")
         suspects = _find_suspects(call.registry, theft)
-        plan = self._plan(access, suspects)
+        plan = self._plan(call.registry, suspects)
         login = _next_login(access, theft, plan)
         authority = await create_next_authority(self._access, access, theft.authority)
         _check_new_key(access, authority)
@@ -142,7 +155,7 @@ class LockoutRoutes:
         command = BeginLockout(
             replaces=access.authorities[0],
             authority=authority,
-            lockout=lockout,
+            lockout=replace(lockout, since_ms=theft.since_ms),
             suspects=suspects,
             login=login,
             recipient=theft.recipient,
@@ -154,7 +167,8 @@ class LockoutRoutes:
         masters = self._leader_check.directory.masters
         return {name: address.http for name, address in masters.items()}
 
-    def _plan(self, access: AccessState, suspects: Suspects) -> LockoutPlan:
+    def _plan(self, registry: RegistryState, suspects: Suspects) -> LockoutPlan:
+        access = registry.access
         voters = self._voters()
         kept: list[str] = []
         revoked: list[str] = []
@@ -177,9 +191,14 @@ class LockoutRoutes:
         if not kept:
             raise ApiError(
                 409,
-                "no master would remain: first run `trimast join --replace ID` on another machine",
+                "no master would remain: first join two new masters, and pass --keep for them",
             )
-        return LockoutPlan(kept, sorted(voters.keys() - kept), revoked)
+        return LockoutPlan(
+            kept_masters=kept,
+            removed_masters=sorted(voters.keys() - kept),
+            revoked=revoked,
+            masters_without_agent=_find_masters_without_agent(registry, suspects),
+        )
 
     async def _fetch_key(self, access: AccessState, name: str) -> "EllipticCurvePublicKey":
         from trimast.master.auth.lockout import fetch_public_key
@@ -208,15 +227,8 @@ class LockoutRoutes:
         access = call.leader.state.registry.access
         if access.lockout is None or (access.lockout.is_finished and len(access.authorities) > 1):
             raise ApiError(409, "no lockout has begun: run `trimast lockout` without --resume")
-        addresses: dict[str, str] = {}
-        absent_agents: list[str] = []
-        for agent_id, agent in call.registry.agents.items():
-            if agent.state is AgentState.ACTIVE:
-                addresses[agent_id] = agent.info.http_address
-            elif access.key_of_agent(agent_id):
-                absent_agents.append(agent_id)
         masters = await self._find_lagging_masters(access)
-        agents = await self._find_lagging(access, IdentityKind.AGENT, addresses)
+        agents, absent_agents = await self._find_lagging_agents(call.registry, access)
         is_current = call.registry.access.authorities == access.authorities
         can_advance = is_current and not masters and (skip_agents or not agents)
         if can_advance and access.is_locking_out:
@@ -230,35 +242,66 @@ class LockoutRoutes:
             advice=[row.advice for row in EXPOSURES if row.advice],
         )
 
-    async def _find_lagging_masters(self, access: AccessState) -> list[str]:
-        # Behind NAT, a master may not reach its own advertised address.
-        own_id = self._leader_check.directory.own_id
-        peers = {name: address for name, address in self._voters().items() if name != own_id}
-        lagging = await self._find_lagging(access, IdentityKind.MASTER, peers)
-        assert self._access.identity is not None
-        if self._access.identity.authorities_pem != access.authorities_pem:
-            lagging.append(own_id)
-        return lagging
+    @route("GET", "/v1/lockout/work", Verb.ADMIN)
+    async def list_suspect_work(self, call: Call) -> Listing[SuspectWork]:
+        """List the work that the thief of the latest lockout may have created or changed."""
+        registry = call.registry
+        lockout = registry.access.lockout
+        if lockout is None:
+            raise ApiError(404, "this cluster has had no lockout")
+        candidates: list[Work] = [
+            *registry.jobs.records.values(),
+            *registry.frameworks.values(),
+            *registry.pools.values(),
+        ]
+        return Listing(
+            candidates,
+            key=key_of_work,
+            row=describe_work,
+            matches=lambda work: is_suspect(work, lockout.since_ms),
+        )
 
-    async def _find_lagging(
-        self, access: AccessState, kind: IdentityKind, addresses: dict[str, str]
-    ) -> list[str]:
-        """Return those of the machines that have an identity, and have not followed yet."""
+    async def _find_lagging_masters(self, access: AccessState) -> list[str]:
         probe = await self._load_probe(access)
-        lagging = {name for name in addresses if (kind, name) in access.identities}
-        pending = list(lagging)
+        voters = self._voters()
+
+        async def is_lagging(name: str) -> bool:
+            # Behind NAT, a master may not reach its own advertised address.
+            if name == self._leader_check.directory.own_id:
+                assert self._access.identity is not None
+                return self._access.identity.authorities_pem != access.authorities_pem
+            identity = access.identities.get((IdentityKind.MASTER, name))
+            if identity is None:
+                return False
+            return not await probe.has_followed(voters[name], identity.keys[0])
+
+        return await filter_in_batches(voters, is_lagging)
+
+    async def _find_lagging_agents(
+        self, registry: RegistryState, access: AccessState
+    ) -> tuple[list[str], list[str]]:
+        """Return the active agents that have not followed yet, and the absent agents with a key."""
+        probe = await self._load_probe(access)
         now_s = asyncio.get_running_loop().time
         end_s = now_s() + PROBING_MAX_S
+        absent: list[str] = []
 
-        async def check_pending() -> None:
-            while pending and now_s() < end_s:
-                name = pending.pop()
-                if await probe.has_followed(addresses[name], access.identities[kind, name].keys[0]):
-                    lagging.remove(name)
-                await asyncio.sleep(0)
+        async def is_lagging(name: str) -> bool:
+            agent = registry.agents.get(AgentId(name))
+            identity = access.identities.get((IdentityKind.AGENT, name))
+            if identity is None or probe.has_confirmed(identity.keys[0]):
+                return False
+            if agent is None:
+                return False  # It was removed meanwhile.
+            if agent.state is not AgentState.ACTIVE:
+                absent.append(name)
+                return False
+            if now_s() >= end_s:
+                return True
+            return not await probe.has_followed(agent.info.http_address, identity.keys[0])
 
-        await asyncio.gather(*(check_pending() for _ in range(PROBES_MAX)))
-        return sorted(lagging)
+        lagging = await filter_in_batches(registry.agents, is_lagging)
+        return lagging, absent
 
     async def _load_probe(self, access: AccessState) -> "RotationProbe":
         from trimast.master.auth.lockout import RotationProbe
@@ -292,6 +335,33 @@ class LockoutRoutes:
             await asyncio.sleep(0)
 
 
+async def filter_in_batches(
+    names: Iterable[str], matches: Callable[[str], Awaitable[bool]]
+) -> list[str]:
+    """Return the matching names in order. One loop iteration checks at most `PROBES_MAX`."""
+    pending = list(names)
+    found: list[str] = []
+
+    async def check_pending() -> None:
+        while pending:
+            name = pending.pop()
+            if await matches(name):
+                found.append(name)
+            await asyncio.sleep(0)
+
+    await asyncio.gather(*(check_pending() for _ in range(PROBES_MAX)))
+    return sorted(found)
+
+
+def _find_masters_without_agent(registry: RegistryState, suspects: Suspects) -> list[str]:
+    access = registry.access
+    hosts = {name: access.retired_hosts.get(name) for name in access.retired_masters}
+    for name in access.master_ids:
+        hosts[name] = access.identities[IdentityKind.MASTER, name].host
+    agent_hosts = {agent.info.hostname for agent in registry.agents.values()}
+    return [name for name in suspects.stolen if name in hosts and hosts[name] not in agent_hosts]
+
+
 def _find_suspects(registry: RegistryState, theft: Theft) -> Suspects:
     """Return the suspects, including the other processes on the stolen hosts. Raises ApiError."""
     access = registry.access
@@ -303,7 +373,7 @@ def _find_suspects(registry: RegistryState, theft: Theft) -> Suspects:
         if kind is not IdentityKind.USER:
             known.add(name)
         if kind is IdentityKind.MASTER:
-            hosts.append((name, host_in(identity.addresses.rpartition("/")[2])))
+            hosts.append((name, identity.host))
     for name in (*theft.stolen, *theft.kept):
         if name not in known:
             raise ApiError(400, f"there is no master or agent {name}: see trimast access")
@@ -311,6 +381,11 @@ def _find_suspects(registry: RegistryState, theft: Theft) -> Suspects:
             raise ApiError(400, f"{name} cannot be both stolen and kept")
     stolen_hosts = {host for name, host in hosts if name in theft.stolen}
     neighbors = {name for name, host in hosts if host in stolen_hosts and name not in theft.kept}
+    # A master at the address of a retired one is its replacement, so only agents count there.
+    retired_hosts = {access.retired_hosts.get(name) for name in theft.stolen}
+    for agent_id, agent in registry.agents.items():
+        if agent.info.hostname in retired_hosts and agent_id not in theft.kept:
+            neighbors.add(agent_id)
     stolen = tuple(sorted({*theft.stolen, *neighbors}))
     # The cluster clock pauses during an outage, which can only make more machines suspect.
     return Suspects(stolen, theft.since_ms - registry.clock.skew_ms, theft.kept)

@@ -174,6 +174,7 @@ class StatusRoutes:
             lost_results=registry.jobs.list_lost(),
             underreplicated_jobs=dict(self._content_quorum.scarce_jobs),
             orphans=count_orphans(registry),
+            is_locking_out=registry.access.is_locking_out,
         )
 
     def _list_master_tokens(self) -> list[MasterToken]:

@@ -85,6 +85,10 @@ class RotationProbe:
         self._stolen_context = _create_context(identity, seal, stolen, trusted_pem)
         self._confirmed_keys: set[bytes] = set()
 
+    def has_confirmed(self, key: bytes) -> bool:
+        """Return whether `has_followed` was true for this key before."""
+        return key in self._confirmed_keys
+
     async def has_followed(self, address: str, key: bytes) -> bool:
         """Return whether the machine with this HTTP address and key is ready for the next step."""
         if key not in self._confirmed_keys and await self._check(address, key):

@@ -249,6 +249,13 @@ class RevokeIdentity(AccessCommand):
     kind: IdentityKind
     name: str
 
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        identity = state.access.identities.get((self.kind, self.name))
+        outcome = super().apply(state, commit)
+        if identity is not None and self.kind is IdentityKind.MASTER and state.has_rules_of_1_2:
+            state.access.remember_host(identity)
+        return outcome
+
     def _read_time(self, commit: Commit) -> int:
         return commit.at_ms  # The time of a revocation is only displayed.
 

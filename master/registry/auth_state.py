@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.collections import keep_newest
 from trimast.model.access import (
     FULL_ACCESS,
     NO_RULES,
@@ -89,6 +90,7 @@ class LockoutRecord(Value):
             key encrypted for that public key.
         former_keys: The earlier registry keys, sealed with the new one.
         revoked_passwords: The passwords that were valid at this lockout or an earlier one.
+        since_ms: The earliest time of the theft, by the leader's wall clock.
     """
 
     stolen_authority: AuthorityRecord
@@ -96,6 +98,7 @@ class LockoutRecord(Value):
     former_keys: tuple[bytes, ...]
     revoked_passwords: tuple[PasswordHashes, ...]
     is_finished: bool = False
+    since_ms: int = 0
 
 
 @dataclass(slots=True)
@@ -113,6 +116,8 @@ class AccessState:
         revoked_masters: Keys that are excluded from Raft, newest last. Unknown keys are allowed,
             because a master that was down for long does not know who has joined since.
         retired_masters: The ids of revoked masters, newest last. They are not given out again.
+        retired_hosts: The host of each master that was revoked since release 1.2, by which a
+            lockout finds the agent on the same machine.
         revoked_users: The time of each revocation, by the leader's clock. These names still own
             their jobs, frameworks and output, so nobody else may get them.
         login_expiries: The time at which a login ends, by its key. Other logins do not expire.
@@ -138,6 +143,7 @@ class AccessState:
     logins: dict[bytes, LoginRecord] = field(default_factory=dict)
     lockout: LockoutRecord | None = None
     handovers: dict[JobName, Handover] = field(default_factory=dict)
+    retired_hosts: dict[str, str] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
     @property
@@ -252,6 +258,10 @@ class AccessState:
             self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
             self.retired_masters = (*self.retired_masters, name[1])[-REVOKED_MAX:]
 
+    def remember_host(self, master: IdentityRecord) -> None:
+        self.retired_hosts[master.name] = master.host
+        keep_newest(self.retired_hosts, REVOKED_MAX)
+
     def end_logins(self, keys: Iterable[bytes]) -> None:
         """Remove logins with their sessions. Their users keep their permissions."""
         for key in keys:
@@ -309,6 +319,7 @@ class AccessState:
         """Revoke all masters except the one that continues the cluster alone, if any."""
         for kind, name in list(self.identities):
             if kind is IdentityKind.MASTER and name != survivor:
+                self.remember_host(self.identities[kind, name])
                 self.remove_identity((kind, name))
                 self.version += 1
 
@@ -354,6 +365,7 @@ class AccessState:
             revoked_masters=self.revoked_masters,
             revoked_users=dict(self.revoked_users),
             retired_masters=self.retired_masters,
+            retired_hosts=dict(self.retired_hosts),
             login_expiries=dict(self.login_expiries),
             sessions=dict(self.sessions),
             accounts=dict(self.accounts),

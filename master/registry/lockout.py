@@ -88,7 +88,7 @@ EXPOSURES: Final = (
         ("master", "laptop"),
         advice="Before you set new secrets, undo the changes to permissions, accounts, jobs, "
         "frameworks and pools that nobody recognizes: trimast audit",
-        stored_in=("grants", "accounts", "revoked_users"),
+        stored_in=("grants", "accounts", "revoked_users", "handovers"),
     ),
     Exposure(
         "the values of secrets, and the variables and files of jobs",

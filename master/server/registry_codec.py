@@ -183,6 +183,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "sessions": list[BrowserSession],
     "accounts": list[UnixAccount],
     "handovers": list[Handover],
+    "retired_hosts": list[tuple[str, str]],
     "operations": list[OperationRecord],
     "jobs": list[_StoredJob],
     "instances": list[tuple[JobName, int, Instance]],
@@ -266,6 +267,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "sessions": access.sessions.values(),
         "accounts": access.accounts.values(),
         "handovers": access.handovers.values(),
+        "retired_hosts": access.retired_hosts.items(),
         "operations": snapshot.operations,
         "jobs": (_StoredJob.from_record(job) for job, _ in snapshot.jobs),
         "instances": (
@@ -412,6 +414,8 @@ class SnapshotDecoder:
                 access.sessions[record.digest] = record
             case "accounts":
                 access.accounts[record.user] = record
+            case "retired_hosts":
+                access.retired_hosts.update([record])
             case "handovers":
                 access.handovers[record.job] = record
             case "operations":

@@ -95,3 +95,16 @@ def certificate_expiry(cluster: JoinedCluster, host: str) -> float:
         families = text_string_to_metric_families(response.read().decode())
     samples = (s for family in families for s in family.samples if s.name == CERTIFICATE_EXPIRY)
     return next(each.value for each in samples if each.labels == {"certificate": "own"})
+
+
+@pytest.mark.long
+def test_a_lockout_outlasts_a_restart_from_the_provisioned_files(cluster: JoinedCluster) -> None:
+    admin = cluster.directory / "identities" / "admin"
+    assert eventually(lambda: all(can_scrape(cluster, host) for host in HOSTS.values()))
+    kept = ("--keep", "m2", "--keep", "m3")
+    printed = cluster.run("lockout", "m1", "--since", "1h", "--yes", *kept, identity=admin)
+    assert "No agent is known on the machine of m1" in printed
+    for machine in cluster.machines[1:]:
+        cluster.restart(machine)
+    cluster.run("lockout", "--resume", identity=admin)
+    assert not can_scrape(cluster, HOSTS["m2"])

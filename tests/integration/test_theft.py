@@ -4,8 +4,10 @@ The thief uses none of our client's checks, and knows the new public CA certific
 """
 
 import json
+import os
 import re
 import shutil
+import signal
 import socket
 import ssl
 from base64 import b64encode
@@ -20,9 +22,10 @@ import grpc
 import pytest
 
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
+from tests.harness.company_ca import ROOT, Ca
 from tests.harness.conditions import eventually
 from trimast.auth import enrollment
-from trimast.auth.authority import Authority, Seal, new_key, read_authority
+from trimast.auth.authority import Authority, Seal, key_to_pem, new_key, read_authority
 from trimast.auth.identity_directory import read_authorities, write_identity, write_private
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.paths import JOIN_PATH, RENEW_PATH
@@ -190,6 +193,15 @@ def assert_nothing_earns_a_certificate(loot: Loot, leader: str) -> None:
         assert_refused(JOIN_PATH, body | {"request": enrollment.request_for(new_key())})
 
 
+def assert_logout_works_through_a_follower(cluster: JoinedCluster) -> None:
+    leader = cluster.leader()
+    follower = next(machine for machine in cluster.machines if machine != leader)
+    cluster.log_in("vera", "viewer")
+    vera = Client(cluster.directory / "users/vera/prod")
+    assert vera.send(f"{cluster.address(follower)}:5050", "DELETE", "/v1/logins/current")[0] == 200
+    assert vera.send(f"{cluster.address(leader)}:5050", "GET", "/v1/jobs")[0] == 401
+
+
 def assert_secret_is_usable(cluster: JoinedCluster) -> None:
     assert "swordfish" in cluster.run("run", "--secret", "PW", "--", "printenv", "PW")
 
@@ -222,7 +234,9 @@ def test_a_thief_keeps_nothing_and_tasks_keep_running(
         "--address",
         cluster.address(stolen),
     )
+    assert_logout_works_through_a_follower(cluster)
     loot = steal(cluster, [for_agents])
+    cluster.run("submit", "--name", "lurker", "--cpus", "999", "--", "true", user="mal")
     old_authority = read_authorities(m2 / "master/identity")
 
     command = ("lockout", "m1", "--since", "1h", "--yes", "--keep", "m2", "--keep", "worker")
@@ -239,11 +253,15 @@ def test_a_thief_keeps_nothing_and_tasks_keep_running(
         printed, errors = lockout.communicate()
         assert is_switched(), errors
     if is_interrupted:
+        with cluster.begin("status") as status:
+            assert "lockout --resume" in status.communicate()[0]
+        assert "lockout --resume" in cluster.run("tls", "rotate", code=1)
         cluster.restart(worker, "agent")  # It renews at its start, which saves the test a minute.
         printed += cluster.run("lockout", "--resume")
     else:
         assert lockout.returncode == 0, errors
     assert "master m1, agent beside, agent planted" in printed
+    assert "job lurker of mal" in printed
     assert "PW of " in printed
     assert "trimast token user prometheus --level viewer" in printed
 
@@ -295,3 +313,54 @@ def test_a_cluster_can_be_restored_after_lockouts_by_a_user_and_a_master(
     )
     cluster.set_up("join", cluster.token("agent"))
     assert_secret_is_usable(cluster)
+
+
+def write_company_ca(directory: Path, name: str) -> tuple[str, ...]:
+    """Create an intermediate CA, and return the options that select it."""
+    ca = Ca(name, ROOT, days=200)
+    chain = directory / f"{name}.pem"
+    key = directory / f"{name}.key"
+    chain.write_bytes(ca.chain)
+    write_private(key, key_to_pem(ca.key))
+    return ("--ca-cert", str(chain), "--ca-key", str(key))
+
+
+@pytest.mark.long
+def test_a_lockout_after_a_replacement_with_a_company_ca_and_a_stopped_agent(
+    cluster: JoinedCluster,
+) -> None:
+    stolen_ca = write_company_ca(cluster.directory, "first")
+    for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod", *stolen_ca))
+    cluster.set_up("join", for_agents, "--id", "sleeper")
+    stolen, sleeper = cluster.machines
+    beside = ("--dir", str(stolen), "--address", cluster.address(stolen))
+    cluster.run("join", for_agents, "--id", "beside", *beside)
+    os.kill(cluster.pid(sleeper, "agent"), signal.SIGUSR1)
+    assert eventually(lambda: '"stopped"' in cluster.run("agents", "--json"))
+    cluster.run("stop", "--dir", str(sleeper))
+    cluster.run("submit", "--name", "innocent", "--cpus", "999", "--", "true")
+    login = shutil.copytree(cluster.directory / "users/admin/prod", cluster.directory / "copy")
+    cluster.set_up("join", for_masters)
+    cluster.set_up("join", for_masters)
+    cluster.run("masters")  # The login learns the addresses of the new masters.
+    cluster.kill(stolen)
+    cluster.set_up("join", cluster.token("master"), "--replace", "m1")
+
+    command = ("lockout", "m1", "m2", "m3", "--since", "1s", "--keep", "m4", "--yes")
+    assert "--ca-cert" in cluster.run(*command, code=2)
+    cluster.run(*command, *stolen_ca, code=2)
+    with cluster.begin(*command, *write_company_ca(cluster.directory, "second")) as lockout:
+        printed, errors = lockout.communicate()
+    assert "revoked: agent beside, master m2, master m3\n" in printed, errors
+    assert "innocent" not in printed
+    assert "at these agents: sleeper." in errors
+    assert lockout.returncode == 1
+
+    # All machines of the test share a home directory, which still lists the stolen masters.
+    cluster.variables["TRIMAST_IDENTITY"] = str(cluster.directory / "users/admin/prod")
+    cluster.run("join", cluster.token("agent"), "--dir", str(sleeper))
+    cluster.run("lockout", "--resume")
+    servers = (f"{cluster.address(cluster.leader())}:5050", f"{cluster.address(sleeper)}:5051")
+    for identity in (login, stolen / "master/identity", stolen / "agent/identity"):
+        for server in servers:
+            assert Client(identity).send(server, "GET", "/state")[0] == DISCONNECTED

@@ -6,6 +6,7 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from trimast.model.accounts import UnixAccount
+from trimast.model.addresses import host_in
 from trimast.model.agent import AgentTraits
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.identity import IdentityKind
@@ -314,6 +315,11 @@ class IdentityRecord(Value):
     addresses: str = ""
     enrolled_at_ms: int = 0
     trusted: AgentTraits | None = None
+
+    @property
+    def host(self) -> str:
+        """The host of a master's HTTP address."""
+        return host_in(self.addresses.rpartition("/")[2])
 
 
 class TokenRecord(Value):

@@ -294,6 +294,7 @@ class ClusterSummary:
             each with the number of copies of its rarest file. Only the leader knows them.
         orphans: The number of unfinished jobs and frameworks of each user who was revoked, or may
             no longer run work.
+        is_locking_out: Whether `trimast lockout` has begun, and has not finished.
     """
 
     agents: AgentSummary
@@ -305,6 +306,7 @@ class ClusterSummary:
     lost_results: dict[str, int] = field(default_factory=dict)
     underreplicated_jobs: dict[str, int] = field(default_factory=dict)
     orphans: dict[str, int] = field(default_factory=dict)
+    is_locking_out: bool = False
 
 
 def majority_of(members: int) -> int:

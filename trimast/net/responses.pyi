@@ -166,6 +166,7 @@ class ClusterSummary(TypedDict):
     lost_results: NotRequired[dict[str, int]]
     underreplicated_jobs: NotRequired[dict[str, int]]
     orphans: NotRequired[dict[str, int]]
+    is_locking_out: bool
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -523,6 +524,7 @@ class LockoutPlan(TypedDict):
     kept_masters: list[str]
     removed_masters: list[str]
     revoked: list[str]
+    masters_without_agent: list[str]
 
 # trimast.master.api.lockout_routes.LockoutProgress
 class LockoutProgress(TypedDict):
@@ -702,6 +704,10 @@ class Possession(TypedDict):
     kind: str
     name: str
 
+# trimast.master.api.agent_routes.RemovedAgent
+class RemovedAgent(TypedDict):
+    has_valid_key: bool
+
 # trimast.master.views.details.ReservationRow
 class ReservationRow(TypedDict):
     role: str
@@ -782,6 +788,12 @@ class Submission(TypedDict):
     is_changed: bool
     warnings: list[str]
     notes: NotRequired[list[str]]
+
+# trimast.master.views.suspect_work.SuspectWork
+class SuspectWork(TypedDict):
+    kind: str
+    name: str
+    owner: str
 
 # trimast.master.api.status_routes.TargetGroup
 class TargetGroup(TypedDict):

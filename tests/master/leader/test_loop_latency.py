@@ -5,6 +5,7 @@ tests count executed lines. `tests.bench.leader_iterations` times the same scena
 sees work in C.
 """
 
+import asyncio
 import itertools
 from collections.abc import Callable
 from dataclasses import replace
@@ -31,6 +32,7 @@ from tests.harness.leader.load_scenarios import (
     update_a_service,
 )
 from tests.harness.line_counter import count_lines
+from trimast.master.api.lockout_routes import filter_in_batches
 from trimast.master.leader import events as ev
 from trimast.master.leader import presence
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
@@ -284,3 +286,23 @@ def test_an_accept_with_many_tasks_is_handled_in_batches(problem: str) -> None:
     rest = cluster.feed(ev.StreamDrained(STREAM)) + cluster.release_log() + cluster.wait(50)
     assert len(updates_in(first + rest)) + len(cluster.registry.tasks) == count
     assert not cluster.leader.state.accepts
+
+
+def test_a_lockout_probes_few_machines_in_each_iteration() -> None:
+    handshakes_max = 16  # Their work is in C, so lines do not measure it.
+    names = sorted(f"a{number}" for number in range(1_000))
+    batch: list[str] = []
+
+    async def is_lagging(name: str) -> bool:
+        batch.append(name)
+        return True
+
+    async def watch_iterations() -> None:
+        probing = asyncio.create_task(filter_in_batches(names, is_lagging))
+        while not probing.done():
+            await asyncio.sleep(0)
+            assert len(batch) <= handshakes_max
+            batch.clear()
+        assert probing.result() == names
+
+    asyncio.run(watch_iterations())

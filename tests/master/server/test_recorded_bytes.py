@@ -336,6 +336,7 @@ def a_full_registry() -> RegistryState:
     attempts = state.jobs.attempts.of(batch)
     state.jobs.manifests.put(describe_job(stored, JobState.CANCELLED, attempts, 7, 8))
     add_database(state, jobs[1])
+    state.access.retired_hosts["m0"] = "10.0.0.8"
     state.access.revoked_users["carl"] = 7
     state.access.login_expiries[b"key"] = 8
     state.access.logins[b"key"] = LoginRecord(b"key", "laptop", "10.0.0.9", 7, b"parent", b"old")

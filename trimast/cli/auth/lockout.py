@@ -30,6 +30,7 @@ from trimast.cli.cluster.member_changes import change_membership
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.model.identity import IdentityKind
+from trimast.model.strings import printable
 from trimast.net.api_client import Document
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
 from trimast.net.responses import LockoutPlan, LockoutProgress
@@ -118,14 +119,17 @@ def _begin(masters: Masters, theft: Document, *, is_confirmed: bool) -> Masters:
         plan: LockoutPlan = api.query("/v1/lockout/plan", theft)
     click.echo(f"Masters that get the new keys: {', '.join(plan['kept_masters'])}")
     click.echo(f"Machines that are revoked: {', '.join(plan['revoked']) or 'none'}")
+    for master in plan["masters_without_agent"]:
+        click.echo(f"No agent is known on the machine of {master}. If it ran one, name that too.")
     if not is_confirmed:
         click.confirm("All other users will have to log in again. Continue?", abort=True)
     is_user = caller.identity.kind is IdentityKind.USER
     if is_user:
         _store_next_key(caller.directory, login_key)
-    if plan["removed_masters"]:
-        # The leader creates the new keys, so a stolen master must no longer be able to lead.
-        membership = change_membership(masters, STEP_TIMEOUT_S, remove=plan["removed_masters"])
+    # The leader creates the new keys, so a stolen master must no longer be able to lead. They are
+    # removed singly, because a change must keep at least half of the members.
+    for master in plan["removed_masters"]:
+        membership = change_membership(masters, STEP_TIMEOUT_S, remove=[master])
         addresses = tuple(member["http"] for member in membership["members"])
         masters = replace(masters, addresses=addresses)
     # The key is shown first, so that no interruption leaves backups that nobody can read.
@@ -220,11 +224,13 @@ def _report(masters: Masters, progress: LockoutProgress) -> None:
     ]
     with masters.api() as api:
         secrets = [_describe_secret(secret) for secret in api.list("/v1/secrets")]
+        work = [_describe_work(row) for row in api.list("/v1/lockout/work")]
     advice = progress["advice"]
     if sum(known["kind"] == IdentityKind.MASTER for known in identities) % 2 == 0:
         advice = ["Add a master, so that their number is odd: trimast token master", *advice]
     _print_section("Done:", progress["remedies"])
     _print_section("Still to do:", advice)
+    _print_section("The thief may have added or changed this work. Check it first:", work)
     _print_section("Change these secrets at their source, then run `trimast secret set`:", secrets)
     _print_section(
         "These users must log in again. The thief may have added or promoted some:", logins
@@ -234,6 +240,13 @@ def _report(masters: Masters, progress: LockoutProgress) -> None:
             f"the leader could not confirm the lockout at these agents: {', '.join(agents)}. They "
             "may still accept the thief. Run `trimast join` on each with a new token"
         )
+
+
+def _describe_work(work: Document) -> str:
+    description = f"{work['kind'].replace('_', ' ')} {work['name']}"
+    if work["owner"]:
+        description += f" of {work['owner']}"
+    return printable(description)
 
 
 def _describe_secret(secret: Document) -> str:

@@ -152,6 +152,7 @@ def diagnose(
     ]
     if summary is not None:
         problems += _master_key_problems(summary, masters, now_ms)
+        problems += _lockout_problems(summary)
         problems += _backup_problems(summary.backup, now_ms)
         problems += _agent_problems(summary, is_local=is_local)
         problems += _job_problems(summary)
@@ -478,6 +479,14 @@ def _format_disk_use(users: Sequence[UserDiskUse]) -> str:
 
 def _advise_on_disk_use(agent_id: str) -> str:
     return f"free space on that disk, or enlarge it; see: trimast volume list --agent {agent_id}"
+
+
+def _lockout_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    if summary.is_locking_out:
+        yield Problem(
+            "a lockout is unfinished: machines may still trust the thief, and nobody can log in",
+            "unless the command is still running: trimast lockout --resume",
+        )
 
 
 def _owner_problems(summary: ClusterSummary) -> Iterator[Problem]:
