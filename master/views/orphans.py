@@ -1,10 +1,12 @@
 """Finds the work of users who were revoked, or may no longer run any."""
 
 from collections import Counter
+from collections.abc import Iterator
 
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.jobs.command import validate_start
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Verb, validate_permission
 from trimast.model.identity import IdentityKind
@@ -13,11 +15,34 @@ from trimast.model.identity import IdentityKind
 def count_orphans(registry: RegistryState) -> dict[str, int]:
     """Return the number of unfinished jobs and frameworks of each user who may not run work.
 
-    The time does not depend on the number of jobs.
+    Somebody with a password or a local account may have the same name. Their work does not count.
     """
-    work = Counter(framework.info.principal for framework in registry.frameworks.values())
-    work.update(registry.jobs.open_of)
-    return {user: work[user] for user in sorted(work) if _has_lost_access(registry.access, user)}
+    work = Counter(_list_framework_owners(registry))
+    users = work.keys() | registry.jobs.open_of.keys()
+    barred = {user for user in users if _has_lost_access(registry.access, user)}
+    if barred:  # Usually there is no need to visit the jobs.
+        work.update(_list_job_owners(registry.jobs))
+    return {user: work[user] for user in sorted(barred) if work[user]}
+
+
+def _list_framework_owners(registry: RegistryState) -> Iterator[str]:
+    for framework in registry.frameworks.values():
+        user = framework.info.principal
+        revoked_at_ms = registry.access.revoked_users.get(user)
+        # A revoked user cannot subscribe, so a later framework is that of somebody else.
+        if revoked_at_ms is None or framework.admitted_at_ms <= revoked_at_ms:
+            yield user
+
+
+def _list_job_owners(jobs: JobsState) -> Iterator[str]:
+    """Yield the owner of each unfinished job that depends on the permissions in the registry."""
+    for job in jobs.records.values():
+        if not job.is_enrolled:
+            continue
+        runs = () if job.schedule is None else job.schedule.runs
+        for name in (job.info.name, *runs):
+            if name in jobs.records and name not in jobs.finished:
+                yield job.owner
 
 
 def is_forbidden(registry: RegistryState, job: JobRecord) -> bool:

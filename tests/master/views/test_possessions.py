@@ -103,3 +103,11 @@ def test_work_that_its_owner_may_not_run_is_found_before_a_run_is_missed(
     story.decide(change)
     assert count_orphans(story.state) == orphans
     assert summarize_jobs(story.state, 0).forbidden == forbidden
+
+
+def test_a_user_with_a_password_may_have_a_revoked_name() -> None:
+    story = a_story_with_users()
+    story.decide(RevokeIdentity(IdentityKind.USER, "dora"))
+    story.decide(SubmitJob(job_info(name="other")), "dora", is_enrolled=False)
+    assert story.state.jobs.open_of["dora"] == 1
+    assert count_orphans(story.state) == {}
