@@ -2,7 +2,10 @@
 
 import click
 
-from trimast.cli.connection import Target, masters_options, open_api
+from trimast.cli.auth.inventory import InventoryReader, print_inventory
+from trimast.cli.connection import Target, masters_options, open_api, resolve_masters
+from trimast.model.strings import printable
+from trimast.net.errors import ClusterError
 from trimast.net.responses import HandoverResult
 
 
@@ -35,4 +38,16 @@ def handover(
     for name in result["jobs"]:
         click.echo(f"{name} now belongs to {recipient}")
     for warning in result["warnings"]:
-        click.echo(f"warning: {warning}", err=True)
+        click.echo(printable(f"warning: {warning}"), err=True)
+    if user:  # Jobs from before the cluster had users have no owner.
+        _print_rest(target, user)
+
+
+def _print_rest(target: Target, user: str) -> None:
+    try:
+        left = InventoryReader(resolve_masters(target), user).read()
+    except ClusterError as error:
+        # The handover is committed, so the exit code must not say that it has failed.
+        click.echo(f"warning: cannot list what {user} still owns: {error}", err=True)
+    else:
+        print_inventory("left", user, left)

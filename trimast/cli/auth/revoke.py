@@ -1,12 +1,13 @@
 """`trimast revoke`: revokes an identity, and removes the work that its user leaves behind."""
 
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
 import click
 
+from trimast.cli.auth.inventory import Inventory, InventoryReader, format_kind, print_inventory
 from trimast.cli.auth.requests import revoke_identity
 from trimast.cli.cluster.frameworks import tear_down
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
@@ -14,16 +15,11 @@ from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.mesos.reservations import leading_master, release_reservations
 from trimast.model.access import PossessionKind
 from trimast.model.identity import IdentityKind
-from trimast.model.strings import printable
 from trimast.net.api_client import quote_name
 from trimast.net.errors import NotFound
-from trimast.net.responses import JobVolumeRow, Possession
+from trimast.net.responses import JobVolumeRow
 
-SHOWN_MAX: Final = 20
 RETRY_S: Final = 0.5
-
-_Inventory = Mapping[str, list[str]]
-"""The names of all that a user owns, by kind. A newer master may report further kinds."""
 
 _ACCESS: Final = {PossessionKind.GRANT, PossessionKind.LOGIN, PossessionKind.TOKEN}
 _JOBS: Final = (PossessionKind.CRON_JOB, PossessionKind.JOB)
@@ -73,14 +69,8 @@ def revoke(kind: str, name: str, cancel: bool, destroy_volumes: bool, target: Ta
 
 def _revoke_user(masters: Masters, user: str, unwanted: Collection[str]) -> None:
     """Revoke a user, remove the possessions of the unwanted kinds, and report on all of them."""
-    try:
-        before = _read_inventory(masters, user)
-    except NotFound:
-        revoke_identity(masters, IdentityKind.USER, user)
-        raise Failed(
-            f"{user} is revoked, but listing or removing their work needs release 1.2 on the "
-            "masters; upgrade them, or use a client of their release"
-        ) from None
+    reader = InventoryReader(masters, user)
+    before = reader.read()
     # A user's work can still be removed after the masters have removed the user.
     if before.keys() & _ACCESS or not unwanted:
         revoke_identity(masters, IdentityKind.USER, user)
@@ -88,31 +78,29 @@ def _revoke_user(masters: Masters, user: str, unwanted: Collection[str]) -> None
         raise Failed(
             f"there is no user {user}, and no work owned by that name; see: trimast access"
         )
-    left = _remove_all(masters, user, unwanted)
-    for kind, names in before.items():
-        _print_names("ended", kind, user, sorted(set(names).difference(left.get(kind, ()))))
-    for kind, names in left.items():
-        _print_names("left", kind, user, names)
+    left = _remove_all(masters, user, reader, unwanted)
+    ended = {kind: sorted(set(before[kind]).difference(left.get(kind, ()))) for kind in before}
+    print_inventory("ended", user, ended)
+    print_inventory("left", user, left)
+    if not reader.is_complete:
+        click.echo(
+            "warning: a leader before release 1.2 does not report the user's secrets and results, "
+            "or whether agents have freed deleted volumes; check again after the upgrade",
+            err=True,
+        )
     if remaining := sorted(left.keys() & unwanted):
         raise Failed(
-            f"{user} is revoked, but still has {', '.join(map(_format_kind, remaining))}, because "
+            f"{user} is revoked, but still has {', '.join(map(format_kind, remaining))}, because "
             "tasks are still stopping or agents are not connected; repeat this command later"
         )
     _print_remedies(user, left)
 
 
-def _read_inventory(masters: Masters, user: str) -> _Inventory:
-    with masters.api() as api:
-        possessions: list[Possession] = list(api.list(f"/v1/users/{quote_name(user)}/possessions"))
-    inventory: dict[str, list[str]] = {}
-    for possession in possessions:
-        inventory.setdefault(possession["kind"], []).append(possession["name"])
-    return inventory
-
-
-def _remove_all(masters: Masters, user: str, unwanted: Collection[str]) -> _Inventory:
+def _remove_all(
+    masters: Masters, user: str, reader: InventoryReader, unwanted: Collection[str]
+) -> Inventory:
     """Remove the unwanted kinds until they are gone or the time is up; return what is left."""
-    left = _read_inventory(masters, user)
+    left = reader.read()
     if not unwanted:
         return left
     # A revoked user starts no more work, not even through a cron job, so one pass finds all of it.
@@ -122,15 +110,15 @@ def _remove_all(masters: Masters, user: str, unwanted: Collection[str]) -> _Inve
     if left.keys() & {PossessionKind.RESERVATION, PossessionKind.PERSISTENT_VOLUME}:
         run_async(lambda: _release_reservations(masters, user, destroys=destroys))
     while True:
-        if destroys:
+        if destroys and PossessionKind.VOLUME in left:
             _delete_unused_volumes(masters, user)
-        left = _read_inventory(masters, user)
+        left = reader.read()
         if left.keys().isdisjoint(unwanted) or time.monotonic() >= deadline_s:
             return left
         time.sleep(RETRY_S)
 
 
-def _cancel_work(masters: Masters, user: str, inventory: _Inventory) -> None:
+def _cancel_work(masters: Masters, user: str, inventory: Inventory) -> None:
     jobs = [name for kind in _JOBS for name in inventory.get(kind, ())]
     with masters.jobs() as client:
         for job in jobs:
@@ -156,20 +144,7 @@ def _delete_unused_volumes(masters: Masters, user: str) -> None:
             api.write("DELETE", path, instance=volume["instance"], user=user, fence=volume["fence"])
 
 
-def _format_kind(kind: str) -> str:
-    return f"{kind.replace('_', ' ')}s"
-
-
-def _print_names(outcome: str, kind: str, user: str, names: list[str]) -> None:
-    if not names:
-        return
-    shown = ", ".join(names[:SHOWN_MAX])
-    if len(names) > SHOWN_MAX:
-        shown += f" and {len(names) - SHOWN_MAX} more"
-    click.echo(printable(f"{outcome} {_format_kind(kind)} of {user}: {shown}"), err=True)
-
-
-def _print_remedies(user: str, left: _Inventory) -> None:
+def _print_remedies(user: str, left: Inventory) -> None:
     cancel = f"trimast revoke user {user} --cancel"
     if left.keys() & _JOBS:
         click.echo(f"to keep the jobs, run: trimast handover {user} --to USER", err=True)
