@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import OperationRecord
@@ -41,9 +43,10 @@ class ConvertResources(Command):
         elif operation.kind is OperationKind.DESTROY:
             # The records stay until the agent has deleted the data: see `RemoveDestroyedVolumes`.
             state.volumes[agent_id] = tuple(
-                VolumeRecord(
-                    record.volume,
-                    record.is_doomed or (record.volume.role, record.volume.persistence_id) in named,
+                replace(
+                    record,
+                    is_doomed=record.is_doomed
+                    or (record.volume.role, record.volume.persistence_id) in named,
                 )
                 for record in kept
             )
@@ -65,8 +68,8 @@ class RemoveDestroyedVolumes(Command):
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
         kept = state.volumes.get(self.agent_id, ())
-        gone = {VolumeRecord(volume, is_doomed=True) for volume in self.volumes}
-        left = tuple(record for record in kept if record not in gone)
+        gone = set(self.volumes)
+        left = tuple(record for record in kept if not (record.is_doomed and record.volume in gone))
         if len(left) == len(kept):
             return refused(
                 RefusalReason.NOTHING_TO_DO, f"{self.agent_id} has no such volume to destroy"

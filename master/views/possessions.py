@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.volumes import find_pending_deletions
 from trimast.model.access import PossessionKind
 from trimast.model.identity import IdentityKind
-from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
 from trimast.model.resource_kind import kinds_in
 from trimast.model.token_limits import TOKEN_ID_CHARS
 
@@ -70,11 +70,10 @@ def _list_volumes(state: RegistryState) -> Iterator[Possession]:
         key = volume.key
         name = f"{key.name} (instance {key.number} on {volume.agent_id})"
         yield Possession(key.owner, PossessionKind.VOLUME, name)
-    for agent_id, records in list(state.volumes.items()):
-        doomed = [record.volume for record in records if record.is_doomed]
-        volume_ids = [held.persistence_id for held in doomed if held.role == VOLUME_ROLE]
-        for key, held in filter(None, map(parse_volume_id, volume_ids)):
-            name = f"{key.name} (instance {key.number} on {agent_id}, fence {held.fence})"
+    for agent_id in list(state.volumes):
+        for volume in find_pending_deletions(state, agent_id):
+            key = volume.key
+            name = f"{key.name} (instance {key.number} on {agent_id}, fence {volume.held.fence})"
             yield Possession(key.owner, PossessionKind.DELETED_VOLUME, name)
 
 

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.master.leader.jobs.volume_pins import PINNED_MAX, Pins
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
@@ -80,7 +82,8 @@ def find_pending_deletions(registry: RegistryState, agent_id: AgentId) -> Iterat
             continue
         if parsed := parse_volume_id(record.volume.persistence_id):
             key, held = parsed
-            yield JobVolume(key, agent_id, held)
+            owner = record.recipient or key.owner
+            yield JobVolume(replace(key, owner=owner), agent_id, held)
 
 
 def explain_volumes(state: LeaderState, job: JobRecord) -> Iterator[str]:

@@ -25,6 +25,8 @@ def cluster() -> Iterator[JoinedCluster]:
         directory.chmod(0o755)  # Tasks have other users.
         with closing(JoinedCluster(directory, separates_users=True, in_process=True)) as cluster:
             _, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+            (directory / "store").mkdir()
+            cluster.agent_settings["result_stores"] = [f"file://{directory}/store"]
             cluster.set_up("join", for_agents)
             cluster.log_in("dev", "developer")
             cluster.log_in("bob", "developer")
@@ -86,3 +88,28 @@ def test_the_new_owner_takes_over_although_machines_fail(cluster: JoinedCluster)
     assert cluster.run("task", "exec", "db.0", "--", "whoami", user="bob") == "bob\n"
     assert [row["user"] for row in json.loads(cluster.run("volume", "list", "--json"))] == ["bob"]
     assert "hand over jobs of dev to bob: db" in cluster.run("audit")
+    cluster.run("revoke", "user", "bob", "--cancel", "--destroy-volumes")
+    assert not any(agent.glob("**/volumes/roles/*/*"))
+
+
+def test_stored_results_stay_readable_and_new_ones_are_stored(cluster: JoinedCluster) -> None:
+    submit = ("submit", "--wait", "--results", f"file://{cluster.directory}/store", "--name")
+    script = (
+        "--outputs",
+        "who",
+        "--",
+        "sh",
+        "-c",
+        "whoami | tee who; grep -q bob who || [ {} = 0 ]",
+    )
+    cluster.run(*submit, "parts", "--count", "2", "--retries", "0", *script, user="dev", code=1)
+    with cluster.begin("handover", "dev", "parts", "--to", "bob") as process:
+        assert "left grants of dev" in process.communicate()[1]
+    cluster.run("revoke", "user", "dev")
+    cluster.run("job", "retry", "parts", user="bob")
+    cluster.run("job", "wait", "parts", user="bob")
+    reader = ("--input-from", "parts", "--", "sh", "-c", "cat $(find -L . -name who | sort)")
+    cluster.run(*submit, "sum", *reader, user="bob")
+    cluster.kill(cluster.machines[1], "agent")
+    assert cluster.run("logs", "sum", user="bob").split() == ["dev", "bob"]
+    assert "dev" in cluster.run("logs", "parts.0", user="bob")

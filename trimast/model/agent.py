@@ -153,10 +153,12 @@ class VolumeRecord(Value):
 
     Attributes:
         is_doomed: It was destroyed, but its agent has not confirmed the removal yet.
+        recipient: Its owner after a handover, or "" if its id names the owner. Agents get "".
     """
 
     volume: HeldVolume
     is_doomed: bool = False
+    recipient: str = ""
 
 
 class HeldTask(Value, order=True):

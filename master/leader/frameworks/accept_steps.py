@@ -37,7 +37,6 @@ from trimast.master.registry.reservations import (
     validate_operation_id,
     validate_volumes,
 )
-from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import VolumesDestroyed
 from trimast.model.ids import AgentId, FrameworkId, TaskKey
 from trimast.model.operation import Operation, OperationKind, validate_operation
@@ -239,8 +238,9 @@ def on_volumes_destroyed(
     if link is None:
         return []
     link.last_message_ms = now_ms
-    due = state.registry.volumes.get(link.agent_id, ())
-    deleted = tuple(v for v in event.volumes if VolumeRecord(v, is_doomed=True) in due)
+    records = state.registry.volumes.get(link.agent_id, ())
+    doomed = {record.volume for record in records if record.is_doomed}
+    deleted = tuple(volume for volume in event.volumes if volume in doomed)
     if not deleted:
         return []
     return [propose(state, RemoveDestroyedVolumes(link.agent_id, deleted), now_ms)]

@@ -59,7 +59,8 @@ class RunCronJob(JobCommand):
         if job.is_enrolled:
             error = validate_start(job.owner, state.grant_of(job.owner), job)
             if error is not None:
-                state.jobs.put(replace(job, held=error), commit.at_ms)
+                held = replace(job, held=error, is_held_for_permissions=state.has_rules_of_1_2)
+                state.jobs.put(held, commit.at_ms)
                 return APPLIED
         if state.has_rules_of_1_2:
             latest = DueSpan(self.due_ms, self.due_ms, commit.skew_ms)

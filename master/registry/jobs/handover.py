@@ -21,7 +21,7 @@ from trimast.master.registry.records import JobVolume, SecretKey
 from trimast.master.registry.secrets import SECRETS_MAX, find_secret, validate_member
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Handover
-from trimast.model.ids import JobName
+from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo, host_volumes_of
 from trimast.model.jobs.results import owner_directory, owners_in
 from trimast.model.refusal import RefusalReason
@@ -39,6 +39,7 @@ class _Plan:
         moving: The jobs that change their owner.
         staying: The other unfinished jobs of the former owner.
         receiving: The unfinished jobs that the recipient has already.
+        volumes: The volumes that the moving jobs claim.
     """
 
     moving: dict[JobName, JobRecord]
@@ -70,10 +71,7 @@ class HandOverJobs(JobCommand):
         if error := next(self._find_obstacles(state, plan, commit.budget), None):
             return refused(RefusalReason.INVALID, f"nothing was handed over: {error}")
         self._move_secrets(state, plan)
-        for volume in plan.volumes:
-            # Its name on the agent stays, so the agent need not be connected.
-            state.drop_job_volume(volume)
-            state.put_job_volume(replace(volume, key=replace(volume.key, owner=self.recipient)))
+        self._move_volumes(state, plan.volumes)
         for job in plan.moving.values():
             self._move_job(state, job, commit)
         self._update_access(state, plan, commit.index)  # It has no undo log, so it comes last.
@@ -106,13 +104,11 @@ class HandOverJobs(JobCommand):
         moving = _collect_jobs(state.jobs, self.jobs)
         unfinished = [job for job in state.jobs.records.values() if job.ended_at_ms is None]
         others = [job for job in unfinished if job.info.name not in moving]
-        claimed = _volume_names(moving.values())
-        keys = (key for key in state.job_volumes if key.owner == self.user and key.name in claimed)
         return _Plan(
             moving=moving,
             staying=[job for job in others if job.owner == self.user],
             receiving=[job for job in others if job.owner == self.recipient],
-            volumes=[state.job_volumes[key] for key in sorted(keys)],
+            volumes=_list_volumes(state, self.user, moving.values()),
         )
 
     def _find_obstacles(
@@ -232,6 +228,19 @@ class HandOverJobs(JobCommand):
             if name not in still_used and state.secrets[key].sealed == secret.sealed:
                 del state.secrets[secret.key]
 
+    def _move_volumes(self, state: RegistryState, volumes: list[JobVolume]) -> None:
+        # Their names on the agents stay, so the agents need not be connected.
+        for volume in volumes:
+            state.drop_job_volume(volume)
+            state.put_job_volume(replace(volume, key=replace(volume.key, owner=self.recipient)))
+        moved = {volume.held for volume in volumes}
+        for agent_id in sorted({volume.agent_id for volume in volumes}):
+            records = list(state.volumes[agent_id])
+            for position, record in enumerate(records):
+                if record.volume in moved:
+                    records[position] = replace(record, recipient=self.recipient)
+            state.volumes[agent_id] = tuple(records)
+
     def _move_job(self, state: RegistryState, job: JobRecord, commit: Commit) -> None:
         name = job.info.name
         moved = replace(job, owner=self.recipient, is_enrolled=not job.is_run)
@@ -241,8 +250,7 @@ class HandOverJobs(JobCommand):
             state.jobs.put_past(moved)
             return
         state.jobs.put(moved, commit.at_ms)
-        # `RunCronJob` holds a job with this error. A hold by a person stays.
-        if job.held == validate_start(job.owner, state.grant_of(job.owner), job):
+        if job.is_held_for_permissions:
             ControlJob(name, JobAction.RELEASE).apply(state, commit)
         if _can_restart_unnoticed(moved, state.jobs.number_running(name)):
             ControlJob(name, JobAction.RESTART).apply(state, commit)
@@ -264,6 +272,19 @@ def list_handed_over(state: RegistryState, index: int) -> list[JobRecord]:
     handovers = state.access.handovers.values()
     found = (state.jobs.find(handover.job) for handover in handovers if handover.index == index)
     return [job for job in found if job is not None]
+
+
+def list_affected_agents(
+    state: RegistryState, user: str, names: Iterable[JobName]
+) -> list[AgentId]:
+    """Return the agents with a task or a volume of these jobs, their runs or their inputs."""
+    records = state.jobs.records
+    owned = [name for name in names if name in records and records[name].owner == user]
+    jobs = _collect_jobs(state.jobs, owned)
+    agents = {volume.agent_id for volume in _list_volumes(state, user, jobs.values())}
+    for name in jobs:
+        agents.update(state.jobs.running_on(name))
+    return sorted(agents)
 
 
 def list_outside_paths(job: JobRecord) -> list[str]:
@@ -309,6 +330,12 @@ def _list_parts(jobs: JobsState, job: JobRecord) -> list[JobRecord]:
     else:  # Each run reads the job that has the name at that time.
         found = [jobs.find(name) for name in (*job.info.policy.input_from, *job.schedule.runs)]
     return [part for part in found if part is not None and part.owner == job.owner]
+
+
+def _list_volumes(state: RegistryState, user: str, jobs: Iterable[JobRecord]) -> list[JobVolume]:
+    claimed = _volume_names(jobs)
+    keys = (key for key in state.job_volumes if key.owner == user and key.name in claimed)
+    return [state.job_volumes[key] for key in sorted(keys)]
 
 
 def _list_definitions(jobs: Iterable[JobRecord]) -> Iterator[JobInfo]:

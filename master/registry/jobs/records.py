@@ -307,6 +307,7 @@ class JobRecord(Value):
         input_changes: The changes of its inputs that may lie between its instances.
         submit_skew_ms, end_skew_ms: The skews of its two wall times; see `registry/clock.py`.
         store_owner: The former owner in whose directory of the store its results are, or None.
+        is_held_for_permissions: Whether a cron job is `held` because its owner may not run it.
     """
 
     info: JobInfo
@@ -349,6 +350,7 @@ class JobRecord(Value):
     submit_skew_ms: int = 0
     end_skew_ms: int = 0
     store_owner: str | None = None
+    is_held_for_permissions: bool = False
 
     @property
     def submitted_clock_ms(self) -> ClusterMs:

@@ -401,9 +401,10 @@ def _retry_some(jobs: JobsState, job: JobRecord, chosen: int) -> JobRecord:
 def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -> JobRecord:
     match command.action:
         case JobAction.HOLD:
-            return replace(job, held=command.reason or "by an operator")
+            reason = command.reason or "by an operator"
+            return replace(job, held=reason, is_held_for_permissions=False)
         case JobAction.RELEASE:
-            return replace(job, held="")
+            return replace(job, held="", is_held_for_permissions=False)
         case JobAction.CANCEL:
             if job.ended_at_ms is not None or job.cancelled:
                 return job

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.leader.led_cluster import AGENT
 from tests.harness.registry.story import Story
 from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.auth import GrantAccess
@@ -11,15 +12,20 @@ from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.handover import HandOverJobs
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.volume_commands import DeleteVolume
+from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.outcome import APPLIED, Outcome
-from trimast.master.registry.records import SecretKey
+from trimast.master.registry.records import JobVolume, SecretKey
+from trimast.master.registry.reservations import RemoveDestroyedVolumes
 from trimast.master.registry.secrets import SetSecret
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.model.access import Grant, Level
+from trimast.master.views.possessions import list_possessions
+from trimast.model.access import Grant, Level, PossessionKind
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.refusal import Refused
 
 WEB = JobName("web")
@@ -132,7 +138,23 @@ def test_a_cron_job_resumes_unless_a_person_holds_it(story: Story, is_held_by_pe
     story.decide(GrantAccess("carl", Grant(Level.VIEWER)))
     story.decide(RunCronJob(WEB, 120_000))
     assert story.state.jobs.records[WEB].held
+    story.decide(GrantAccess("carl", None))  # The reason for the hold is now another one.
     hand_over(story)
     story.decide(RunCronJob(WEB, 180_000))
     assert bool(story.state.jobs.records[WEB].held) is is_held_by_person
     assert story.state.jobs.open_of["dora"] == 2
+
+
+def test_a_deleted_volume_is_the_recipients_until_its_data_is_gone(story: Story) -> None:
+    def list_owners() -> list[str]:
+        possessions = list_possessions(story.state)
+        return [item.owner for item in possessions if item.kind is PossessionKind.DELETED_VOLUME]
+
+    submit(story, "carl", WEB, **VOLUME)
+    key = VolumeKey("carl", "db", 0)
+    add_volume(story.state, JobVolume(key, AGENT, key.held_since(1)))
+    hand_over(story)
+    story.decide(DeleteVolume(VolumeKey("dora", "db", 0), AGENT, 1))
+    assert list_owners() == ["dora"]
+    story.decide(RemoveDestroyedVolumes(AGENT, (key.held_since(1),)))
+    assert list_owners() == []
