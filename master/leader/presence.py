@@ -124,6 +124,12 @@ class AgentLink:
         """Whether its hello lacks what every later release announces."""
         return not (self.incarnation.id or self.keeps_job_volumes)
 
+    @property
+    def predates_release_1_2(self) -> bool:
+        """Whether it is known to be older. For release 1.1, that takes its first machine report."""
+        has_reported = self.machine != NO_MACHINE_REPORT
+        return self.runs_release_1_0 or (has_reported and self.machine.disk is None)
+
     def order_kill(self, task: TaskRecord) -> KillTask:
         """Return the order to kill a task of this agent."""
         grace_ms = None if task.kill is None else task.kill.grace_ms

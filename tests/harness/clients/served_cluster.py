@@ -20,6 +20,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
 from trimast.master.api.agent_routes import AgentRoutes
+from trimast.master.api.handover_routes import HandoverRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.report_routes import ReportRoutes
@@ -67,6 +68,7 @@ class ServedCluster:
             reports,
             AgentRoutes(),
             VolumeRoutes(),
+            HandoverRoutes(),
             TaskRoutes(ClusterHistory()),
             sandboxes,
             LogRoutes(sandboxes),
