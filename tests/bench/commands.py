@@ -64,11 +64,11 @@ class Commands:
 
 
 @contextmanager
-def open_cluster(directory: Path) -> Iterator[dict[str, str]]:
+def open_cluster(directory: Path, checkout: str = IMPORT_ROOT) -> Iterator[dict[str, str]]:
     """Variables that name a cluster as `trimast up` starts it."""
     variables = {"XDG_STATE_HOME": str(directory)}
     command = [sys.executable, "-P", "-m", "trimast.cli"]
-    environment = {**os.environ, **variables, "PYTHONPATH": IMPORT_ROOT}
+    environment = {**os.environ, **variables, "PYTHONPATH": checkout}
     subprocess.run([*command, "up", "--agents", "1"], env=environment, check=True)
     try:
         yield variables

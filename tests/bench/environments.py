@@ -1,9 +1,10 @@
 """Times jobs with a project and an environment, beside a plain job, `uv sync` and Ray.
 
-python -m tests.bench.environments [--rounds 5] [--only cached|first|edit]
+python -m tests.bench.environments [--rounds 5] [--only cached|first|edit] [--against BUILD]
 
 Each sample is a whole command, from its start to its exit. The rivals alternate. `cached` and
-`first` need a package index, and `edit` needs Ray.
+`first` need a package index, and `edit` needs Ray. With `--against`, the only rival is another
+build, with a cluster of its own.
 """
 
 import argparse
@@ -12,14 +13,15 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 from typing import Final
 
 from tests.bench.commands import open_cluster
+from tests.bench.other_build import AGAINST, checkouts
 from tests.bench.spread import Median
 from trimast.process.modules import IMPORT_ROOT
 from trimast.process.package_index import index_variables
@@ -62,7 +64,8 @@ _Samples = Iterator[tuple[float, float]]
 class Workstation:
     """An empty project, in which commands run with caches of their own."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, checkout: str = IMPORT_ROOT) -> None:
+        self._checkout = checkout
         self.project = directory / "project"
         self.project.mkdir()
         self._variables = {
@@ -70,7 +73,7 @@ class Workstation:
             **index_variables(os.environ),
             # A wrapper named python3, such as that of pyenv, would slow only the plain job.
             "PATH": f"{sys.base_prefix}/bin{os.pathsep}{os.environ['PATH']}",
-            "PYTHONPATH": IMPORT_ROOT,
+            "PYTHONPATH": checkout,
             "PYTHONDONTWRITEBYTECODE": "",
             "TRIMAST_CLUSTERS": str(directory / "logins"),
             "UV_PYTHON": sys.executable,
@@ -79,7 +82,10 @@ class Workstation:
     @contextmanager
     def with_new_cluster(self) -> Iterator[None]:
         """Use a cluster whose agent has built nothing, and empty caches on this side."""
-        with TemporaryDirectory() as directory, open_cluster(Path(directory)) as variables:
+        with (
+            TemporaryDirectory() as directory,
+            open_cluster(Path(directory), self._checkout) as variables,
+        ):
             self._variables |= variables
             self._variables["XDG_CACHE_HOME"] = f"{directory}/cache"
             self._variables["UV_CACHE_DIR"] = f"{directory}/cache/uv"
@@ -89,6 +95,18 @@ class Workstation:
     def lock_packages(self) -> None:
         (self.project / "pyproject.toml").write_text(_PYPROJECT)
         self.time_ms(find_uv(), "lock", "--no-cache")
+
+    def write_data(self) -> None:
+        random = Random(0)
+        for number in range(FILE_COUNT):
+            path = self.project / f"part-{number % 20}" / f"{number}.bin"
+            path.parent.mkdir(exist_ok=True)
+            path.write_bytes(random.randbytes(PROJECT_BYTES // FILE_COUNT))
+
+    def edit(self, version: int) -> str:
+        """Change a module, and return code that fails unless it sees the change."""
+        (self.project / "edited.py").write_text(f"VERSION = {version}\n")
+        return f"import edited; assert edited.VERSION == {version}"
 
     def time_ms(self, *command: str) -> float:
         """Return the duration of a command, which must succeed."""
@@ -129,17 +147,40 @@ def time_first_starts(workstation: Workstation, rounds: int) -> _Samples:
 
 
 def time_edits(workstation: Workstation, rounds: int) -> _Samples:
-    random = Random(0)
-    for number in range(FILE_COUNT):
-        path = workstation.project / f"part-{number % 20}" / f"{number}.bin"
-        path.parent.mkdir(exist_ok=True)
-        path.write_bytes(random.randbytes(PROJECT_BYTES // FILE_COUNT))
+    workstation.write_data()
     with workstation.with_new_cluster(), _start_ray() as address:
         for number in range(rounds):
-            (workstation.project / "edited.py").write_text(f"VERSION = {number}\n")
-            code = f"import edited; assert edited.VERSION == {number}"
+            code = workstation.edit(number)
             job_ms = workstation.time_ms(*_IN_PROJECT, code)
             yield job_ms, workstation.time_ms(sys.executable, "-Pc", _RAY_DRIVER, address, code)
+
+
+def compare_builds(builds: Sequence[str], rounds: int) -> None:
+    """Print the times of two builds for a large project with packages, unchanged and edited."""
+    with ExitStack() as stack:
+        workstations: list[Workstation] = []
+        for build in builds:
+            directory = stack.enter_context(TemporaryDirectory(prefix="trimast-bench-"))
+            workstation = Workstation(Path(directory), build)
+            workstation.lock_packages()
+            workstation.write_data()
+            stack.enter_context(workstation.with_new_cluster())
+            workstation.time_ms(*_IN_PROJECT, "import onnxruntime")
+            workstations.append(workstation)
+        cached = [
+            [workstation.time_ms(*_IN_PROJECT, "pass") for workstation in workstations]
+            for _ in range(rounds)
+        ]
+        edited = [
+            [
+                workstation.time_ms(*_IN_PROJECT, workstation.edit(number))
+                for workstation in workstations
+            ]
+            for number in range(rounds)
+        ]
+    for name, samples in (("cached", cached), ("edit", edited)):
+        this_ms, other_ms = map(Median, zip(*samples, strict=True))
+        print(f"{name:7} {this_ms:.0f} ms  other {other_ms:.0f} ms  {this_ms / other_ms:.2f} x")
 
 
 @contextmanager
@@ -171,7 +212,12 @@ def main() -> None:
     )
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--only", choices=_BENCHMARKS, action="append")
+    parser.add_argument("--against", metavar="BUILD", help=AGAINST)
     options = parser.parse_args()
+    if options.against:
+        with checkouts(options.against) as builds:
+            compare_builds(builds, options.rounds)
+        return
     for name in options.only or _BENCHMARKS:
         measure, rival, target = _BENCHMARKS[name]
         with TemporaryDirectory(prefix="trimast-bench-") as directory:
