@@ -482,7 +482,7 @@ class RunningAgent:
             ),
         ]
         if self._access.identity is not None:
-            from trimast.auth.renewal import keep_renewed  # See `agent/auth/guard.py`.
+            from trimast.net.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
             self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
         # An agent that may no longer pull could not get its images back.

@@ -69,6 +69,7 @@ MAY_IMPORT = {
     "trimast/slurm": _MODEL | {"trimast.jobs", "trimast.slurm"},
     "trimast/model": _MODEL,
     "trimast/process": _MODEL | {"trimast.process"},
+    "trimast/auth": _MODEL | {"trimast.process", "trimast.auth"},
     "trimast/framework": _SHARED | {"trimast.framework"},
     "trimast/local": _SHARED | {"trimast.local"},
     "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},

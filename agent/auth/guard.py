@@ -16,9 +16,7 @@ from trimast.agent.config import AgentConfig
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.agent.mesos.executor_api import PATHS as EXECUTOR_PATHS
 from trimast.auth.access_log import AccessLog
-from trimast.auth.call_limits import ClientCalls
 from trimast.auth.hash_chain import ChainedFile
-from trimast.auth.http_guard import HttpAccess, Routes, restrict_to_local_users
 from trimast.auth.identity_directory import write_private
 from trimast.auth.local_users import LocalUsers
 from trimast.model.access import NO_RULES, AccessRules, Grant, Handover, Verb
@@ -27,6 +25,8 @@ from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskKey
 from trimast.model.status import RECENT_LOG_PATH
+from trimast.net.call_limits import ClientCalls
+from trimast.net.http_guard import HttpAccess, Routes, restrict_to_local_users
 from trimast.net.http_server import JSON_LINES, json_error
 from trimast.output.protocol import PEER_PREFIX
 

@@ -10,9 +10,9 @@ from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.records import AgentRegistered
 from trimast.agent.server.journal import read_journal
-from trimast.auth.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
 from trimast.auth.identity_directory import CERTIFICATE_FILE, TlsFilesRefused, write_identity
 from trimast.model.join_token import BadToken, JoinToken, parse_token
+from trimast.net.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
 
 log = structlog.get_logger()
 

@@ -9,10 +9,10 @@ from aiohttp import web
 from trimast.agent.sandbox.file_routes import BadQuery
 from trimast.agent.sandbox.output_routes import OutputRoutes, query_number
 from trimast.auth.access_log import record_read, record_refused
-from trimast.auth.http_guard import certificate_of
 from trimast.auth.principal import RulesMissing, Unidentified, acting_for, working_for
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.results import InputRead
+from trimast.net.http_guard import certificate_of
 from trimast.net.http_server import json_error
 from trimast.output.protocol import PEER_PREFIX
 

@@ -18,8 +18,8 @@ from trimast.agent.core.tasks.task import Phase, Task
 from trimast.agent.runtime.task_ports import PortForbidden, PortUnreachable, TaskPorts
 from trimast.agent.server.exec_routes import ExecChecks, ExecRefused
 from trimast.auth.access_log import record_refused, record_run
-from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
+from trimast.net.call_limits import ClientCalls, usable_limit
 from trimast.net.http_server import abort_connection, json_error
 from trimast.net.relay import run_until_first_done
 from trimast.net.tunnel import MESSAGE_BYTES_MAX, Streams, Tunnel

@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
-from trimast.auth.codec import access_rules_from_proto, client_grant_from_proto
+from trimast.link.access import access_rules_from_proto, client_grant_from_proto
 from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, SERVICE_TASK, hello_to_proto
 from trimast.link.compat.mesos_messages import (
     FRAMEWORK_CHANGED,

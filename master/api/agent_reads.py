@@ -11,13 +11,13 @@ from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from trimast.auth.access_log import record_read, record_refused
-from trimast.auth.http_guard import on_behalf_of
 from trimast.auth.principal import current_principal, current_user
 from trimast.master.api.attempt_results import LocatedAttempt, find_task
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Call
 from trimast.model.access import Verb
 from trimast.model.ids import AgentId
+from trimast.net.http_guard import on_behalf_of
 from trimast.net.http_peer import HttpPeer
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import ReadError

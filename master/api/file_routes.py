@@ -12,7 +12,6 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
-from trimast.auth.http_guard import identity_headers
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Body, Call, Count, route
@@ -23,6 +22,7 @@ from trimast.master.server.peers import PeerDirectory
 from trimast.model.access import Verb
 from trimast.model.command import URIS_MAX, content_name
 from trimast.net.content import PIECE_BYTES
+from trimast.net.http_guard import identity_headers
 from trimast.net.http_peer import HttpPeer, detail_in
 from trimast.net.uploads import BYTES_MAX_IN_1_0, FILES_PATH, MISSING_PATH, NEEDS_UPGRADE
 

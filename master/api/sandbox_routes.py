@@ -17,7 +17,6 @@ import msgspec
 from aiohttp import web
 
 from trimast.auth.access_log import record_read, record_refused
-from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
 from trimast.master.api.agent_reads import AgentReads
 from trimast.master.api.attempt_results import LocatedAttempt, find_instance
@@ -28,6 +27,7 @@ from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.info import JOBS
+from trimast.net.call_limits import ClientCalls, usable_limit
 from trimast.net.http_server import abort_connection
 from trimast.output.errors import ReadError
 from trimast.output.protocol import Entry, FileRange, Launch, as_plain_file

@@ -7,7 +7,6 @@ from typing import Annotated
 import msgspec
 
 from trimast.auth.access_log import current_peer
-from trimast.auth.http_guard import caller_certificate_of
 from trimast.auth.principal import ANYBODY, acting_for, current_user
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.router import Body, Call, route
@@ -19,6 +18,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.access import Verb
 from trimast.model.identity import audit_name
 from trimast.model.refusal import RefusalReason
+from trimast.net.http_guard import caller_certificate_of
 from trimast.process.fair_slots import FairSlots
 
 _Secret = Annotated[str, msgspec.Meta(min_length=32, max_length=128)]

@@ -16,8 +16,6 @@ from msgspec import msgpack
 from prometheus_client import CollectorRegistry
 
 from trimast.auth.access_log import AccessLog
-from trimast.auth.call_limits import ClientCalls
-from trimast.auth.http_guard import HttpAccess, restrict_to_local_users
 from trimast.auth.identity_directory import AUTHORITIES_HEADER, FOUNDING_FILE, SEAL_FILE
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
@@ -53,7 +51,9 @@ from trimast.model.identity import Identity, IdentityKind, audit_name
 from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
+from trimast.net.call_limits import ClientCalls
 from trimast.net.grpc_server import start_grpc_server
+from trimast.net.http_guard import HttpAccess, restrict_to_local_users
 from trimast.process.fair_threads import FairThreads
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
@@ -246,7 +246,7 @@ class MasterAccess:
                     submit(CommandRequested(0, command, by=by))
 
     async def _keep_certificate_current(self) -> None:
-        from trimast.auth.renewal import CHECK_EVERY_S
+        from trimast.net.renewal import CHECK_EVERY_S
 
         disk = FairThreads("identity")
         while True:

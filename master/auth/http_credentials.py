@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from trimast.auth.http_guard import Credential, SessionEnded, caller_certificate_of
 from trimast.auth.principal import Principal, Unidentified, current_principal
 from trimast.master.auth.basic_auth import Authentication, Credentials, has_revoked_password
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.clock import ClusterMs
 from trimast.model.identity import IdentityKind
+from trimast.net.http_guard import Credential, SessionEnded, caller_certificate_of
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.identification import Identifier

@@ -23,7 +23,6 @@ from google.protobuf.message import DecodeError
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from trimast.auth.access_log import record_refused
-from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import (
     ANYBODY,
     Principal,
@@ -36,6 +35,7 @@ from trimast.master.auth.grpc_users import describe_call, ip_address_of
 from trimast.master.auth.permissions import validate_method_access
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.streams import IdleStreams
+from trimast.net.call_limits import ClientCalls, usable_limit
 from trimast.net.metrics import RESPONSE_BUCKETS_S
 from trimast.net.open_files import REMEDY
 from trimast.process.clock import monotonic_ms

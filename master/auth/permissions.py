@@ -7,7 +7,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.auth.access_log import record_refused
-from trimast.auth.http_guard import Routes
 from trimast.auth.principal import Principal, current_principal
 from trimast.master.leader import events as ev
 from trimast.master.leader.effects import CloseFrameworkStream
@@ -35,6 +34,7 @@ from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
 from trimast.model.status import RECENT_LOG_PATH
+from trimast.net.http_guard import Routes
 
 _CLUSTER_COMMANDS: Final = (
     *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),

@@ -28,7 +28,6 @@ from typing import Final
 
 import structlog
 
-from trimast.auth.call_limits import is_limited, usable_limit
 from trimast.auth.principal import Principal, current_user
 from trimast.master.config import CONTENT_BYTES_MAX
 from trimast.master.content.references import ITEMS_PER_BATCH, ContentReferences, find_references
@@ -36,6 +35,7 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.units import MIB, format_mib
+from trimast.net.call_limits import is_limited, usable_limit
 from trimast.net.content import PIECE_BYTES
 from trimast.process.durable_files import sync_directory, write_all
 from trimast.process.fair_slots import FairSlots

@@ -15,7 +15,6 @@ import structlog
 from aiohttp import web
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from trimast.auth.http_guard import on_behalf_of
 from trimast.auth.principal import current_principal, current_user
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.mesos.live_stream import LiveStream
@@ -24,6 +23,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
 from trimast.mesos.facts import STALE_STREAM_ERRORS, STREAM_ID
+from trimast.net.http_guard import on_behalf_of
 from trimast.net.http_server import abort_connection, is_client_connected
 from trimast.net.large_input import read_input
 from trimast.net.relay import whole_chunks

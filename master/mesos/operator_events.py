@@ -8,7 +8,6 @@ from typing import Final, assert_never
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from trimast.auth.call_limits import is_limited, usable_limit
 from trimast.auth.principal import current_principal
 from trimast.master.leader.effects import LeaderEffect, SendOrder
 from trimast.master.leader.presence import LinkStage
@@ -44,6 +43,7 @@ from trimast.mesos.recordio import to_record
 from trimast.model.agent_link import Welcome
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
+from trimast.net.call_limits import is_limited, usable_limit
 from trimast.process.clock import wall_ms
 from trimast.process.fair_slots import NoFreeSlot
 from trimast.protos.mesos.v1.master import master_pb2

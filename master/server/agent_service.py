@@ -11,8 +11,8 @@ import structlog
 from google.protobuf.message import EncodeError
 from msgspec.structs import replace
 
-from trimast.auth.codec import access_rules_to_proto, split_access_rules
 from trimast.auth.principal import Principal, current_principal
+from trimast.link.access import access_rules_to_proto, split_access_rules
 from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, SERVICE_TASK, hello_from_proto
 from trimast.link.compat.mesos_messages import FRAMEWORK_CHANGED, RUN_TASK, salvage_status_report
 from trimast.link.compat.option_variables import downgrade_order

@@ -11,9 +11,9 @@ from click.testing import CliRunner
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
-from trimast.auth.enrollment import LeaderUnknown, is_key_known
 from trimast.cli.machines import join
 from trimast.model.join_token import JoinToken
+from trimast.net.enrollment import LeaderUnknown, is_key_known
 
 pytestmark = pytest.mark.long
 

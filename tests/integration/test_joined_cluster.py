@@ -22,11 +22,11 @@ from tests.harness.cluster.prometheus import prometheus, read_page, serve
 from tests.harness.conditions import eventually
 from trimast.auth.authority import new_key
 from trimast.auth.client_context import ClientCertificate
-from trimast.auth.enrollment import request_for
-from trimast.auth.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
 from trimast.auth.identity_directory import MASTERS_FILE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.local.processes import start_detached
+from trimast.net.enrollment import request_for
+from trimast.net.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
 
 FROM_PYTHON = """
 import trimast.jobs

@@ -14,11 +14,11 @@ import pytest
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
 from trimast.auth.client_context import context_trusting
-from trimast.auth.enrollment import load_or_create_key, request_for
 from trimast.auth.identity_directory import read_authorities
 from trimast.auth.paths import RENEW_PATH
 from trimast.cli.auth.permissions import NOTHING
 from trimast.model.identity import MASTER_HOST
+from trimast.net.enrollment import load_or_create_key, request_for
 
 
 @pytest.fixture(scope="module")

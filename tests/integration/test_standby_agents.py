@@ -12,11 +12,11 @@ from tests.bench.crowded import agent_id_of
 from tests.harness.agent.link_only import LinkOnly
 from tests.harness.cluster.joined_cluster import JoinedCluster, response_to
 from tests.harness.conditions import eventually, until
-from trimast.auth.enrollment import join, load_or_create_key
 from trimast.auth.identity_directory import write_identity
 from trimast.auth.own_identity import OwnIdentity
 from trimast.master.server.admission import REGISTERING_MAX
 from trimast.model.join_token import parse_token
+from trimast.net.enrollment import join, load_or_create_key
 from trimast.net.leader_finder import LeaderFinder
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]

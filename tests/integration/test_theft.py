@@ -24,7 +24,6 @@ import pytest
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
 from tests.harness.company_ca import ROOT, Ca
 from tests.harness.conditions import eventually
-from trimast.auth import enrollment
 from trimast.auth.authority import Authority, Seal, key_to_pem, new_key, read_authority
 from trimast.auth.identity_directory import read_authorities, write_identity, write_private
 from trimast.auth.own_identity import OwnIdentity
@@ -33,6 +32,7 @@ from trimast.master.auth import permissions
 from trimast.master.recovery.backup import open_backup
 from trimast.model.identity import MASTER_HOST, Identity, IdentityKind
 from trimast.model.join_token import parse_token
+from trimast.net import enrollment
 
 pytestmark = pytest.mark.timeout(400)
 

@@ -13,7 +13,6 @@ import aiohttp
 import click
 from aiohttp import web
 
-from trimast.auth.http_guard import restrict_to_local_users
 from trimast.auth.local_users import LocalUsers
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.cluster.reports import find_required_balancer
@@ -26,6 +25,7 @@ from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
 from trimast.model.units import format_duration
 from trimast.net.errors import DO_NOT_FORWARD, REQUEST_ID_HEADER, CannotListen, NotFound
+from trimast.net.http_guard import restrict_to_local_users
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, is_client_connected, json_error, new_application
 from trimast.net.origin_checks import CrossSiteGuard, HostNames, allow_cross_origin

@@ -1,1 +1,1 @@
-"""gRPC and HTTP servers and clients, and leader discovery."""
+"""gRPC and HTTP servers with their guards, clients, enrollment, and leader discovery."""

@@ -216,7 +216,7 @@ class LeaderFinder:
         if reply.authorities and reply.authorities != sha256(credentials.authorities_pem).digest():
             credentials.refresh()
             if reply.authorities != sha256(credentials.authorities_pem).digest():
-                from trimast.auth.renewal import renew_now
+                from trimast.net.renewal import renew_now
 
                 await renew_now(credentials)
 
@@ -233,7 +233,7 @@ class LeaderFinder:
 
     async def _renew(self, credentials: "OwnIdentity") -> None:
         """Renew the certificate. A failure is remembered if it explains why no master responds."""
-        from trimast.auth.renewal import renew_rejected
+        from trimast.net.renewal import renew_rejected
 
         self._certificate_error = None
         try:

@@ -369,7 +369,7 @@ class MasterLocator:
         credentials = None if self.identity is None else load_identity(self.identity)
         if credentials is None:
             return
-        from trimast.auth.renewal import renew_rejected
+        from trimast.net.renewal import renew_rejected
 
         credentials.refresh()  # Other commands of this user may have followed a rotation.
         run_in_thread(renew_rejected(credentials), timeout_s)
@@ -398,7 +398,7 @@ class MasterLocator:
             return
         identity = load_identity(self.identity)
         if identity is not None and (is_rotated or identity.is_renewal_due()):
-            from trimast.auth.renewal import renew_now
+            from trimast.net.renewal import renew_now
 
             with suppress(NoLeader):  # The request has succeeded, and a later one renews.
                 run_in_thread(renew_now(identity), timeout_s)

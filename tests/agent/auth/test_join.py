@@ -12,11 +12,11 @@ from trimast.agent.auth.join import join_if_new
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.records import AgentRegistered, records_to_bytes
 from trimast.agent.launcher.journal_format import frame
-from trimast.auth.enrollment import CannotEnroll, Enrolled
 from trimast.auth.identity_directory import TlsFilesRefused, masters_in
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
+from trimast.net.enrollment import CannotEnroll, Enrolled
 
 TOKEN = str(JoinToken(IdentityKind.AGENT, b"d" * DIGEST_BYTES, b"s" * 16, ("m1:5050",)))
 

@@ -19,10 +19,10 @@ from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.auth.http_guard import HttpAccess
 from trimast.auth.identification import Identifier
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.results import InputRead, InputSource, JobInput
+from trimast.net.http_guard import HttpAccess
 from trimast.net.http_server import HttpServer, new_application
 
 

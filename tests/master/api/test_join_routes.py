@@ -11,7 +11,6 @@ from tests.harness.certificates import NOW
 from tests.harness.master.mounted_routes import application
 from trimast.auth.access_log import BURST_MAX, EVERY_S
 from trimast.auth.authority import KEY_BYTES, Seal, new_key
-from trimast.auth.enrollment import request_for
 from trimast.auth.own_identity import identity_in
 from trimast.auth.paths import JOIN_PATH, RENEW_PATH
 from trimast.master.api.join_routes import JoinRoutes
@@ -25,6 +24,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.access import TokenRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
+from trimast.net.enrollment import request_for
 from trimast.net.http_server import HttpServer
 
 SECRET = b"s" * 16

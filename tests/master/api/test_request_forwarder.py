@@ -13,12 +13,12 @@ from aiohttp.test_utils import RawTestServer
 
 from tests.harness.master.fake_leadership import M1, M2, Leadership, Log
 from trimast.auth.allowed_users import name_of
-from trimast.auth.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
 from trimast.auth.principal import acting_for, unrestricted
 from trimast.master.api import forwarder
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER
+from trimast.net.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
 from trimast.replication.membership import BLANK
 
 

@@ -13,7 +13,6 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from tests.harness.callers import authenticate_as
 from tests.harness.master.mounted_routes import application
-from trimast.auth.http_guard import ASKED_FROM, ON_BEHALF_OF
 from trimast.auth.principal import ANYBODY, Principal
 from trimast.master.api import sandbox_routes
 from trimast.master.api.errors import ApiError
@@ -26,6 +25,7 @@ from trimast.model.framework import FrameworkInfo
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resources import NOTHING
+from trimast.net.http_guard import ASKED_FROM, ON_BEHALF_OF
 from trimast.net.http_server import json_error
 from trimast.net.short_http import CHUNK_BYTES_MAX
 

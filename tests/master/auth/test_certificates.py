@@ -6,10 +6,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from trimast.auth.authority import KEY_BYTES, Seal, new_key
 from trimast.auth.certificates import facts_of, is_issued_by, key_digest
-from trimast.auth.enrollment import request_for
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.master.auth.certificates import BadSigningRequest, Signer, SigningRequest
 from trimast.model.identity import IdentityKind
+from trimast.net.enrollment import request_for
 
 SEAL = Seal(b"k" * KEY_BYTES)
 

@@ -14,12 +14,12 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from trimast.auth.access_log import AccessLog
-from trimast.auth.call_limits import ClientCalls
 from trimast.auth.principal import Principal, RulesMissing, Unidentified
 from trimast.master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of, end_call
 from trimast.master.server.streams import IdleStreamError, IdleStreams
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.net.call_limits import ClientCalls
 from trimast.net.coroutine_thread import run_on_new_loop
 from trimast.net.grpc_channel import open_channel
 from trimast.net.grpc_server import new_grpc_server, start_grpc_server

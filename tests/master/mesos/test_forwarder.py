@@ -11,7 +11,6 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from tests.harness.master.fake_leadership import M1, M2, Leadership, Log
-from trimast.auth.http_guard import ON_BEHALF_OF
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.master.auth.interceptor import CallLimits
 from trimast.master.mesos import forwarder as subject
@@ -22,6 +21,7 @@ from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
+from trimast.net.http_guard import ON_BEHALF_OF
 from trimast.net.http_server import HttpServer, new_application
 from trimast.net.large_input import LARGE_BYTES
 from trimast.process.event_loop import Throttle

@@ -11,9 +11,8 @@ import pytest
 
 from tests.harness.clients.fake_master import FakeMaster
 from tests.harness.clients.fake_quorum import told
-from trimast.auth import renewal
 from trimast.auth.identity_directory import MASTERS_FILE, MASTERS_HEADER, write_masters
-from trimast.net import master_locator
+from trimast.net import master_locator, renewal
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import (
     NO_EFFECT,

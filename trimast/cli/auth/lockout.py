@@ -13,7 +13,6 @@ from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 from trimast.auth.authority import key_to_pem, new_key
 from trimast.auth.certificates import key_digest
-from trimast.auth.enrollment import CannotEnroll, KeyRefused, load_or_create_key, renew
 from trimast.auth.identity_directory import (
     KEY_FILE,
     balancer_in,
@@ -32,6 +31,7 @@ from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.model.identity import IdentityKind
 from trimast.model.strings import printable
 from trimast.net.api_client import Document
+from trimast.net.enrollment import CannotEnroll, KeyRefused, load_or_create_key, renew
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
 from trimast.net.responses import LockoutPlan, LockoutProgress
 

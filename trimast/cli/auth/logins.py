@@ -8,10 +8,8 @@ from typing import Final
 
 import click
 
-from trimast.auth.enrollment import CannotEnroll, KeyRefused
 from trimast.auth.known_clusters import clusters_directory, known_clusters
 from trimast.auth.own_identity import OwnIdentity
-from trimast.auth.renewal import renew_certificate
 from trimast.cli.auth.requests import identity_of
 from trimast.cli.connection import Masters, Target, masters_options, open_api, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, run_async
@@ -19,7 +17,9 @@ from trimast.cli.output import json_option, print_rows
 from trimast.model.identity import IdentityKind, format_login_id
 from trimast.model.units import format_timestamp
 from trimast.net.api_client import ApiClient
+from trimast.net.enrollment import CannotEnroll, KeyRefused
 from trimast.net.errors import ClusterError, Denied, InvalidRequest, NotFound
+from trimast.net.renewal import renew_certificate
 from trimast.net.responses import EndedLogin, LoginRow
 
 COLUMNS: Final = ("id", "user", "kind", "host", "address", "created", "expires", "parent")

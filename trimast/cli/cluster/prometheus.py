@@ -10,7 +10,6 @@ import click
 
 from trimast import monitoring
 from trimast.auth.authority import key_to_pem
-from trimast.auth.enrollment import CannotEnroll, EnrollmentRefused, join, load_or_create_key, renew
 from trimast.auth.identity_directory import (
     CA_FILE,
     CERTIFICATE_FILE,
@@ -27,6 +26,7 @@ from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.model.access import Level
 from trimast.model.identity import MEMBER_HOST, IdentityKind
 from trimast.model.status import TARGETS_PATH
+from trimast.net.enrollment import CannotEnroll, EnrollmentRefused, join, load_or_create_key, renew
 
 RULES: Final = Path(monitoring.__file__).with_name("alerts.yml").resolve()
 """The alerting rules of `deploy/prometheus/`, which every installation includes."""

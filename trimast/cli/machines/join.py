@@ -9,15 +9,6 @@ import click
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 from trimast.auth.authority import key_to_pem
-from trimast.auth.enrollment import (
-    CannotEnroll,
-    EnrollmentRefused,
-    LeaderUnknown,
-    is_key_known,
-    is_named_by,
-    load_or_create_key,
-)
-from trimast.auth.enrollment import join as enroll
 from trimast.auth.identity_directory import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
@@ -56,6 +47,15 @@ from trimast.cli.machines.token_input import read_token, token_argument
 from trimast.model.addresses import host_in
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import JoinToken
+from trimast.net.enrollment import (
+    CannotEnroll,
+    EnrollmentRefused,
+    LeaderUnknown,
+    is_key_known,
+    is_named_by,
+    load_or_create_key,
+)
+from trimast.net.enrollment import join as enroll
 from trimast.net.listener import is_foreign_address
 from trimast.process.service_account import acting_as
 

@@ -7,14 +7,6 @@ from pathlib import Path
 import click
 
 from trimast.auth.authority import key_to_pem, new_key
-from trimast.auth.enrollment import (
-    CannotEnroll,
-    Enrolled,
-    EnrollmentRefused,
-    load_or_create_key,
-    renew,
-)
-from trimast.auth.enrollment import join as enroll
 from trimast.auth.identity_directory import (
     read_authorities,
     trusts_any_of,
@@ -32,6 +24,14 @@ from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.machines.directories import master_option, parse_master_address
 from trimast.cli.machines.token_input import STANDARD_INPUT, read_token, token_argument
 from trimast.model.identity import IdentityKind
+from trimast.net.enrollment import (
+    CannotEnroll,
+    Enrolled,
+    EnrollmentRefused,
+    load_or_create_key,
+    renew,
+)
+from trimast.net.enrollment import join as enroll
 
 
 def report_replaced_login(cluster: str, replaced: Path | None) -> None:

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from trimast.auth.authority import key_to_pem
-from trimast.auth.enrollment import EnrollmentRefused
 from trimast.cli.cluster import prometheus
 from trimast.cli.connection import Target, resolve_masters
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind
+from trimast.net.enrollment import EnrollmentRefused
 
 
 def test_only_a_revoked_key_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,15 +12,15 @@ from cryptography import x509
 from tests.harness.certificates import Known, authority, identity_of, issued
 from trimast.auth.authority import key_to_pem, new_key
 from trimast.auth.certificates import key_digest
-from trimast.auth.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
 from trimast.auth.identity_directory import KEY_FILE, masters_in, write_identity, write_masters
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
-from trimast.auth.renewal import renew_certificate
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
+from trimast.net.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
 from trimast.net.errors import FORWARD_HEADER
 from trimast.net.http_server import HttpServer, json_error, new_application
+from trimast.net.renewal import renew_certificate
 
 
 class Masters:
@@ -120,7 +120,7 @@ def test_a_token_with_the_address_of_this_machine_is_explained(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # Loopback stands in for the NAT address that all guests of a hypervisor share.
-    monkeypatch.setattr("trimast.auth.enrollment.is_loopback", lambda _host: False)
+    monkeypatch.setattr("trimast.net.enrollment.is_loopback", lambda _host: False)
     token = JoinToken(IdentityKind.AGENT, b"", b"", ("127.0.0.1:1",))
     with pytest.raises(CannotEnroll, match=r"has that address itself.*init --address") as failure:
         asyncio.run(join(token, new_key()))

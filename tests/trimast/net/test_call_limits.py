@@ -7,10 +7,10 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
-from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.net.call_limits import ClientCalls, usable_limit
 from trimast.process.fair_slots import NoFreeSlot
 
 ANN = Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))

@@ -16,7 +16,13 @@ from tests.harness.certificates import NOW, Known, authority, identity_of
 from tests.harness.other_user import run_as_nobody
 from trimast.auth.access_log import NAME, AccessLog
 from trimast.auth.client_context import context_trusting
-from trimast.auth.http_guard import (
+from trimast.auth.identification import Identifier
+from trimast.auth.local_users import LocalUsers
+from trimast.auth.principal import Principal, current_principal
+from trimast.model.access import Grant, Level, Verb
+from trimast.model.identity import MASTER_HOST, IdentityKind
+from trimast.net.errors import ErrorCode
+from trimast.net.http_guard import (
     ASKED_FROM,
     CLIENT_CERTIFICATE,
     ON_BEHALF_OF,
@@ -26,12 +32,6 @@ from trimast.auth.http_guard import (
     identity_headers,
     restrict_to_local_users,
 )
-from trimast.auth.identification import Identifier
-from trimast.auth.local_users import LocalUsers
-from trimast.auth.principal import Principal, current_principal
-from trimast.model.access import Grant, Level, Verb
-from trimast.model.identity import MASTER_HOST, IdentityKind
-from trimast.net.errors import ErrorCode
 from trimast.net.http_server import HttpServer, new_application
 from trimast.process.background_writer import flush_writers
 

@@ -5,11 +5,11 @@ from typing import Final
 
 import structlog
 
-from trimast.auth.enrollment import CannotEnroll, KeyRefused, UnknownAuthority, renew
 from trimast.auth.identity_directory import balancer_in, write_identity
 from trimast.auth.known_clusters import list_master_addresses
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
+from trimast.net.enrollment import CannotEnroll, KeyRefused, UnknownAuthority, renew
 from trimast.net.errors import Denied, NoLeader
 
 log = structlog.get_logger()
