@@ -5,6 +5,7 @@ import os
 import shutil
 import sys
 from pathlib import Path
+from typing import Any
 
 import psutil
 import pytest
@@ -46,7 +47,7 @@ sys.exit(int(sys.argv[2]))
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
-def submit(cluster: ClusterFile, directory: Path, exit_code: int, **fields: object) -> jobs.Job:
+def submit(cluster: ClusterFile, directory: Path, exit_code: int, **fields: Any) -> jobs.Job:
     shutil.copy(SCRIPT, directory)
     (directory / "squares.py").write_text(PROGRAM)
     return jobs.submit(

@@ -9,7 +9,7 @@ import time
 import warnings
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, Unpack
 
 from dask.utils import parse_bytes, parse_timedelta
 from distributed import Security, SpecCluster, Status
@@ -19,12 +19,31 @@ from tornado.ioloop import PeriodicCallback
 from trimast import jobs
 from trimast.dask.job import JobTemplate, WorkerJob, find_error
 from trimast.dask.scheduler import JobScheduler, RestoringScheduler
+from trimast.jobs.fields import DaskFields
 from trimast.jobs.watchdog import Watchdog
 from trimast.slurm.engines import translate_dask
 from trimast.slurm.request import format_warning
 
 RETRY_S: Final = 10
 _log: Final = logging.getLogger(__name__)
+
+
+class ClusterOptions(DaskFields, total=False):
+    """The fields of the workers' jobs, and the supported arguments of dask-jobqueue."""
+
+    account: str | None
+    cores: int | None
+    job_cpu: int | None
+    job_directives_skip: list[str] | None
+    job_extra_directives: list[str] | None
+    job_mem: int | str | None
+    job_name: str | None
+    job_script_prologue: list[str] | None
+    log_directory: str | None
+    processes: int | None
+    queue: str | None
+    shebang: str | None
+    walltime: str | None
 
 
 class TrimastCluster(SpecCluster):  # type: ignore[misc]
@@ -61,7 +80,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         worker_options: Mapping[str, Any] | None = None,
         asynchronous: bool = False,
         loop: Any = None,
-        **fields: Any,
+        **fields: Unpack[ClusterOptions],
     ) -> None:
         if isinstance(memory, str) and not memory.isdigit():  # All units are powers of 1024.
             memory = parse_bytes(re.sub(r"(?i)([kmgt])i?b?$", r"\1iB", memory)) // 2**20
@@ -69,14 +88,13 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         if request.warnings:
             warnings.warn(format_warning(request.warnings), stacklevel=2)
         cores = fields.get("cores") or request.fields["cpus"]
-        fields = request.fields
         self._masters = masters if isinstance(masters, str) else ",".join(masters)
         name = f"{name}-{os.urandom(4).hex()}"
         jobs.list_jobs(name=name, masters=masters)  # Fail now if there is no cluster.
         security = Security.temporary()
         worker_options = {"nthreads": max(1, int(cores)), **(worker_options or {})}
-        fields["masters"] = masters
-        self.template = JobTemplate(f"{name}-*", python, security, worker_options, **fields)
+        job_fields = {**request.fields, "masters": masters}
+        self.template = JobTemplate(f"{name}-*", python, security, worker_options, job_fields)
         self._numbers = itertools.count()
         self._error: Exception | None = None
         self._has_had_workers = False
@@ -93,7 +111,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
             "dashboard_address": dashboard_address or "127.0.0.1:0",
             **(scheduler_options or {}),
         }
-        size = {"nthreads": worker_options["nthreads"], "memory": fields["memory"] * 2**20}
+        size = {"nthreads": worker_options["nthreads"], "memory": job_fields["memory"] * 2**20}
         scheduler_class = RestoringScheduler if keep_scattered else JobScheduler
         super().__init__(
             scheduler={"cls": scheduler_class, "options": options},

@@ -15,6 +15,7 @@ from distributed.deploy.spec import ProcessInterface
 
 from trimast import jobs
 from trimast.jobs.connections import connect
+from trimast.jobs.description import RESERVED_BY_DASK
 from trimast.jobs.engines.archive import ARCHIVE, START, pack_worker
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.slurm.engines import with_setup
@@ -23,7 +24,6 @@ UPLOAD_REUSE_S: Final = 10
 _START: Final = f"import gc; gc.disable(); {START}"
 _ENV: Final = {"OMP_NUM_THREADS": "1", "MALLOC_TRIM_THRESHOLD_": "65536", "PYTHONHASHSEED": "6640"}
 """As in Dask's own workers: each thread uses one core, and all workers compute the same hashes."""
-_RESERVED: Final = {"array", "count", "cron", "gang", "items", "kill_signal", "service"}
 _log: Final = logging.getLogger(__name__)
 
 
@@ -40,9 +40,9 @@ class JobTemplate:
         python: str | None,
         security: Security,
         options: Mapping[str, Any],
-        **fields: Any,
+        fields: dict[str, Any],
     ) -> None:
-        if reserved := sorted(fields.keys() & _RESERVED):
+        if reserved := sorted(fields.keys() & RESERVED_BY_DASK):
             raise ValueError(f"{reserved[0]}: does not apply to Dask workers; leave it out")
         self._pattern = pattern
         self._python = python

@@ -2,15 +2,15 @@
 
 import socket
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 from trimast.jobs.connections import connect
+from trimast.jobs.fields import UriFields
 from trimast.model.addresses import split_host_port
 from trimast.net.errors import ClusterError
 from trimast.net.responses import AgentRow
 
 
-def upload(data: bytes, path: str, *, masters: str | Sequence[str] = "") -> dict[str, Any]:
+def upload(data: bytes, path: str, *, masters: str | Sequence[str] = "") -> UriFields:
     """Upload data for a job that is about to be submitted, and return an entry for its `uris`.
 
     Only your own jobs can download the data, so it may contain secrets.

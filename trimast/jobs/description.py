@@ -17,6 +17,19 @@ _CHARS_SHOWN: Final = 40
 _COMMAND: Final = "a string, or a list of strings that begins with the program"
 NONE: Final = "none"
 """The value that turns off the default of `project` or `requirements`."""
+RESERVED_BY_MAP: Final = (
+    "command",
+    "count",
+    "array",
+    "calls",
+    "service",
+    "gang",
+    "cron",
+    "oom_policy",
+)
+"""The fields that `map` sets itself, or that do not apply to calls."""
+RESERVED_BY_DASK: Final = ("array", "count", "cron", "gang", "items", "kill_signal", "service")
+"""The fields that do not apply to Dask workers."""
 FILE_NAME_HINT: Final = (
     "if it is the name of a file, let a shell on the agent find it: sh -c 'cat caf?.txt'"
 )

@@ -4,11 +4,11 @@ import inspect
 import reprlib
 import time
 import warnings
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, Unpack
 
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi
@@ -30,6 +30,9 @@ from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
 from trimast.net.errors import ClusterError, MasterOutdated, NotFound
 from trimast.net.responses import AttemptRow, JobDetails, JobRow
+
+if TYPE_CHECKING:
+    from trimast.jobs.fields import JobFields
 
 
 @dataclass(frozen=True, slots=True)
@@ -462,9 +465,11 @@ def submit(
     masters: str | Sequence[str] = "",
     check_index: int | None = None,
     owner: str | None = None,
-    **fields: Any,
+    **fields: "Unpack[JobFields]",
 ) -> Job:
-    """Submit a job without waiting. Warns with NeverStarts if no agent can ever run it.
+    """Submit a job and return as soon as the masters have stored it.
+
+    The job continues if this process exits. To call a Python function, use `map` instead.
 
     Args:
         command: A string is a shell command; a list is a program and its arguments. Without one,
@@ -473,13 +478,37 @@ def submit(
         masters: HTTP addresses; default: those that the command line would use.
         check_index: Submit only if the job still has this `modify_index`; with 0, only a new job.
         owner: The user whose job this updates, if it is not yours. Only operators may do that.
-        fields: As in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
+        fields: The fields of the job. `trimast.jobs.fields.JobFields` and docs/jobs.md give the
+            type, unit and default of each. The most common ones follow.
+
+    Keyword Args:
+        count: The number of instances. The number of each replaces `{}` in the command.
+        items: One value per instance, which replaces `{}` instead.
+        cpus: The cores of each instance.
+        memory: The memory of each instance, in MiB or as a string such as "2G".
+        retries: How often a failed instance is retried, or "always".
+        time_limit: The time limit of each attempt, such as "1h30m".
+        env: Environment variables.
+        files: Files and directories to upload into each sandbox.
+        after: The names of the jobs that must succeed first.
+
+    Returns:
+        A handle with which to wait for the job, read its output or cancel it.
+
+    Warns:
+        NeverStarts: No agent can ever run the job.
 
     Raises:
         ValueError: Names the invalid field.
         Conflict: The name belongs to a finished job, to another user's, or to one that cannot be
             updated, or `check_index` does not match.
         ClusterError: The cluster cannot be reached, or refuses the job.
+
+    Example::
+
+        job = submit(["./simulate", "--seed", "{}"], count=100, files=["simulate"], memory="2G")
+        job.wait()
+        print(job.outputs()[0].decode())
     """
     described = description(command, name=name, **fields)
     submission = connect(masters).submit(described, check_index=check_index, owner=owner)
@@ -487,22 +516,24 @@ def submit(
     return Job(described["name"], as_addresses(masters), submission["index"])
 
 
-def _derive_signature() -> inspect.Signature:
-    """Return the signature of `submit` with a keyword per field, for `help` and for completion."""
-    written = inspect.signature(submit)
+def expand_signature(function: Callable[..., object], reserved: Container[str] = ()) -> None:
+    """Replace `**fields` by a keyword per field, for `help` and for completion in notebooks."""
+    written = inspect.signature(function)
     parameters = {
         name: parameter for name, parameter in written.parameters.items() if name != "fields"
     }
     for name, spec_field in fields_of(ClientJobSpec).items():
+        if name in reserved:
+            continue
         default = spec_field.default
         if spec_field.doc.default_with or spec_field.nested:
             default = None
         keyword = inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default)
         parameters.setdefault(name, keyword)
-    return written.replace(parameters=list(parameters.values()))
+    vars(function)["__signature__"] = written.replace(parameters=list(parameters.values()))
 
 
-submit.__signature__ = _derive_signature()  # type: ignore[attr-defined]
+expand_signature(submit)
 
 
 def description(

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from trimast.jobs.api import JobApi
 from trimast.jobs.calls.payload import pack_calls, result_of
@@ -17,16 +17,25 @@ from trimast.jobs.calls.receiver import Receiver
 from trimast.jobs.calls.worker import INSIDE_CALL, RESULTS, RETURNED, Outcome
 from trimast.jobs.calls.worker_count import SIZE_FIELDS, choose_worker_count
 from trimast.jobs.connections import as_addresses, connect
-from trimast.jobs.description import NONE, BadDescription, check_description, new_name
+from trimast.jobs.description import (
+    NONE,
+    RESERVED_BY_MAP,
+    BadDescription,
+    check_description,
+    new_name,
+)
 from trimast.jobs.engines.archive import ARCHIVE, START
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.jobs.errors import CallFailed, warn_about
-from trimast.jobs.job import Job
+from trimast.jobs.job import Job, expand_signature
 from trimast.model.jobs.choices import BUILD_FAILED, CALLERS_MAX
 from trimast.model.jobs.spec import JobSpec, parse_duration
 from trimast.model.specs import load_spec
 from trimast.net.errors import ClusterError
 from trimast.net.uploads import RENEW_AFTER_S
+
+if TYPE_CHECKING:
+    from trimast.jobs.fields import MapFields
 
 RETURNS_EXCEPTIONS: Final = "trimast.return_exceptions"
 """The label from which `results` learns how `map` was called."""
@@ -36,11 +45,21 @@ WAVES: Final = 4
 """The number of ranges into which other maps divide their items. Earlier results depend on it."""
 FINISH_TIMEOUT_S: Final = 30.0
 EXIT_TIMEOUT_S: Final = 1.0
-_RESERVED: Final = ("command", "count", "array", "calls", "service", "gang", "cron", "oom_policy")
 
 
 def map(  # noqa: A001 - It does what the built-in one does.
-    function: Callable[[Any], Any], items: Iterable[Any], **options: Any
+    function: Callable[[Any], Any],
+    items: Iterable[Any],
+    *,
+    return_exceptions: bool = False,
+    cpus: float = 1,
+    retries: int = 0,
+    chunk: int | None = None,
+    progress: bool = True,
+    python: str | None = None,
+    name: str = "",
+    masters: str | Sequence[str] = (),
+    **fields: "Unpack[MapFields]",
 ) -> list[Any]:
     """Call `function(item)` for each item on the cluster, and return the results in their order.
 
@@ -51,54 +70,112 @@ def map(  # noqa: A001 - It does what the built-in one does.
     in the same process, because the outer calls may hold all CPUs.
 
     Args:
-        options: See `as_completed`.
+        function: Takes one item. It is pickled, as are the items and the results.
+        items: The argument of each call. All items are read before the first call.
+        return_exceptions: Return exceptions as results, instead of raising the first one.
+        cpus: The cores of each call.
+        retries: How often a call is repeated after an exception, a crash or the time limit.
+        chunk: The most items per instance; by default, an equal share for each worker.
+        progress: Show a progress bar, or without a terminal the name of the job.
+        python: An interpreter on the agents, to use instead of building an environment. It needs
+            cloudpickle and the function's packages.
+        name: The job's name; by default, the function's name and a random suffix.
+        masters: HTTP addresses; default: those that the command line would use.
+        fields: Further fields of the job, which `trimast.jobs.fields.MapFields` lists.
+
+    Keyword Args:
+        memory: The memory of each call, in MiB or as a string such as "2G".
+        time_limit: The time limit of each call, such as "90s".
+        project: The directory to send, or "none"; by default, the project of the main script.
+        requirements: The packages of the calls; by default, those of the script, of its project's
+            lock file, or of this interpreter.
+
+    Returns:
+        One result per item. To get results while other calls still run, use `as_completed`.
 
     Raises:
+        ValueError: Names the invalid field.
+        ClusterError: The cluster cannot be reached, or refuses the job.
         Exception: What a call has raised. A note names the item; the cause is the traceback.
         CallFailed: A call has crashed, or was killed for its memory or its time limit. Or the
             environment cannot be built.
     """
     items = list(items)
     results: list[Any] = [None] * len(items)
-    for index, result in _call_all(function, items, **options):
-        results[index] = result
+    calls = _call_all(
+        function,
+        items,
+        return_exceptions=return_exceptions,
+        cpus=cpus,
+        retries=retries,
+        chunk=chunk,
+        progress=progress,
+        python=python,
+        name=name,
+        masters=masters,
+        **fields,
+    )
+    with closing(calls):
+        for index, result in calls:
+            results[index] = result
     return results
 
 
 def as_completed(
-    function: Callable[[Any], Any], items: Iterable[Any], **options: Any
+    function: Callable[[Any], Any],
+    items: Iterable[Any],
+    *,
+    return_exceptions: bool = False,
+    cpus: float = 1,
+    retries: int = 0,
+    chunk: int | None = None,
+    progress: bool = True,
+    python: str | None = None,
+    name: str = "",
+    masters: str | Sequence[str] = (),
+    **fields: "Unpack[MapFields]",
 ) -> Iterator[tuple[Any, Any]]:
     """Like `map`, but yield each item with its result as soon as that is known.
 
     If the iterator is closed or interrupted, the job is cancelled.
 
-    Keyword Args:
-        return_exceptions: Return exceptions as results, instead of raising the first one.
-        cpus, memory: The resources of each call.
-        time_limit: The time limit of each call, such as "90s".
-        retries: How often a call is repeated after an exception, a crash or the time limit.
-        chunk: The most items per instance; by default, an equal share for each worker.
-        progress: Show a progress bar, or without a terminal the name of the job.
-        project: The directory to send, or "none"; by default, the project of the main script.
-        requirements: The packages of the calls; by default, those of the script, of its project's
-            lock file, or of this interpreter.
-        python: An interpreter on the agents, to use instead of building an environment. It needs
-            cloudpickle and the function's packages.
-        name, masters, ...: As for `submit`.
+    The arguments and errors are those of `map`. The job is submitted when the iteration begins.
+
+    Example::
+
+        for seed, energy in trimast.jobs.as_completed(simulate, range(300), memory="2G"):
+            print(seed, energy)
     """
     items = list(items)
-    with closing(_call_all(function, items, **options)) as calls:
+    calls = _call_all(
+        function,
+        items,
+        return_exceptions=return_exceptions,
+        cpus=cpus,
+        retries=retries,
+        chunk=chunk,
+        progress=progress,
+        python=python,
+        name=name,
+        masters=masters,
+        **fields,
+    )
+    with closing(calls):
         for index, result in calls:
             yield items[index], result
+
+
+expand_signature(map, RESERVED_BY_MAP)
+expand_signature(as_completed, RESERVED_BY_MAP)
 
 
 def _call_all(
     function: Callable[[Any], Any],
     items: Sequence[Any],
     *,
-    return_exceptions: bool = False,
-    progress: bool = True,
-    name: str = "",
+    return_exceptions: bool,
+    progress: bool,
+    name: str,
     **options: Any,
 ) -> Generator[tuple[int, Any], None, None]:
     """Yield the index of each item with its result, in order of completion."""
@@ -152,16 +229,16 @@ def _submit(
     function: Callable[[Any], Any],
     items: Sequence[Any],
     *,
-    cpus: float = 1,
-    retries: int = 0,
+    cpus: float,
+    retries: int,
     time_limit: str | None = None,
-    chunk: int | None = None,
-    python: str | None = None,
-    masters: str | Sequence[str] = (),
+    chunk: int | None,
+    python: str | None,
+    masters: str | Sequence[str],
     **fields: Any,
 ) -> tuple[Job, Receiver]:
     """Return the submitted job, and the receiver of its outcomes."""
-    if reserved := [field for field in _RESERVED if field in fields]:
+    if reserved := [field for field in RESERVED_BY_MAP if field in fields]:
         raise BadDescription(f"{reserved[0]}: cannot be set for `map`; use `submit`")
     if not isinstance(cpus, int | float) or not cpus > 0:
         raise BadDescription(f"cpus: must be a positive number, not {cpus!r}")
