@@ -4,8 +4,6 @@
 
 * aiohttp loads the system's CA certificates when it is imported: 2 MiB and 0.1 s. Code that
   connects to public servers, such as the fetcher, loads them itself.
-
-* pysyncobj imports cryptography for passwords between masters, which we do not use: 4 MiB.
 """
 
 import os
@@ -18,10 +16,6 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 # None makes Python report that there is no such module.
 sys.modules.setdefault("rich", cast(ModuleType, None))
-
-_encryptor = ModuleType("pysyncobj.encryptor")
-vars(_encryptor).update(HAS_CRYPTO=False, getEncryptor=None)
-sys.modules.setdefault(_encryptor.__name__, _encryptor)
 
 # OpenSSL reads the paths of CA certificates from these variables.
 _CA_VARIABLES = ("SSL_CERT_FILE", "SSL_CERT_DIR")
