@@ -23,7 +23,6 @@ from trimast.agent.environments.builds import Builder, BuildRequest, BuildRules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.failures import BuildFailed, NoSpace
 from trimast.agent.environments.memos import FailedBuilds, Memo
-from trimast.agent.environments.shared_calls import SharedCalls
 from trimast.agent.environments.steps import StepRunner
 from trimast.agent.launcher.messages import StartTask
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
@@ -34,6 +33,7 @@ from trimast.model.command import Uri
 from trimast.model.jobs.choices import BUILD_LOG, ENVIRONMENT_ARCHIVE
 from trimast.process.durable_files import write_all
 from trimast.process.fair_slots import FairSlots
+from trimast.process.shared_calls import SharedCalls
 
 log = structlog.get_logger()
 

@@ -8,6 +8,7 @@ from typing import Final
 from trimast.agent.launcher.cgroups.interface import Usage
 from trimast.agent.launcher.messages import UsageReport
 from trimast.model.ids import LaunchId
+from trimast.process.shared_calls import SharedCalls
 
 RESPONSE_TIMEOUT_S: Final = 2.0
 
@@ -27,18 +28,20 @@ class UsageQuery:
     """A usage query whose response is shared by concurrent callers."""
 
     def __init__(self) -> None:
+        self._queries = SharedCalls[dict[LaunchId, TaskUsage]](cancels_abandoned=False)
         self._response: asyncio.Future[dict[LaunchId, TaskUsage]] | None = None
 
     async def ask(self, send: Callable[[], None]) -> dict[LaunchId, TaskUsage]:
         """Return the usage of each task, or {} if the launcher times out."""
-        if self._response is None or self._response.done():
-            self._response = asyncio.get_running_loop().create_future()
-            send()
+        return await self._queries.join(None, lambda: self._query(send))
+
+    async def _query(self, send: Callable[[], None]) -> dict[LaunchId, TaskUsage]:
+        self._response = asyncio.get_running_loop().create_future()
+        send()
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT_S):
-                return await asyncio.shield(self._response)
+                return await self._response
         except TimeoutError:
-            self._response = None
             return {}
 
     def on_report(self, report: UsageReport) -> None:

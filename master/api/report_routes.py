@@ -1,10 +1,10 @@
 """The routes that summarize work: reports, timelines, events, instances and definitions."""
 
-import asyncio
 import dataclasses
 import re
 from collections.abc import Callable, Generator, Hashable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from time import monotonic, perf_counter
 from typing import Annotated, Any, Final, Literal, TypeVar
 
@@ -32,6 +32,7 @@ from trimast.model.status_update import CallCounts
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import run_in_slices
 from trimast.process.fair_slots import FairSlots
+from trimast.process.shared_calls import SharedCalls
 
 REUSE_FACTOR: Final = 50
 """A summary is reused for this many times as long as it took, so it costs 2 % of a core at most."""
@@ -59,8 +60,8 @@ class JobDefinition:
 
 @dataclass(slots=True)
 class _Entry:
-    task: "asyncio.Task[Any]"
-    until_s: float = float("inf")
+    summary: Any
+    until_s: float
 
 
 class SummaryCache:
@@ -68,6 +69,7 @@ class SummaryCache:
 
     def __init__(self) -> None:
         self._entries: dict[Hashable, _Entry] = {}
+        self._computations = SharedCalls[_Entry](cancels_abandoned=False)
         self._turn = FairSlots("reports", 1)
 
     async def get(
@@ -76,29 +78,27 @@ class SummaryCache:
         """Return a recent result of `steps`, or any earlier one if it `is_final`."""
         entry = self._entries.pop(key, None)
         if entry is None or monotonic() >= entry.until_s:
-            entry = _Entry(asyncio.create_task(self._compute(key, steps, is_final=is_final)))
-        self._entries[key] = entry
-        if len(self._entries) > CACHE_ENTRIES_MAX:
-            del self._entries[next(iter(self._entries))]
-        result: _Result = await asyncio.shield(entry.task)
-        return result
+            compute = partial(self._compute, key, steps, is_final=is_final)
+            entry = await self._computations.join(key, compute)
+        else:
+            self._entries[key] = entry  # It is now the most recently used entry.
+        summary: _Result = entry.summary
+        return summary
 
     async def _compute(
         self, key: Hashable, steps: Callable[[], Generator[None, None, Any]], *, is_final: bool
-    ) -> Any:
-        reuse_s = 0.0
-        try:
-            async with self._turn.hold(current_user()):
-                began_s = perf_counter()
-                result = await run_in_slices(steps())
-                if is_final:
-                    reuse_s = float("inf")
-                else:
-                    reuse_s = REUSE_FACTOR * (perf_counter() - began_s)
-                return result
-        finally:
-            if key in self._entries:
-                self._entries[key].until_s = monotonic() + reuse_s
+    ) -> _Entry:
+        async with self._turn.hold(current_user()):
+            began_s = perf_counter()
+            summary = await run_in_slices(steps())
+            reuse_s = REUSE_FACTOR * (perf_counter() - began_s)
+        if is_final:
+            reuse_s = float("inf")
+        entry = _Entry(summary, monotonic() + reuse_s)
+        self._entries[key] = entry
+        if len(self._entries) > CACHE_ENTRIES_MAX:
+            del self._entries[next(iter(self._entries))]
+        return entry
 
 
 class ReportRoutes:

@@ -10,6 +10,7 @@ from trimast.master.server.catch_up import AppliedLog, has_caught_up
 from trimast.master.views.service_addresses import InstanceAddress, address_of, numbers_of
 from trimast.model.ids import JobName
 from trimast.process.event_loop import Slice, rest
+from trimast.process.shared_calls import SharedCalls
 
 CACHE_PER_INSTANCE_S: Final = 0.000_05
 """How long cached addresses are reused after a change, per instance of the service.
@@ -47,13 +48,13 @@ class _CacheEntry(NamedTuple):
         applied_index: The applied index when the read started.
     """
 
-    task: asyncio.Task[ServiceAddresses]
+    addresses: ServiceAddresses
     applied_index: int
     until_s: float
 
     def is_fresh(self, applied_index: int, now_s: float) -> bool:
         is_unchanged = applied_index == self.applied_index
-        return is_unchanged or now_s < self.until_s or not self.task.done()
+        return is_unchanged or now_s < self.until_s
 
 
 class AddressReader:
@@ -63,6 +64,7 @@ class AddressReader:
         self.registry: Final = registry
         self._log = log
         self._is_current = False
+        self._reads = SharedCalls[ServiceAddresses](cancels_abandoned=False)
         self._cache: dict[JobName, _CacheEntry] = {}
 
     def check_current(self) -> None:
@@ -82,14 +84,18 @@ class AddressReader:
         now_s = asyncio.get_running_loop().time()
         index, _ = self._log.applied_position()
         entry = self._cache.get(name)
-        if entry is None or not entry.is_fresh(index, now_s):
-            task = asyncio.create_task(read_addresses(self.registry, name))
-            until_s = now_s + CACHE_PER_INSTANCE_S * self.registry.jobs.number_open(name)
-            self._cache.pop(name, None)
-            self._cache[name] = entry = _CacheEntry(task, index, until_s)
-            if len(self._cache) > CACHE_ENTRIES_MAX:
-                del self._cache[next(iter(self._cache))]
-        return await asyncio.shield(entry.task)
+        if entry is not None and entry.is_fresh(index, now_s):
+            return entry.addresses
+        return await self._reads.join(name, lambda: self._read(name, index, now_s))
+
+    async def _read(self, name: JobName, applied_index: int, now_s: float) -> ServiceAddresses:
+        until_s = now_s + CACHE_PER_INSTANCE_S * self.registry.jobs.number_open(name)
+        addresses = await read_addresses(self.registry, name)
+        self._cache.pop(name, None)
+        self._cache[name] = _CacheEntry(addresses, applied_index, until_s)
+        if len(self._cache) > CACHE_ENTRIES_MAX:
+            del self._cache[next(iter(self._cache))]
+        return addresses
 
 
 async def read_addresses(registry: RegistryState, name: JobName) -> ServiceAddresses:

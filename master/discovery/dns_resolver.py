@@ -5,7 +5,7 @@ import re
 import socket
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from ipaddress import ip_address
 from itertools import islice
 from random import Random
@@ -31,6 +31,7 @@ from trimast.master.views.service_addresses import InstanceAddress, address_of
 from trimast.model.addresses import address_in
 from trimast.model.ids import JobName
 from trimast.process.clock import monotonic_ms
+from trimast.process.shared_calls import SharedCalls
 
 log = structlog.get_logger()
 
@@ -87,7 +88,7 @@ class HostAddresses:
     def __init__(self) -> None:
         self._cache: dict[str, _CacheEntry] = {}
         """Ordered by the time of resolution, oldest first."""
-        self._resolving: dict[str, asyncio.Task[None]] = {}
+        self._resolving = SharedCalls[None]()
         self._lookups = asyncio.Semaphore(LOOKUPS_MAX)
 
     def of(self, host: str) -> tuple[bytes, ...]:
@@ -105,10 +106,11 @@ class HostAddresses:
         new: list[asyncio.Task[None]] = []
         for host in {host for host in hosts if address_in(host) is None}:
             cached = self._cache.get(host)
-            if host not in self._resolving and (cached is None or cached.until_ms <= now_ms):
-                self._resolving[host] = asyncio.create_task(self._resolve(host))
+            if cached is not None and now_ms < cached.until_ms:
+                continue
+            lookup = self._resolving.start(host, partial(self._resolve, host))
             if cached is None:
-                new.append(self._resolving[host])
+                new.append(lookup)
         if new:
             await asyncio.wait(new, timeout=WAIT_MAX_S)
 
@@ -123,8 +125,6 @@ class HostAddresses:
         except (OSError, UnicodeError) as error:
             # The previously resolved addresses are still the best guess.
             log.warning("agent_name_unresolved", host=host, error=str(error))
-        finally:
-            del self._resolving[host]
         self._cache.pop(host, None)
         self._cache[host] = _CacheEntry(found, monotonic_ms() + CACHE_TTL_MS)
         if len(self._cache) > HOSTS_MAX:

@@ -1,6 +1,5 @@
 """Renders large listings in short slices, and shares each between concurrent requests."""
 
-import asyncio
 from collections.abc import Callable, Hashable, Iterator
 from typing import Final
 
@@ -10,6 +9,7 @@ from trimast.auth.principal import current_user
 from trimast.mesos.calls import Refusal
 from trimast.process.event_loop import LISTING_SLICE_S, REST_S, Slice, rest
 from trimast.process.fair_slots import FairSlots
+from trimast.process.shared_calls import SharedCalls
 
 WAITING_MAX: Final = 100
 """The maximum number of different listings that may be requested at the same time."""
@@ -38,8 +38,7 @@ class Renderer:
         self._slice_s = slice_s
         self._rest_s = rest_s
         self._turn = FairSlots("listings", 1)
-        self._waiting: dict[Hashable, asyncio.Task[bytes]] = {}
-        self._begun: set[asyncio.Task[bytes]] = set()
+        self._waiting = SharedCalls[bytes](cancels_abandoned=False)
         self._asked = Counter(
             f"trimast_{part}_listings_asked",
             "Listings rendered for HTTP clients; concurrent requests share one.",
@@ -63,20 +62,13 @@ class Renderer:
             Refusal: Too many listings are waiting, or `begin` raised it.
         """
         self._asked.inc()
-        task = self._waiting.get(key)
-        if task is None:
-            if len(self._waiting) >= WAITING_MAX:
-                raise Refusal(503, "Too many concurrent listings")
-            task = asyncio.create_task(self._make(key, begin))
-            self._waiting[key] = task
-            self._begun.add(task)
-            task.add_done_callback(self._begun.discard)
-        # A client that disconnects must not cancel the rendering for the others.
-        return await asyncio.shield(task)
+        if key not in self._waiting and len(self._waiting) >= WAITING_MAX:
+            raise Refusal(503, "Too many concurrent listings")
+        return await self._waiting.join(key, lambda: self._make(key, begin))
 
     async def _make(self, key: Hashable, begin: Callable[[], Iterator[bytes]]) -> bytes:
         async with self._turn.hold(current_user()):
-            del self._waiting[key]
+            self._waiting.forget(key)
             with self._duration.time():
                 return await join_pieces(begin(), self._slice_s, self._rest_s)
 

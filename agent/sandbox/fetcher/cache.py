@@ -15,23 +15,11 @@ from typing import Final
 
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
+from trimast.process.shared_calls import SharedCalls
 
 FILES_MAX: Final = 10_000
 Fill = Callable[[int], Awaitable[None]]
 """A function that downloads to an open file descriptor."""
-
-
-@dataclass(slots=True)
-class _Download:
-    """A download in progress.
-
-    Attributes:
-        waiting: The number of readers. When the last one is cancelled, so is the download.
-    """
-
-    partial: Path
-    task: "asyncio.Task[None]"
-    waiting: int = 0
 
 
 @dataclass(slots=True)
@@ -54,7 +42,7 @@ class FetchCache:
     bytes_max: int
     metrics: FetchMetrics
     _shares: dict[str, _Share] = field(default_factory=dict)
-    _downloads: dict[str, _Download] = field(default_factory=dict)
+    _downloads: SharedCalls[Path] = field(default_factory=SharedCalls)
     _download_count: int = 0
 
     def open(self) -> None:
@@ -70,37 +58,40 @@ class FetchCache:
             self._shares[user].bytes_by_name.move_to_end(name)
             self.metrics.cache_hits.inc()
             return os.open(self.directory / name, os.O_RDONLY | os.O_CLOEXEC)
-        download = self._downloads.get(name)
-        if download is None:
-            self.metrics.cache_misses.inc()
-            self._download_count += 1
-            partial = self.directory / f"{name}.{self._download_count}"
-            task = asyncio.get_running_loop().create_task(_fill(partial, fill))
-            download = self._downloads[name] = _Download(partial, task)
-        else:
+        if name in self._downloads:
             self.metrics.cache_hits.inc()
-        download.waiting += 1
+        else:
+            self.metrics.cache_misses.inc()
+        download = self._downloads.start(name, lambda: self._download(name, fill))
         try:
-            await asyncio.shield(download.task)
-            # There has been no await since the download finished, so the file still exists.
-            return os.open(download.partial, os.O_RDONLY | os.O_CLOEXEC)
+            partial = await self._downloads.wait(name)
+            # Only the last reader moves the file, so it still exists.
+            return os.open(partial, os.O_RDONLY | os.O_CLOEXEC)
         finally:
-            download.waiting -= 1
-            if not download.waiting:
+            if name not in self._downloads:
                 await self._finish(user, name, download)
 
-    async def _finish(self, user: str, name: str, download: _Download) -> None:
-        """Keep the file or cancel the download, after its last reader has left."""
-        if self._downloads.get(name) is download:
-            del self._downloads[name]
-        task = download.task
-        if not task.done():
-            task.cancel()
-            await asyncio.wait([task])
-        if task.cancelled() or task.exception() is not None or self._has(user, name):
-            download.partial.unlink(missing_ok=True)
+    async def _download(self, name: str, fill: Fill) -> Path:
+        """Fill a temporary file, and return its path."""
+        self._download_count += 1
+        partial = self.directory / f"{name}.{self._download_count}"
+        try:
+            await _fill(partial, fill)
+        except BaseException:
+            partial.unlink(missing_ok=True)
+            raise
+        return partial
+
+    async def _finish(self, user: str, name: str, download: asyncio.Task[Path]) -> None:
+        """Keep the file or wait for the cancellation, after the last reader has left."""
+        if not download.done():
+            await asyncio.wait([download])
+        if download.cancelled() or download.exception() is not None:
+            return
+        if self._has(user, name):
+            download.result().unlink(missing_ok=True)
         else:
-            self._keep(user, name, download.partial)
+            self._keep(user, name, download.result())
 
     def _has(self, user: str, name: str) -> bool:
         return user in self._shares and name in self._shares[user].bytes_by_name

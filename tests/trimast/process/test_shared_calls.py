@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from trimast.agent.environments.shared_calls import SharedCalls
+from trimast.process.shared_calls import SharedCalls
 
 
 @pytest.mark.parametrize(("cancelled", "completed"), [(0, 1), (1, 1), (2, 0)])
@@ -29,3 +29,19 @@ def test_a_call_runs_once_and_only_while_it_has_a_caller(cancelled: int, complet
 
     asyncio.run(main())
     assert len(completions) == completed
+
+
+def test_a_caller_that_retries_joins_the_call_that_it_abandoned() -> None:
+    async def main() -> None:
+        calls = SharedCalls[bool](cancels_abandoned=False)
+        may_finish = asyncio.Event()
+        task = calls.start("key", may_finish.wait)
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await calls.wait("key")
+        assert calls.start("key", may_finish.wait) is task
+        may_finish.set()
+        assert await task
+        assert "key" not in calls
+
+    asyncio.run(main())
