@@ -44,9 +44,9 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if not isinstance(step, Participant):
             offers.append(open_offer(state, step, now_ms))
             continue
-        started, spent = take_turn(state, step.role, CHECKS_MAX - checks, now_ms)
-        effects += started
-        checks += spent
+        turn = take_turn(state, step.role, CHECKS_MAX - checks, now_ms)
+        effects += turn.effects
+        checks += turn.checks
         if checks >= CHECKS_MAX:
             break
     if allocator.candidates or allocator.jobs or pacer.can_sweep:

@@ -112,7 +112,10 @@ def find_kept_results(state: LeaderState, machine: PoolMachine) -> list[str]:
     """Return the jobs whose results keep an idle machine from being released."""
     if machine.stage.is_leaving:
         return []
-    return state.pools.kept.get(machine.id, ([], 0))[0]
+    unstored = state.pools.unstored.get(machine.id)
+    if unstored is None:
+        return []
+    return unstored.jobs
 
 
 def can_pools_run(state: LeaderState, job: JobInfo, count: int) -> bool:

@@ -133,6 +133,14 @@ Passed = Mapping[Participant, Resources]
 _NOT_PASSED: Final[Passed] = {}
 
 
+class _Choice(NamedTuple):
+    """The recipient of a part of an agent, and the number of participants that were examined."""
+
+    recipient: Participant | None
+    part: Resources
+    examined: int
+
+
 @dataclass(slots=True)
 class Allocator:
     """Allocates the free resources of candidate agents by fair share.
@@ -316,7 +324,7 @@ class Allocator:
 
     def _find_recipient(
         self, agent_id: AgentId, left: Resources, passed: Passed, now_ms: int
-    ) -> tuple[Participant | None, Resources, int]:
+    ) -> _Choice:
         """Return the next eligible participant, its part of `left`, and the number examined."""
         nothing_reserved = is_plain(left)
         allows = self.filters.allows
@@ -327,7 +335,7 @@ class Allocator:
             examined += 1
             if participant.framework_id == JOBS:
                 if participant in self.jobs:
-                    return participant, left, examined
+                    return _Choice(participant, left, examined)
                 continue
             if not self.pacer.allows(participant, agent_id):
                 continue
@@ -345,12 +353,12 @@ class Allocator:
             if not allows(participant, agent_id, seen, now_ms):
                 continue
             if participant not in passed or not passed[participant].covers(seen):
-                return participant, seen, examined
+                return _Choice(participant, seen, examined)
             if fallback is None:
                 fallback = (participant, seen)
         if fallback is None:
-            return None, NOTHING, examined
-        return (*fallback, examined)
+            return _Choice(None, NOTHING, examined)
+        return _Choice(*fallback, examined)
 
     def _allocation_order(
         self, agent_id: AgentId, left: Resources, passed: Passed

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
 from trimast.model.framework import ancestor_roles, is_within_role
@@ -126,6 +126,15 @@ def add_to(amounts: Amounts, changes: Iterable[tuple[str, int]]) -> None:
 _NOBODY: Final[Mapping[Participant, Resources]] = MappingProxyType({})
 _WHOLE: Final = 1 << 60
 """The share that corresponds to all of a resource."""
+
+
+class ExceededLimit(NamedTuple):
+    """A role's limit on one resource, which a request would exceed."""
+
+    role: RoleRecord
+    resource: str
+    used_milli: int
+    limit_milli: int
 
 
 @dataclass(slots=True)
@@ -406,10 +415,8 @@ class RoleTree:
             self._prune(leaf)
         return ahead
 
-    def limits_against(
-        self, role: str, more: Resources
-    ) -> Iterator[tuple[RoleRecord, str, int, int]]:
-        """Yield the limits that `more` would exceed, as (role, resource, used, limit)."""
+    def limits_against(self, role: str, more: Resources) -> Iterator[ExceededLimit]:
+        """Yield the limits that `more` would exceed."""
         for name in (role, *ancestor_roles(role)):
             record = self.roles.get(name)
             if record is None:
@@ -419,7 +426,7 @@ class RoleTree:
                 used = quota_usage(node, limit.name)
                 asked = more.amounts.scalar_milli(limit.name)
                 if asked and used + asked > limit.milli:
-                    yield record, limit.name, used, limit.milli
+                    yield ExceededLimit(record, limit.name, used, limit.milli)
 
     def used(self, role: str, name: str) -> int:
         """Return the thousandths of a resource that a role's subtree uses or has reserved."""

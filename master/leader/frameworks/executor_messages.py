@@ -1,5 +1,7 @@
 """Forwards messages between frameworks and their executors. Delivery is not guaranteed."""
 
+from typing import NamedTuple
+
 from trimast.master.leader.effects import (
     AnnounceExecutorExit,
     LeaderEffect,
@@ -78,8 +80,7 @@ def on_executor_message(
     route = _route(state, event, now_ms)
     if route is None:
         return []
-    stream_id, agent_id = route
-    return [SendExecutorMessage(stream_id, agent_id, event.executor_id, event.data)]
+    return [SendExecutorMessage(route.stream_id, route.agent_id, event.executor_id, event.data)]
 
 
 def on_executor_exited(
@@ -88,13 +89,19 @@ def on_executor_exited(
     route = _route(state, event, now_ms)
     if route is None:
         return []
-    stream_id, agent_id = route
-    return [AnnounceExecutorExit(stream_id, agent_id, event.executor_id, event.status)]
+    return [AnnounceExecutorExit(route.stream_id, route.agent_id, event.executor_id, event.status)]
+
+
+class _Route(NamedTuple):
+    """The two ends of a message from an executor to its framework."""
+
+    stream_id: StreamId
+    agent_id: AgentId
 
 
 def _route(
     state: LeaderState, event: MessageFromExecutor | ExecutorExited, now_ms: int
-) -> tuple[StreamId, AgentId] | None:
+) -> _Route | None:
     """Return the framework's stream and the executor's agent, or None if either is gone."""
     link = state.agents.links.get(event.link_id)
     if link is None:
@@ -103,4 +110,4 @@ def _route(
     stream = state.frameworks.stream_of.get(event.framework_id)
     if stream is None:
         return None
-    return stream.stream_id, link.agent_id
+    return _Route(stream.stream_id, link.agent_id)

@@ -1,6 +1,7 @@
 """Answers reconciliation requests from the registry, and handles requests to kill tasks."""
 
 from functools import partial
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -133,7 +134,14 @@ def _latest(
     return SendUpdate(stream.stream_id, update)
 
 
-def _state_of_unknown(state: LeaderState, agent_id: AgentId | None) -> tuple[TaskState, str]:
+class _UnknownTask(NamedTuple):
+    """What a framework is told about a task that is not in the registry."""
+
+    state: TaskState
+    message: str
+
+
+def _state_of_unknown(state: LeaderState, agent_id: AgentId | None) -> _UnknownTask:
     """Return the state of a task that is not in the registry.
 
     No agent has to be asked, since every launch is in the registry. Source: explicit reconciliation
@@ -141,10 +149,10 @@ def _state_of_unknown(state: LeaderState, agent_id: AgentId | None) -> tuple[Tas
     """
     agent = state.registry.agents.get(agent_id) if agent_id is not None else None
     if agent is None:
-        return TaskState.UNKNOWN, "Reconciliation: Task is unknown"
+        return _UnknownTask(TaskState.UNKNOWN, "Reconciliation: Task is unknown")
     if not agent.is_reachable:
-        return TaskState.UNREACHABLE, "Reconciliation: Task is unreachable"
-    return TaskState.GONE, "Reconciliation: Task is unknown to the agent"
+        return _UnknownTask(TaskState.UNREACHABLE, "Reconciliation: Task is unreachable")
+    return _UnknownTask(TaskState.GONE, "Reconciliation: Task is unknown to the agent")
 
 
 def on_operation_states_requested(

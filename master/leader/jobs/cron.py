@@ -1,6 +1,6 @@
 """Starts the runs of cron jobs that are due, and computes a user's job limits."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs.queue_updates import update_jobs
@@ -32,7 +32,7 @@ def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         job = state.registry.jobs.records.get(name)
         next_ms: int | None = None
         if job is not None:
-            run, next_ms = _check(job, calendar_ms)
+            run, next_ms = _find_runs(job, calendar_ms)
             if run is not None:
                 budget = budget_for(state.settings, state.registry.access.grant_of(job.owner))
                 effects.append(propose(state, run, now_ms, budget=budget))
@@ -55,12 +55,19 @@ def on_cron_run_decided(state: LeaderState, command: RunCronJob, now_ms: int) ->
     return []
 
 
-def _check(job: JobRecord, calendar_ms: WallMs) -> tuple[RunCronJob | None, int | None]:
+class _Runs(NamedTuple):
+    """The run of a cron job that is due now, and the time of the next run."""
+
+    due: RunCronJob | None = None
+    next_ms: int | None = None
+
+
+def _find_runs(job: JobRecord, calendar_ms: WallMs) -> _Runs:
     """Return the run that is due now, if any, and the time of the next one."""
     cron = job.info.policy.cron
     schedule = job.schedule
     if cron is None or schedule is None or job.held or job.cancelled:
-        return None, None
+        return _Runs()
     try:
         next_ms = next_due_ms(cron, calendar_ms)
         while next_ms is not None and (span := schedule.find_handled(next_ms)):
@@ -68,10 +75,10 @@ def _check(job: JobRecord, calendar_ms: WallMs) -> tuple[RunCronJob | None, int 
         # Only the latest missed time counts, so an outage is not followed by a burst of runs.
         due_ms = last_due_ms(cron, calendar_ms, after_ms=calendar_ms - cron.max_delay_ms)
     except ValueError:
-        return None, None  # This master does not know the time zone; `explain` says so.
+        return _Runs()  # This master does not know the time zone; `explain` says so.
     if due_ms is None or is_past(schedule, due_ms, calendar_ms):
-        return None, next_ms
-    return RunCronJob(job.info.name, due_ms), next_ms
+        return _Runs(next_ms=next_ms)
+    return _Runs(RunCronJob(job.info.name, due_ms), next_ms)
 
 
 def budget_for(settings: LeaderSettings, grant: Grant | None) -> JobBudget:

@@ -1,7 +1,7 @@
 """Starts waiting instances on resources that frameworks were offered and do not use."""
 
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import rescind_unanswered
@@ -52,15 +52,17 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             continue
         for version in split_by_version(state.registry.jobs, job):
             checks += len(offers)
-            taken, count = _choose_offers(state, version, offers, now_ms)
-            if taken:
+            reclaim = _choose_offers(state, version, offers, now_ms)
+            if reclaim is not None:
                 break
         else:
             continue
-        effects = rescind_unanswered(state, taken, now_ms)
+        effects = rescind_unanswered(state, reclaim.offers, now_ms)
         # Index the freed resources and take them at once, before an allocation offers them again.
         wake_for_changes(state, now_ms)
-        start = try_to_start(state, Snapshot(state, version.info), version, count, now_ms)
+        start = try_to_start(
+            state, Snapshot(state, version.info), version, reclaim.instances, now_ms
+        )
         if isinstance(start, StartInstances):
             effects.append(propose(state, start, now_ms))
     wait_ms = state.settings.tick_ms
@@ -70,14 +72,21 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
+class _Reclaim(NamedTuple):
+    """The offers to rescind for a job, and how many instances it should then start."""
+
+    offers: list[Offer]
+    instances: int
+
+
 def _choose_offers(
     state: PlanContext, job: JobRecord, offers: list[Offer], now_ms: int
-) -> tuple[list[Offer], int]:
-    """Return the offers to rescind for a job, and how many instances it should then start."""
+) -> _Reclaim | None:
+    """Choose the offers that a job needs, or return None if no offer helps it."""
     info = job.info
     wanted = len(state.jobs.startable(job, STARTED_MAX, state.clock_ms(now_ms)))
     if not wanted:
-        return [], 0
+        return None
     agent_ids = [offer.agent_id for offer in offers]
     if info.policy.is_gang:
         agent_ids += candidate_agents(state, info)  # It may need offered and free room together.
@@ -89,7 +98,10 @@ def _choose_offers(
         snapshot.rescind(offer)
     count = assess(snapshot, wanted).instances
     if not count:
-        return [], 0
+        return None
     # A trial placement shows which offers are needed. It must not advance the real port picker.
     agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count)
-    return find_needed_offers(snapshot, offers, agents), count
+    needed = find_needed_offers(snapshot, offers, agents)
+    if not needed:
+        return None
+    return _Reclaim(needed, count)

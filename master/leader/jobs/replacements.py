@@ -63,6 +63,13 @@ class _Option(NamedTuple):
     awaits_slot: bool = False
 
 
+class Replacement(NamedTuple):
+    """The instances that were chosen, and the effects that replace them."""
+
+    numbers: list[int]
+    effects: list[LeaderEffect]
+
+
 def replace_instances(
     state: ReplacementContext,
     job: JobRecord,
@@ -70,7 +77,7 @@ def replace_instances(
     limit: int,
     reason: StopReason,
     now_ms: int,
-) -> tuple[list[int], list[LeaderEffect]]:
+) -> Replacement:
     """Replace up to `limit` of these instances with `job.version`, and return the chosen ones.
 
     A healthy instance is replaced by a surge if there is room or will be, and is otherwise stopped
@@ -78,7 +85,7 @@ def replace_instances(
     """
     name = job.info.name
     if _is_reserved_for_another_version(state, job):
-        return [], []
+        return Replacement([], [])
     version = 0
     if reason is StopReason.UPDATED and job.progress is not None:
         version = job.version
@@ -95,8 +102,8 @@ def replace_instances(
         else:
             command = StopInstances(name, tuple(chosen), reason, version)
         effects.append(propose(state, command, now_ms))
-        return chosen, effects
-    return [], []
+        return Replacement(chosen, effects)
+    return Replacement([], [])
 
 
 def _is_reserved_for_another_version(cluster: Cluster, job: JobRecord) -> bool:

@@ -7,6 +7,7 @@ fits, nothing is stopped.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
@@ -244,8 +245,8 @@ def _survey(
             survey.is_proving = True
         # An instance counts against `max_parallel` until it is proven and its surge is over, so
         # that a version which fails late does not replace all instances first.
-        is_settled = instance.version == job.version and instance.outgoing is None
-        if not (is_well and is_proven and is_settled):
+        is_replaced = instance.version == job.version and instance.outgoing is None
+        if not (is_well and is_proven and is_replaced):
             survey.unproven.append(number)
     return survey
 
@@ -257,9 +258,14 @@ def _is_old(registry: RegistryState, job: JobRecord, number: int, instance: Inst
     return instance.version != job.version or needs_restart(registry, job, number, instance)
 
 
-def _choose_candidates(
-    registry: RegistryState, job: JobRecord, survey: _Survey
-) -> tuple[list[int], int]:
+class _Candidates(NamedTuple):
+    """The instances that may be replaced, of which at most `limit` are chosen."""
+
+    numbers: list[int]
+    limit: int
+
+
+def _choose_candidates(registry: RegistryState, job: JobRecord, survey: _Survey) -> _Candidates:
     """Return the instances to replace next, and how many of them at most."""
     name = job.info.name
     max_parallel = job.info.policy.update.max_parallel
@@ -269,9 +275,9 @@ def _choose_candidates(
         instances = registry.jobs.instances.get(name, {})
         rejected = (number for number in old if instances[number].version != job.version)
         if broken := [number for number in rejected if not is_instance_up(registry, name, number)]:
-            return broken, max_parallel
+            return _Candidates(broken, max_parallel)
     # The instances that an earlier update has left unproven come first, or they would add up.
     left_over = list_on_trial(registry.jobs, job).intersection((*old, *survey.leaving))
     if left_over:
         old = [number for number in old if number in left_over]
-    return old, max_parallel - len(survey.unproven)
+    return _Candidates(old, max_parallel - len(survey.unproven))

@@ -5,7 +5,7 @@ then chooses among all agents.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.allocator.ledger import OfferLedger
@@ -77,9 +77,14 @@ class StartContext(QueueContext, Protocol):
     def jobs(self) -> StartMemory: ...
 
 
-def take_turn(
-    state: LeaderState, role: str, checks_max: int, now_ms: int
-) -> tuple[list[LeaderEffect], int]:
+class Turn(NamedTuple):
+    """The effects of a role's turn, and its cost in job-to-agent comparisons."""
+
+    effects: list[LeaderEffect]
+    checks: int
+
+
+def take_turn(state: LeaderState, role: str, checks_max: int, now_ms: int) -> Turn:
     """Start instances of the role's first job that can start, and return the checks that it took.
 
     Jobs that cannot start are skipped for the rest of the round, which may take several turns.
@@ -89,7 +94,7 @@ def take_turn(
     checks = 1
     if not scheduler.agents.has_free:
         scheduler.rounds.end(role)
-        return [], checks
+        return Turn([], checks)
     current = scheduler.rounds.resume(role, now_ms)
     for name in scheduler.queue.of(role):
         # A job may have been removed by a command that was applied, but not announced yet.
@@ -98,7 +103,7 @@ def take_turn(
             continue
         if checks >= checks_max:
             state.allocator.wake(jobs_of(role))
-            return [], checks
+            return Turn([], checks)
         result, job_checks = _try_each_version(state, job, now_ms)
         checks += job_checks
         if isinstance(result, StartInstances):
@@ -110,7 +115,8 @@ def take_turn(
                 state.allocator.wake(jobs_of(role))
             start_checks = CHECKS_PER_START + count_copied_parts(job.info) // PARTS_PER_CHECK
             start_checks += len(job.info.run.template.command.uris) // URIS_PER_CHECK
-            return [propose(state, result, now_ms)], checks + start_checks * len(result.numbers)
+            checks += start_checks * len(result.numbers)
+            return Turn([propose(state, result, now_ms)], checks)
         current.skipped.add(name)
         if result not in _QUOTAS:
             current.is_over_quota = False
@@ -121,12 +127,17 @@ def take_turn(
         # Free resources cannot help the role, so it sleeps until a quota grows.
         withdraw(state, role, now_ms)
         scheduler.rounds.over_quota[role] = quota_left(state, role)
-    return [], checks
+    return Turn([], checks)
 
 
-def _try_each_version(
-    state: StartContext, job: JobRecord, now_ms: int
-) -> tuple[StartInstances | Obstacle, int]:
+class _Trial(NamedTuple):
+    """The result of trying to start a job, and its cost in job-to-agent comparisons."""
+
+    result: StartInstances | Obstacle
+    checks: int
+
+
+def _try_each_version(state: StartContext, job: JobRecord, now_ms: int) -> _Trial:
     """Start instances of the first version that has room, and count the checks that it took."""
     checks = 0
     obstacles: list[Obstacle] = []
@@ -136,10 +147,10 @@ def _try_each_version(
         result = try_to_start(state, snapshot, version, limit, now_ms)
         checks += CHECKS_PER_JOB + len(snapshot.rooms)
         if isinstance(result, StartInstances):
-            return result, checks
+            return _Trial(result, checks)
         obstacles.append(result)
     # The job waits for a quota only if all of its versions do.
-    return min(obstacles, key=lambda obstacle: obstacle in _QUOTAS), checks
+    return _Trial(min(obstacles, key=lambda obstacle: obstacle in _QUOTAS), checks)
 
 
 def _quantum(order: RoleTree, job: JobInfo) -> int:

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.master.leader.jobs.feasibility import (
     Room,
@@ -56,7 +56,14 @@ class _Trial:
     spare: Counter[str] = field(default_factory=Counter)
 
 
-def find_pools(state: LeaderState, job: JobInfo) -> list[tuple[PoolRecord, int]]:
+class PoolFit(NamedTuple):
+    """A pool that can run a job, and the number of instances that fit on one machine."""
+
+    pool: PoolRecord
+    per_machine: int
+
+
+def find_pools(state: LeaderState, job: JobInfo) -> list[PoolFit]:
     """Return the pools that can run a job, smallest first, with its instances per machine."""
     found = []
     for pool in state.registry.pools.values():
@@ -68,8 +75,8 @@ def find_pools(state: LeaderState, job: JobInfo) -> list[tuple[PoolRecord, int]]
         if volume_milli and (disk_milli := room.total.scalar_milli("disk")):
             room.volume_slots = disk_milli // volume_milli
         if pool.info.max and (per_machine := count_placeable(job, room, job.count)):
-            found.append((pool, per_machine))
-    return sorted(found, key=lambda candidate: _size_of(candidate[0]))
+            found.append(PoolFit(pool, per_machine))
+    return sorted(found, key=lambda candidate: _size_of(candidate.pool))
 
 
 def _size_of(pool: PoolRecord) -> tuple[list[int], str]:

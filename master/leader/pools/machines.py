@@ -17,7 +17,7 @@ from trimast.master.leader.failure_memory import Scope
 from trimast.master.leader.jobs.memory.agent_index import Capacity
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.demand import measure_demand
-from trimast.master.leader.pools.memory import Demand
+from trimast.master.leader.pools.memory import Demand, UnstoredResults
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.agents import RemoveAgent
@@ -142,10 +142,10 @@ def _examine_some(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
     while memory.unexamined and spent < COST_MAX:
         machine_id = memory.unexamined.pop()
-        kept = memory.kept.get(machine_id)
+        cached = memory.unstored.get(machine_id)
         found = _examine(state, machine_id, now_ms)
         spent += 2 + 25 * len(found)
-        if found or memory.kept.get(machine_id) is not kept:
+        if found or memory.unstored.get(machine_id) is not cached:
             spent += len(state.registry.jobs.attempts.unstored) // 20
         effects += found
     return effects
@@ -174,7 +174,8 @@ def _examine(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[Leade
             if age_ms >= pool.info.boot_timeout_ms and not _is_settling(state, now_ms):
                 reason = f"no agent registered within {duration_text(pool.info.boot_timeout_ms)}"
                 return _move(state, machine, Stage.RELEASING, reason, now_ms, is_failure=True)
-            is_unwanted = _measure_idle_ms(state, machine, now_ms) >= max(pool.info.idle_ms, 1)
+            idle_ms = _measure_idle_ms(state, machine, now_ms)
+            is_unwanted = idle_ms is not None and idle_ms >= max(pool.info.idle_ms, 1)
             if is_unwanted and memory.serving[machine.pool] > pool.info.min:
                 return _move(state, machine, Stage.RELEASING, "no longer needed", now_ms)
             return []
@@ -231,17 +232,18 @@ def _examine_agent(
     )
     serving = memory.serving[info.name]
     idle_ms = _measure_idle_ms(state, machine, now_ms)
+    is_idle = idle_ms is not None and idle_ms >= info.idle_ms
     if machine.stage is Stage.ACTIVE and agent.drain is None:
         if serving > info.max:
             return _move(state, machine, Stage.DRAINING, "above the maximum", now_ms)
-        if idle_ms < info.idle_ms or serving <= info.min or _keeps_results(state, machine, now_ms):
+        if not is_idle or serving <= info.min or _keeps_results(state, machine, now_ms):
             return []
         reason = f"idle for {duration_text(info.idle_ms)}"
         return _move(state, machine, Stage.DRAINING, reason, now_ms)
     if machine.stage is Stage.DRAINING and agent.drain is None:
         memory.idle_since_ms.pop(machine.id, None)
         return _move(state, machine, Stage.ACTIVE, "an operator has activated it", now_ms)
-    if machine.stage is Stage.ACTIVE and idle_ms < info.idle_ms:
+    if machine.stage is Stage.ACTIVE and not is_idle:
         return []  # An operator has drained it.
     is_needed = is_in_use(state.registry, machine.id) or _keeps_results(state, machine, now_ms)
     is_wanted = machine.id in memory.demand.wanted or serving < info.min
@@ -254,48 +256,49 @@ def _examine_agent(
     return _move(state, machine, Stage.RELEASING, reason, now_ms, if_idle=True)
 
 
-def _explain_early_release(state: LeaderState, agent: AgentRecord, now_ms: int) -> str:
-    """Return why an absent machine is not worth its place in the pool any longer, or ""."""
+def _explain_early_release(state: LeaderState, agent: AgentRecord, now_ms: int) -> str | None:
+    """Return why an absent machine is not worth its place in the pool any longer, or None."""
     registry = state.registry
     agent_id = agent.agent_id
     if agent_id in state.agents.link_of or has_data(registry, agent_id):
-        return ""
+        return None
     if agent.phase is AgentPhase.STOPPED:
         jobs = _find_results(state, agent_id, now_ms)
         # It may only be rebooting, so its results keep it unless work waits.
         waiting = state.jobs.waiting
         if jobs and not (waiting.since_ms or waiting.unschedulable):
-            return ""
+            return None
         return f"its agent has stopped{_describe_loss(jobs)}"
     # Its instances were given up, so they have waited for it as long as their jobs allow.
     is_given_up = agent_id in state.jobs.lost.given_up and registry.number_holding_on(agent_id) > 0
     if is_given_up and agent.absence is not None and not _find_results(state, agent_id, now_ms):
         return "its agent is unreachable"
-    return ""
+    return None
 
 
-def _measure_idle_ms(state: LeaderState, machine: PoolMachine, now_ms: int) -> int:
-    """Return for how long a machine has been neither used nor wanted, or -1 if it is."""
+def _measure_idle_ms(state: LeaderState, machine: PoolMachine, now_ms: int) -> int | None:
+    """Return for how long a machine has been neither used nor wanted, or None if it is."""
     memory = state.pools
     is_wanted = machine.id in memory.demand.wanted and machine.stage is not Stage.DRAINING
     if is_wanted or is_in_use(state.registry, machine.id):
         note_use(state, machine.id)
-        return -1
+        return None
     return now_ms - memory.idle_since_ms.setdefault(machine.id, now_ms)
 
 
 def note_use(state: LeaderState, agent_id: AgentId) -> None:
     """Restart the idle time of an agent. A short task may begin and end between two rounds."""
     state.pools.idle_since_ms.pop(agent_id, None)
-    state.pools.kept.pop(agent_id, None)
+    state.pools.unstored.pop(agent_id, None)
 
 
 def _find_results(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[str]:
     """Return the jobs with results that only this machine has. Only a nonempty list is reused."""
-    jobs, due_ms = state.pools.kept.get(machine_id, ([], 0))
-    if not jobs or due_ms <= now_ms:
-        jobs = list(state.registry.jobs.count_unstored(machine_id))
-        state.pools.kept[machine_id] = jobs, now_ms + RESULTS_AGAIN_MS
+    cached = state.pools.unstored.get(machine_id)
+    if cached is not None and cached.jobs and now_ms < cached.expires_ms:
+        return cached.jobs
+    jobs = list(state.registry.jobs.count_unstored(machine_id))
+    state.pools.unstored[machine_id] = UnstoredResults(jobs, now_ms + RESULTS_AGAIN_MS)
     return jobs
 
 

@@ -3,9 +3,17 @@
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from trimast.master.leader.jobs.memory.agent_index import Capacity
 from trimast.model.ids import AgentId, JobName
+
+
+class UnstoredResults(NamedTuple):
+    """The jobs with results that only one machine has, and when to list them again."""
+
+    jobs: list[str]
+    expires_ms: int
 
 
 @dataclass(slots=True)
@@ -45,7 +53,7 @@ class PoolMemory:
         hooks: The machines whose hook is running, by pool.
         retries: For machines whose release has failed, the number of failures and the next attempt.
         idle_since_ms: Since when each machine has been neither used nor wanted.
-        kept: The jobs whose results keep each idle machine, and when to look again.
+        unstored: The jobs whose results keep each idle machine, and when to look again.
         abilities: The capacity of the last agent of each pool.
         requested: The number of machines that this leader has named.
     """
@@ -63,6 +71,6 @@ class PoolMemory:
     hooks: dict[str, set[AgentId]] = field(default_factory=dict)
     retries: dict[AgentId, tuple[int, int]] = field(default_factory=dict)
     idle_since_ms: dict[AgentId, int] = field(default_factory=dict)
-    kept: dict[AgentId, tuple[list[str], int]] = field(default_factory=dict)
+    unstored: dict[AgentId, UnstoredResults] = field(default_factory=dict)
     abilities: dict[str, Capacity] = field(default_factory=dict)
     requested: int = 0

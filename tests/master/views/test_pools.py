@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
+from trimast.master.leader.pools.memory import UnstoredResults
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.pool_records import PoolInfo, PoolMachine, PoolRecord, Stage
 from trimast.master.registry.records import RestoreRecord
@@ -40,7 +41,7 @@ def test_a_pool_lists_only_its_own_machines() -> None:
 def test_a_machine_names_the_results_that_keep_it(state: LeaderState) -> None:
     [row] = pool_row(POOL, [MACHINE], state).machines
     assert row.detail == "joined"
-    state.pools.kept[MACHINE.id] = (["train"], 0)
+    state.pools.unstored[MACHINE.id] = UnstoredResults(["train"], 0)
     [row] = pool_row(POOL, [MACHINE], state).machines
     assert row.detail.startswith("kept for the only copy of results of")
     assert "train" in row.detail

@@ -21,6 +21,7 @@ from trimast.master.leader.pools.machines import (
     on_hook_finished,
     scale_pools,
 )
+from trimast.master.leader.pools.memory import UnstoredResults
 from trimast.master.registry.pool_records import Stage
 from trimast.master.registry.pools import MoveMachine
 from trimast.master.registry.records import AgentState, Drain
@@ -158,22 +159,24 @@ def test_activation_by_an_operator_restarts_the_idle_time() -> None:
 def test_demand_restarts_the_idle_time_and_the_search_for_results() -> None:
     cluster = prepare(Situation(Stage.ACTIVE, idle_ms=IDLE_MS, is_wanted=True))
     memory = cluster.leader.state.pools
-    memory.kept[AGENT] = ["job"], 0
+    memory.unstored[AGENT] = UnstoredResults(["job"], 0)
     assert examine(cluster) is None
     assert not memory.idle_since_ms
-    assert not memory.kept
+    assert not memory.unstored
 
 
 def test_results_of_an_unfinished_job_keep_a_machine_that_had_none_before() -> None:
     cluster = prepare(Situation(Stage.ACTIVE, idle_ms=IDLE_MS, results_ms=KEEP_MS))
     change_job(cluster, ended_at_ms=None)
-    cluster.leader.state.pools.kept[AGENT] = [], cluster.now_ms + 1
+    cluster.leader.state.pools.unstored[AGENT] = UnstoredResults([], cluster.now_ms + 1)
     assert examine(cluster) is None
 
 
 def test_the_list_of_results_is_reused_until_it_expires() -> None:
     cluster = prepare(Situation(Stage.ACTIVE, is_lost=True))
-    cluster.leader.state.pools.kept[AGENT] = ["stored-since"], cluster.now_ms + 1
+    cluster.leader.state.pools.unstored[AGENT] = UnstoredResults(
+        ["stored-since"], cluster.now_ms + 1
+    )
     assert examine(cluster) is None
     cluster.now_ms += 1
     assert examine(cluster) == Stage.RELEASING
