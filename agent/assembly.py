@@ -350,6 +350,7 @@ class RunningAgent:
             reserve=Size() if self._access.identity is None else self._reserve,
             every_ms=self._config.container_disk_watch_interval_ms,
             registry=registry,
+            is_full=self._disk_space.is_short,
         )
 
     def _assemble_core(self, stamps: RealStamps, disk_limits: DiskLimits) -> None:

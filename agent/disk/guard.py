@@ -25,7 +25,7 @@ from trimast.model.ids import LaunchId
 log = structlog.get_logger()
 
 POLL_S: Final = 0.1
-"""The interval between reads of the free space while tasks run. Each is one system call."""
+"""The interval between reads of the free space while tasks run. A read walks no files."""
 IDLE_POLL_S: Final = 1.0
 MEASURE_WAIT_S: Final = 1.0
 """After this time, a review continues with the earlier sizes of the users who take longer."""
@@ -43,6 +43,7 @@ class DiskGuard:
     Args:
         reserve: See `SharePolicy`. It is empty in a cluster that cannot tell users apart.
         every_ms: The interval between reviews while the disk has room.
+        is_full: Returns whether the agent has stopped accepting tasks for lack of space.
 
     Attributes:
         is_reserve_open: Whether those who have filled the disk are stopped, so that the other
@@ -59,7 +60,9 @@ class DiskGuard:
         reserve: Size,
         every_ms: int,
         registry: CollectorRegistry,
+        is_full: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_full = is_full
         self._work_dir = work_dir
         self._state = sources.state
         self._sandboxes = sources.sandboxes
@@ -178,7 +181,7 @@ class DiskGuard:
         """Measure the accounts, and act on them."""
         async with self._reviewing:
             free = self._read_free()
-            is_tight = self._policy.is_tight(free) or bool(self._policy.restrictions)
+            is_tight = self._is_tight(free) or bool(self._policy.restrictions)
             # A disk can stay full for days, and large trees are not walked all that time.
             is_urgent = is_tight and (self._is_stopping or self._has_changed())
             self._reviewed_free = free
@@ -203,11 +206,11 @@ class DiskGuard:
 
     def _enforce_shares(self, accounts: dict[str, Account], free: Size) -> None:
         previous = self._policy.restrictions
-        self._policy.review(accounts, free)
+        self._policy.review(accounts, free, is_full=self._is_full())
         for user in accounts:
             restriction = self._policy.restrictions.get(user)
             if restriction is None:
-                if not self._policy.is_tight(free):
+                if not self._is_tight(free):
                     self._accounts.settle(user)
                 continue
             if user not in previous:
@@ -239,16 +242,20 @@ class DiskGuard:
         elif stages:
             # The other half is for the case that a cleanup fills the disk again.
             count = min(self.ballast.count, PIECES // 2)
-        elif self._policy.is_tight(self._read_free()):
+        elif self._is_tight(self._read_free()):
             return
         else:
             count = PIECES
         if count != self.ballast.count:
             await asyncio.to_thread(self.ballast.resize, count)
 
+    def _is_tight(self, free: Size) -> bool:
+        has_shares = self._reserve.bytes > 0
+        return has_shares and self._policy.is_tight(free, is_full=self._is_full())
+
     def _has_filled_up(self) -> bool:
         """Return whether the disk is nearly full, and has changed since the last review."""
-        if not self._reserve.bytes or not self._policy.is_tight(self._read_free()):
+        if not self._reserve.bytes or not self._is_tight(self._read_free()):
             return False
         return self._reviewing.locked() or self._has_changed()
 
@@ -257,7 +264,7 @@ class DiskGuard:
         if not self._reserve.bytes:
             return False
         free = self._read_free()
-        if self._policy.is_tight(free) or self._policy.restrictions:
+        if self._is_tight(free) or self._policy.restrictions:
             return self._policy.is_significant(free.plus(self._reviewed_free, -1))
         amounts = zip(free, self._reviewed_free, strict=True)
         return any(max(pair) > 2 * min(pair) for pair in amounts)

@@ -122,16 +122,21 @@ class SharePolicy:
         self._margin = reserve
         self.restrictions: Mapping[str, Restriction] = {}
 
-    def is_tight(self, free: Size) -> bool:
-        """Return whether the disk is so full that shares apply."""
-        return free.bytes < self._margin.bytes or free.files < self._margin.files
+    def is_tight(self, free: Size, *, is_full: bool = False) -> bool:
+        """Return whether the disk is so full that shares apply. See `review` for `is_full`."""
+        return is_full or free.bytes < self._margin.bytes or free.files < self._margin.files
 
     def is_significant(self, change: Size) -> bool:
         """Return whether a change of the free room can change a decision."""
         return self._exceeds(Size(abs(change.bytes), abs(change.files)), _TASK_GROWTH_MAX)
 
-    def review(self, accounts: Mapping[str, Account], free: Size) -> None:
-        """Update `restrictions` from new measurements."""
+    def review(self, accounts: Mapping[str, Account], free: Size, *, is_full: bool = False) -> None:
+        """Update `restrictions` from new measurements.
+
+        Args:
+            is_full: Whether the agent has stopped accepting tasks. It resumes only at twice the
+                reserve, so shares apply up to there. Otherwise everybody would wait forever.
+        """
         is_shared = len(accounts.keys() - {NOBODY}) > 1
         restrictions: dict[str, Restriction] = {}
         margins: list[int] = []
@@ -146,12 +151,13 @@ class SharePolicy:
             # A restriction ends only a whole reserve above the margin, so that it does not flap.
             shortage = margin + reserve - free[unit]
             share = max(find_share(amounts, shortage), int(_SHARE_MIN * reserve))
+            is_short = free[unit] < margin or (is_full and free[unit] < 2 * reserve)
             for user, account in accounts.items():
                 if user == NOBODY or user in restrictions or account.pinned[unit] <= share:
                     continue
                 # On a small disk, the shortage alone would put nearly everybody over the share.
                 is_among_largest = 2 * account.total[unit] > max(amounts)
-                if user in self.restrictions or (is_among_largest and free[unit] < margin):
+                if user in self.restrictions or (is_among_largest and is_short):
                     restrictions[user] = self._restrict(user, account, unit, share, is_shared)
         self._margin = Size(*margins)
         self.restrictions = restrictions

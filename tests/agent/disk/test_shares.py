@@ -102,3 +102,17 @@ def test_a_task_within_its_request_is_stopped_last() -> None:
         policy.review({"mal": Account(Size(8_000), tasks=tasks), "bob": BOB}, Size())
         assert policy.restrictions["mal"].to_stop == {expected}
         del tasks[expected]
+
+
+@given(st.integers(RESERVE.bytes, 2 * RESERVE.bytes - 1))
+def test_shares_apply_for_as_long_as_the_agent_accepts_no_tasks(free_bytes: int) -> None:
+    policy = SharePolicy(RESERVE)
+    tasks = {HOLDER: TaskUse(private=Size(8_000), growth=Size())}
+    accounts = {"mal": Account(Size(8_000), tasks=tasks), "bob": BOB}
+    free = Size(free_bytes)
+    policy.review(accounts, free)
+    assert not policy.restrictions
+    assert policy.is_tight(free, is_full=True)
+    policy.review(accounts, free, is_full=True)
+    assert list(policy.restrictions) == ["mal"]
+    assert policy.restrictions["mal"].to_stop == {HOLDER}
