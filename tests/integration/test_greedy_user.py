@@ -290,6 +290,16 @@ def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> Non
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("way", ["uploads", "environment"])
+def test_input_that_can_never_fit_fails_once(scene: Scene, way: str) -> None:
+    name = WAYS[way](scene, Random(0))
+    scene.wait(GREEDY, name)
+    [failure] = scene.show(GREEDY, name)["failures"]
+    assert "agent's disk" in failure["message"]
+    scene.add_result(MIB)
+
+
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", [1, 2])
 def test_no_greedy_job_costs_another_user_anything(scene: Scene, seed: int) -> None:

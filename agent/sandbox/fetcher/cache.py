@@ -52,8 +52,7 @@ class FetchCache:
 
     async def get(self, user: str, key: str, fill: Fill) -> int:
         """Return an open file, which the caller must close. Raises OSError and errors of `fill`."""
-        # Users share no entries: one of them could fill an entry, or stall its download.
-        name = hashlib.sha256(f"{user}\n{key}".encode()).hexdigest()
+        name = _name_of(user, key)
         if self._has(user, name):
             self._shares[user].bytes_by_name.move_to_end(name)
             self.metrics.cache_hits.inc()
@@ -118,6 +117,14 @@ class FetchCache:
         self.metrics.cache_bytes.set(self._total_bytes())
         return has_evicted
 
+    def evict(self, user: str, key: str) -> None:
+        """Evict one file, if it is cached."""
+        name = _name_of(user, key)
+        if self._has(user, name):
+            self._shares[user].bytes_by_name.move_to_end(name, last=False)
+            self._evict_oldest(user)
+            self.metrics.cache_bytes.set(self._total_bytes())
+
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's files."""
         return {user: Size(self._bytes_of(user), self._files_of(user)) for user in self._shares}
@@ -140,6 +147,11 @@ class FetchCache:
         (self.directory / oldest).unlink(missing_ok=True)
         self.metrics.cache_evictions.inc()
         return size
+
+
+def _name_of(user: str, key: str) -> str:
+    # Users share no entries: one of them could fill an entry, or stall its download.
+    return hashlib.sha256(f"{user}\n{key}".encode()).hexdigest()
 
 
 async def _fill(partial: Path, fill: Fill) -> None:

@@ -20,7 +20,9 @@ from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.results.access import locate_object
 from trimast.agent.results.inputs import InputDownload, download_object
 from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.disk_usage import measure_tree
 from trimast.agent.sandbox.fetcher.cache import FetchCache
+from trimast.agent.sandbox.fetcher.capacity import refuse_oversized, validate_capacity
 from trimast.agent.sandbox.fetcher.download import Downloader
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
@@ -55,6 +57,7 @@ class _Fetch:
 
     Attributes:
         left_s: The time that remains for its URIs.
+        cache_keys: The cached files of which its sandbox has a complete copy.
         created: The paths that its URIs have created.
         copied: For each job among its inputs, the size of each instance that is complete.
     """
@@ -66,6 +69,7 @@ class _Fetch:
     left_s: float
     bounds: Bounds | None
     fetched_uris: int = 0
+    cache_keys: list[str] = field(default_factory=list)
     created: FileSet = field(default_factory=FileSet)
     copied: dict[str, dict[int, int]] = field(default_factory=dict)
 
@@ -216,6 +220,11 @@ class Fetcher:
             raise FetchFailed(f"{context}: {reason}") from None
         except OSError as error:
             if uri.is_stored and error.errno == errno.ENOSPC:
+                # Otherwise the task could wait forever for the room that its own downloads take.
+                while fetch.cache_keys:
+                    self._cache.evict(fetch.user, fetch.cache_keys.pop())
+                if excess := await asyncio.to_thread(_validate_sandbox_size, fetch.sandbox):
+                    raise FetchFailed(f"{context}: {excess}") from None
                 # Each instance has a copy of the files, which is deleted when it has finished.
                 raise Unavailable(f"its files do not fit on the agent: {error.strerror}") from None
             raise FetchFailed(f"{context}: {error.strerror}") from None
@@ -246,6 +255,7 @@ class Fetcher:
             await self._unpack(uri, cached, tree, fetch)
         else:
             await self._copy_from_cache(uri, cached, tree)
+        fetch.cache_keys.append(key)
 
     async def _download(
         self, uri: Uri, stored: tuple[str, str] | None, target: int, uid: int
@@ -253,7 +263,10 @@ class Fetcher:
         bytes_max = self._rules.bytes_max
         writer = CheckedWriter(target, bytes_max=bytes_max, checksum=uri.checksum)
         if uri.is_stored:
-            await self._receive(uri, writer)
+            # The sandbox gets a second copy of a cached file.
+            copies = 2 if uri.cache else 1
+            with refuse_oversized(target, lambda: copies * writer.written):
+                await self._receive(uri, writer)
         elif stored is not None:
             stop = StopFlag()
             work = partial(download_object, *stored, writer, stop)
@@ -312,6 +325,13 @@ class Fetcher:
             await self._unpacker.unpack(uri, source, tree, user=fetch.user, bounds=fetch.bounds)
         finally:
             os.close(source)
+
+
+def _validate_sandbox_size(sandbox: Path) -> str | None:
+    try:
+        return validate_capacity(sandbox, *measure_tree(sandbox))
+    except OSError:
+        return None  # The next try measures it again.
 
 
 def _mode_of(uri: Uri) -> int:

@@ -25,6 +25,7 @@ from tests.harness.agent.one_agent import (
     task_info,
     welcomed_agent,
 )
+from tests.harness.faults.small_disks import needs_small_disks, small_disk
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import ExitAgent, StartProcess, TerminateProcess
@@ -187,3 +188,21 @@ def test_files_that_do_not_fit_wait_without_holding_space(
             assert (rig.box / "model").read_bytes() == b"weights"
 
     asyncio.run(main())
+
+
+@needs_small_disks
+@pytest.mark.parametrize(("count", "size_kib"), [(1, 2_500), (1, 1_500), (300, 0)])
+def test_files_that_can_never_fit_do_not_wait(tmp_path: Path, count: int, size_kib: int) -> None:
+    archive = tar(*(a_file(str(number), bytes(1024 * size_kib)) for number in range(count)))
+    digest = hashlib.sha256(archive).hexdigest()
+    uri = Uri(f"trimast:#sha256={digest}", output_file="files.tar", cache=True)
+
+    async def main() -> None:
+        async with fetching(tmp_path) as rig:
+            rig.content[uri.content_name] = archive
+            with pytest.raises(FetchFailed, match="disk, which holds") as failure:
+                await rig.fetcher.fetch((uri,), rig.box, None)
+            assert not isinstance(failure.value, Unavailable)
+
+    with small_disk(tmp_path, 2, inodes=200):
+        asyncio.run(main())
