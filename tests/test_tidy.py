@@ -16,7 +16,10 @@ FILES_PER_DIRECTORY_MAX = 35
 
 OWN = {"tests", "trimast"}
 
-PURE = ("agent/core", "master/leader", "master/registry", "master/views", "trimast/model")
+PURE = (
+    *("agent/core", "master/leader", "master/registry", "master/views", "trimast/model"),
+    "trimast/net/leader_search.py",
+)
 """The cores and their values. They use no clock, randomness or I/O."""
 
 _MODEL = {"trimast.model"}

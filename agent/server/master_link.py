@@ -32,7 +32,8 @@ from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import InputRead
 from trimast.net.failover import Heartbeats
-from trimast.net.leader_finder import QUERY_TIMEOUT_S, LeaderFinder, NoLeader
+from trimast.net.leader_finder import LeaderFinder, NoLeader
+from trimast.net.leader_search import QUERY_TIMEOUT_S
 from trimast.net.messages import BadMessage
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task

@@ -24,7 +24,7 @@ from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.net.compat.grpc_addresses import GRPC_ADDRESS_DEFAULT
 from trimast.net.http_peer import HttpPeer
-from trimast.net.master_locator import PROBE_TIMEOUT_S
+from trimast.net.leader_search import QUERY_TIMEOUT_S
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
 CLUSTER_VARIABLE: Final = "TRIMAST_CLUSTER"
@@ -132,7 +132,7 @@ def _identify_server(address: str, login: Path) -> IdentityKind | None:
 
     for kind in (IdentityKind.MASTER, IdentityKind.AGENT):
         try:
-            HttpPeer(address, ClientCertificate(login), kind).connect(PROBE_TIMEOUT_S).close()
+            HttpPeer(address, ClientCertificate(login), kind).connect(QUERY_TIMEOUT_S).close()
         except SSLCertVerificationError:
             continue
         except (OSError, ValueError):

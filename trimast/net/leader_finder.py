@@ -1,8 +1,9 @@
-"""Finds the leader by asking all masters at once, until one of them leads."""
+"""Finds the leader over gRPC, for agents and frameworks. `leader_search.py` has the policy."""
 
 import asyncio
 import enum
-from collections.abc import Callable, Iterable, Mapping
+import math
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
@@ -19,6 +20,17 @@ from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import MasterId
 from trimast.net.errors import ClusterError, Denied
 from trimast.net.grpc_channel import AGENT_OPTIONS, open_channel
+from trimast.net.leader_search import (
+    GRPC_FIRST_RETRY_MS,
+    QUERY_TIMEOUT_S,
+    STRAGGLERS_S,
+    Opinion,
+    Pace,
+    SearchRound,
+    choose_grpc_retry_max_ms,
+    plan_grpc_round,
+    plan_poll,
+)
 from trimast.net.tcp_keepalive import keep_dialed_alive
 from trimast.process.clock import monotonic_ms
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
@@ -26,27 +38,7 @@ from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 if TYPE_CHECKING:  # See `http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
 
-QUERY_TIMEOUT_S: Final = 0.5
-PATIENCE_MAX_S: Final = 8.0
-"""The longest time that a client gives to a leader that others name, but that has not answered."""
-SECOND_OPINION_S: Final = 0.02
-"""How long to wait for other responses after one master claims to lead, since another one may
-lead a later epoch.
-"""
-STRAGGLERS_S: Final = 0.1
-"""How long a round waits for missing responses if no master has claimed to lead.
-
-A frozen master must not delay a round. The time grows with each round, so that a distant leader can
-respond.
-"""
-POLL_STRAGGLERS_S: Final = 0.15
-"""The minimum time for which `poll` waits for missing responses after the latest one."""
 RENEW_EVERY_ROUNDS: Final = 5
-FIRST_WAIT_MS: Final = 50
-EAGER_WAIT_MS: Final = 100
-WAIT_MAX_MS: Final = 500
-EAGER_ROUNDS: Final = 40
-"""The number of short rounds (EAGER_WAIT_MS) while masters respond, since elections are short."""
 CONNECTED_ROUNDS: Final = 5
 """The first rounds only query connected masters and the leader that they name.
 
@@ -278,27 +270,21 @@ class LeaderFinder:
         """
         self._certificate_error = None
         await self._use_renewed_certificate()
-        end_ms: int | None = None
+        end_ms = math.inf
         if timeout_s is not None:
             end_ms = monotonic_ms() + round(timeout_s * 1000)
         rounds = 0
         renewal: asyncio.Task[None] | None = None
         try:
             while True:
-                left_s: float | None = None
-                if end_ms is not None:
-                    left_s = (end_ms - monotonic_ms()) / 1000
-                if left_s is not None and left_s <= 0 and rounds:
+                left_s = (end_ms - monotonic_ms()) / 1000
+                if left_s <= 0 and rounds:
                     raise self.no_leader()
+                left_s = max(left_s, 0.001)  # Even a search without time has one round.
                 if self.identity is not None:
                     self._switch_channels(self.identity)
-                patience_s = self._patience_s()
-                leader = await self._query_all(
-                    self._addresses_to_query(rounds),
-                    _at_most(max(QUERY_TIMEOUT_S, patience_s), left_s),
-                    epoch_min,
-                    max(STRAGGLERS_S * (rounds + 1), patience_s),
-                )
+                pace = plan_grpc_round(rounds, self._overdue_s(), left_s)
+                leader = await self._search_once(self._addresses_to_query(rounds), pace, epoch_min)
                 if leader is not None:
                     return leader
                 if rounds and not self.agent and self.no_leader().is_refusal:
@@ -310,14 +296,14 @@ class LeaderFinder:
                 if credentials is not None and is_due and is_idle and self._may_be_refused():
                     renewal = asyncio.create_task(self._renew(credentials))
                 wait_s = self._wait_ms(rounds) / 1000
-                await asyncio.sleep(_at_most(wait_s, left_s))
+                await asyncio.sleep(min(wait_s, left_s))
                 rounds += 1
         finally:
             if renewal is not None:
                 renewal.cancel()
 
     async def poll(
-        self, timeout_s: float, stragglers_s: float = POLL_STRAGGLERS_S
+        self, timeout_s: float, stragglers_s: float = STRAGGLERS_S
     ) -> dict[str, cluster_pb2.GetLeaderReply | None]:
         """Return the reply of each known master and of those that they name, or None, by address.
 
@@ -347,30 +333,12 @@ class LeaderFinder:
     async def _poll_once(
         self, timeout_s: float, stragglers_s: float
     ) -> dict[str, cluster_pb2.GetLeaderReply | None]:
-        began_ms = monotonic_ms()
-        asked = {a: asyncio.create_task(self._query(a, timeout_s)) for a in self._known}
-        waiting = set(asked.values())
-        grace_s = None
-        try:
-            while waiting:
-                done, waiting = await asyncio.wait(
-                    waiting, timeout=grace_s, return_when=asyncio.FIRST_COMPLETED
-                )
-                if not done:
-                    break
-                for reply in filter(None, (task.result() for task in done)):
-                    grace_s = max(stragglers_s, (monotonic_ms() - began_ms) / 1000)
-                    for address in self._learn(reply):
-                        asked[address] = asyncio.create_task(self._query(address, timeout_s))
-                        waiting.add(asked[address])
-        finally:
-            for task in waiting:
-                task.cancel()
-        replies: dict[str, cluster_pb2.GetLeaderReply | None] = dict.fromkeys(asked)
-        for address, task in asked.items():
-            if task not in waiting:
-                replies[address] = task.result()
-        return replies
+        async def follow(reply: cluster_pb2.GetLeaderReply) -> list[str]:
+            return self._learn(reply)
+
+        search = SearchRound(plan_poll(timeout_s, stragglers_s))
+        replies = await self._run_round(search, self._known, follow)
+        return {address: replies.get(address) for address in search.queried}
 
     async def close(self) -> None:
         channels = [*self._channels.values(), *self._replaced]
@@ -380,20 +348,16 @@ class LeaderFinder:
         for channel in channels:
             await channel.close()
 
-    def _patience_s(self) -> float:
-        """Return how long to wait for a leader that others keep naming. It may be overloaded."""
+    def _overdue_s(self) -> float:
+        """Return for how long this process has waited for a leader that may be overloaded."""
         if self.agent:  # Agents wait for an invitation instead.
             return 0.0
-        return min(PATIENCE_MAX_S, self._leader_unreachable_for_ms() / 2000)
+        return self._leader_unreachable_for_ms() / 1000
 
     def _wait_ms(self, rounds: int) -> int:
-        eager = _has(ResponseKind.SERVES, self._responses) and rounds < EAGER_ROUNDS
-        return retry_delay_ms(
-            rounds,
-            self._random,
-            first_ms=FIRST_WAIT_MS,
-            max_ms=EAGER_WAIT_MS if eager else WAIT_MAX_MS,
-        )
+        has_responses = _has(ResponseKind.SERVES, self._responses)
+        max_ms = choose_grpc_retry_max_ms(rounds, has_responses=has_responses)
+        return retry_delay_ms(rounds, self._random, first_ms=GRPC_FIRST_RETRY_MS, max_ms=max_ms)
 
     def connected(self) -> list[str]:
         """Return the addresses of the masters that this process is connected to."""
@@ -405,53 +369,71 @@ class LeaderFinder:
             return self.connected() or self._known
         return self._known
 
-    async def _query_all(
-        self, addresses: list[str], timeout_s: float, epoch_min: int, stragglers_s: float
+    async def _search_once(
+        self, addresses: list[str], pace: Pace, epoch_min: int
     ) -> LeaderAddress | None:
-        """Query these masters, and those that they name, once.
+        """Query these masters, and those that they name, once."""
 
-        After a leader has responded, wait only briefly for slow masters.
+        async def follow(reply: cluster_pb2.GetLeaderReply) -> list[str]:
+            if reply.leading and self.identity is not None:
+                await self._sync_identity(self.identity, reply)
+            if _opinion_in(reply, epoch_min).is_leading:
+                self._forget_former_masters(reply)
+            return [*self._learn(reply), reply.leader_grpc]
+
+        search = SearchRound(pace)
+        replies = await self._run_round(search, addresses, follow, epoch_min)
+        self._unreachable_since_ms = {
+            leader_id: self._unreachable_since_ms.get(leader_id, monotonic_ms())
+            for leader_id in search.find_unreachable_leaders()
+        }
+        address = search.choose_leader()
+        if address is None:
+            return None
+        return _leader_at(address, replies[address])
+
+    async def _run_round(
+        self,
+        search: SearchRound,
+        addresses: list[str],
+        follow: Callable[[cluster_pb2.GetLeaderReply], Awaitable[list[str]]],
+        epoch_min: int = 0,
+    ) -> dict[str, cluster_pb2.GetLeaderReply]:
+        """Return the replies that arrive before the round is over, by address.
+
+        Args:
+            follow: Learns from a reply, and returns further addresses to query.
         """
-        asked = {a: asyncio.create_task(self._query(a, timeout_s)) for a in addresses}
-        leaders: list[LeaderAddress] = []
-        named = set[str]()
-        heard = set[str]()
-        waiting = set(asked.values())
-        grace_s = None
+        pending: dict[asyncio.Task[cluster_pb2.GetLeaderReply | None], str] = {}
+        replies = {}
+
+        def start_queries(candidates: list[str]) -> None:
+            for address in search.admit(candidates):
+                query = asyncio.create_task(self._query(address, search.pace.timeout_s))
+                pending[query] = address
+
+        began_ms = monotonic_ms()
+        start_queries(addresses)
         try:
-            while waiting:
-                done, waiting = await asyncio.wait(
-                    waiting, timeout=grace_s, return_when=asyncio.FIRST_COMPLETED
+            while pending:
+                done, _ = await asyncio.wait(
+                    pending, timeout=search.wait_s, return_when=asyncio.FIRST_COMPLETED
                 )
                 if not done:
                     break
-                for task in done:
-                    reply = task.result()
+                for query in done:
+                    address = pending.pop(query)
+                    reply = query.result()
                     if reply is None:
                         continue
-                    grace_s = grace_s or stragglers_s
-                    heard.add(reply.master_id)
-                    named.add(reply.leader_id or reply.master_id)
-                    if reply.leading and self.identity is not None:
-                        await self._sync_identity(self.identity, reply)
-                    if reply.leading and reply.epoch >= epoch_min:
-                        leaders.append(_leader_of(asked, task, reply))
-                        grace_s = SECOND_OPINION_S
-                        self._forget_former_masters(reply)
-                    for address in (*self._learn(reply), reply.leader_grpc):
-                        if address and address not in asked:
-                            asked[address] = asyncio.create_task(self._query(address, timeout_s))
-                            waiting.add(asked[address])
+                    replies[address] = reply
+                    elapsed_s = (monotonic_ms() - began_ms) / 1000
+                    search.on_opinion(address, _opinion_in(reply, epoch_min), elapsed_s)
+                    start_queries(await follow(reply))
         finally:
-            for task in waiting:
-                task.cancel()
-        # Once a leader has responded, it does not matter that a follower still names the last one.
-        unreachable = set[str]() if leaders else named - heard
-        self._unreachable_since_ms = {
-            leader_id: self._unreachable_since_ms.get(leader_id, monotonic_ms())
-            for leader_id in unreachable
-        }
-        return max(leaders, key=lambda leader: leader.epoch, default=None)
+            for query in pending:
+                query.cancel()
+        return replies
 
     async def _query(self, address: str, timeout_s: float) -> cluster_pb2.GetLeaderReply | None:
         reason = self.validate_port_owner(address, is_connected=False)
@@ -533,13 +515,17 @@ def _failure(error: grpc.aio.AioRpcError) -> MasterResponse:
     return MasterResponse(ResponseKind.FAILS, f"cannot be reached ({error.code().name})")
 
 
-def _leader_of(
-    asked: Mapping[str, "asyncio.Task[cluster_pb2.GetLeaderReply | None]"],
-    task: "asyncio.Task[cluster_pb2.GetLeaderReply | None]",
-    reply: cluster_pb2.GetLeaderReply,
-) -> LeaderAddress:
-    # The address that answered is one that surely works from here.
-    address = next(address for address, asking in asked.items() if asking is task)
+def _opinion_in(reply: cluster_pb2.GetLeaderReply, epoch_min: int = 0) -> Opinion:
+    return Opinion(
+        master_id=reply.master_id,
+        leader_id=reply.leader_id,
+        term=reply.epoch if reply.leading else reply.term,
+        is_leading=reply.leading and reply.epoch >= epoch_min,
+    )
+
+
+def _leader_at(address: str, reply: cluster_pb2.GetLeaderReply) -> LeaderAddress:
+    # Unlike the address in the reply, the address that has responded surely works from here.
     return LeaderAddress(
         master_id=MasterId(reply.master_id),
         grpc=address,
@@ -552,14 +538,4 @@ def _leader_of(
 def _describe_reply(reply: cluster_pb2.GetLeaderReply) -> str:
     if reply.leading:
         return f"is {reply.master_id} and claims to lead epoch {reply.epoch}"
-    if reply.leader_id:
-        known = f"{reply.leader_id} to lead"
-    else:
-        known = "no leader"
-    return f"is {reply.master_id} and knows {known} (term {reply.term})"
-
-
-def _at_most(wanted_s: float, left_s: float | None) -> float:
-    if left_s is None:
-        return wanted_s
-    return max(0.001, min(wanted_s, left_s))
+    return _opinion_in(reply).describe()

@@ -1,6 +1,7 @@
 """Finds the masters and their leader for users, over HTTP alone.
 
-Agents and frameworks, which keep a gRPC stream to the leader, use `LeaderFinder` instead.
+Agents and frameworks, which keep a gRPC stream to the leader, use `LeaderFinder` instead. Both
+follow the policy in `leader_search.py`.
 """
 
 import json
@@ -30,22 +31,24 @@ from trimast.net.compat.grpc_addresses import fetch_http_addresses, translate_st
 from trimast.net.coroutine_thread import run_in_thread
 from trimast.net.errors import NoLeader, error_from_response
 from trimast.net.http_peer import HttpPeer
+from trimast.net.leader_search import (
+    QUERY_TIMEOUT_S,
+    STRAGGLERS_S,
+    Opinion,
+    SearchRound,
+    choose_http_retry_s,
+    plan_http_round,
+    plan_poll,
+)
 from trimast.net.responses import MasterStatus
 from trimast.net.short_http import HttpResponse, ShortConnection
 from trimast.net.time_budget import time_left_s
 
 HEALTH_PATH: Final = "/health"
 MASTER_STATUS_PATH: Final = "/v1/status/master"
-PROBE_TIMEOUT_S: Final = 0.5
 NEXT_ADDRESS_S: Final = 0.05
 """A master that takes longer to respond does not delay trying the next one, as in RFC 8305."""
 POLL_TIMEOUT_S: Final = 2.0
-STRAGGLERS_S: Final = 0.15
-"""The minimum time for which a poll waits for missing responses after the latest one."""
-ELECTION_RETRY_S: Final = 0.05
-OUTAGE_RETRY_S: Final = 0.25
-PATIENCE_MAX_S: Final = 8.0
-"""The longest time that a search gives to one response of an overloaded master."""
 RENEWAL_CHECK_S: Final = 3_600.0
 _PORT_HINT: Final = "by default, masters have port 5050, and agents 5051"
 
@@ -131,7 +134,7 @@ class MasterLocator:
             return master
         # If this master hangs during the first request, only the others can name its successor.
         try:
-            response = master.connection.ask("GET", MASTER_STATUS_PATH, timeout_s=PROBE_TIMEOUT_S)
+            response = master.connection.ask("GET", MASTER_STATUS_PATH, timeout_s=QUERY_TIMEOUT_S)
         except (OSError, ValueError):
             master.connection.close()
             return None
@@ -152,7 +155,7 @@ class MasterLocator:
         def probe(address: str) -> None:
             master = None
             try:
-                master = self._probe(address, PROBE_TIMEOUT_S)
+                master = self._probe(address, QUERY_TIMEOUT_S)
             finally:
                 results.put(master)
 
@@ -236,38 +239,36 @@ class MasterLocator:
         began_s = time.monotonic()
         has_listed_members = False
         while True:
-            # A frozen master must not delay the first rounds, but an overloaded or distant leader
-            # must be found in the end. So the patience grows with the duration of the search.
-            searched_s = time.monotonic() - began_s
-            patience_s = min(searched_s / 2, PATIENCE_MAX_S, time_left_s(deadline_s))
-            timeout_s = max(PROBE_TIMEOUT_S, patience_s)
-            stragglers_s = max(STRAGGLERS_S, patience_s)
-            reports = _parse_reports(self._ask_all(HEALTH_PATH, timeout_s, stragglers_s))
-            address = _choose_master(reports, accepts_follower=accepts_follower)
-            if address is not None and (master := self._probe(address, timeout_s)):
+            pace = plan_http_round(time.monotonic() - began_s, time_left_s(deadline_s))
+            search = SearchRound(pace)
+            self._run_round(search, HEALTH_PATH)
+            address = search.choose_leader()
+            if address is None and accepts_follower:
+                address = search.choose_follower()
+            if address is not None and (master := self._probe(address, pace.timeout_s)):
                 return master
 
-            if reports and not has_listed_members:
+            has_responses = bool(search.opinions)
+            if has_responses and not has_listed_members:
                 # The leader may be a master that this user does not know yet.
-                self._ask_all(MASTER_STATUS_PATH, timeout_s, stragglers_s)
+                self._run_round(SearchRound(pace), MASTER_STATUS_PATH)
                 has_listed_members = True
                 continue
-            failure = self._explain(reports)
-            if not reports:
+            failure = self._explain(search)
+            if not has_responses:
                 try:
                     self._overcome_rejections(deadline_s)
                 except NoLeader as error:
                     failure = error
-            retry_s = ELECTION_RETRY_S if reports else OUTAGE_RETRY_S
+            retry_s = choose_http_retry_s(has_responses=has_responses)
             time.sleep(min(retry_s, time_left_s(deadline_s)))
             if time.monotonic() >= deadline_s:
                 raise failure
 
-    def _explain(self, reports: Mapping[str, Any]) -> NoLeader:
-        """Return the error for a search whose last round had these reports."""
+    def _explain(self, last_round: SearchRound) -> NoLeader:
+        """Return the error for a search that has failed."""
         problem = "no master leads"
-        responding = {report["id"] for report in reports.values()}
-        if any(report["leader"] not in {None, *responding} for report in reports.values()):
+        if last_round.find_unreachable_leaders():
             problem = "the leader cannot be reached from here"
         details = [
             f"{address} {self._outcomes.get(address, 'does not respond')}"
@@ -279,10 +280,12 @@ class MasterLocator:
         """Return the status of each master that responds; see `ApiClient.poll_masters`."""
 
         def ask_all() -> dict[str, HttpResponse]:
-            timeout_s = max(time_left_s(deadline_s), PROBE_TIMEOUT_S)
+            timeout_s = max(time_left_s(deadline_s), QUERY_TIMEOUT_S)
             if is_patient:
-                return self._ask_all(MASTER_STATUS_PATH, timeout_s, math.inf)
-            return self._ask_all(MASTER_STATUS_PATH, min(timeout_s, POLL_TIMEOUT_S), STRAGGLERS_S)
+                pace = plan_poll(timeout_s, math.inf)
+            else:
+                pace = plan_poll(min(timeout_s, POLL_TIMEOUT_S), STRAGGLERS_S)
+            return self._run_round(SearchRound(pace), MASTER_STATUS_PATH)
 
         responses = ask_all()
         if not responses and self._rejecting:
@@ -297,38 +300,30 @@ class MasterLocator:
                 self.learn(responses[address].headers, time_left_s(deadline_s))
         return reports
 
-    def _ask_all(self, path: str, timeout_s: float, stragglers_s: float) -> dict[str, HttpResponse]:
-        """Ask the known masters, and those that they name, at once.
-
-        Args:
-            stragglers_s: A master counts as unreachable if it is this much slower than the others,
-                and takes twice as long.
-        """
+    def _run_round(self, search: SearchRound, path: str) -> dict[str, HttpResponse]:
+        """Query the known masters, and those that they name. Return the responses by address."""
         results: SimpleQueue[tuple[str, HttpResponse | None]] = SimpleQueue()
 
         def ask(address: str) -> None:
             response = None
             try:
-                if opened := self._open(address, path, timeout_s):
+                if opened := self._open(address, path, search.pace.timeout_s):
                     connection, response = opened
                     connection.close()
             finally:
                 results.put((address, response))
 
-        asked: set[str] = set()
         responses: dict[str, HttpResponse] = {}
         began_s = time.monotonic()
-        grace_s = None
         pending = 0
         while True:
-            for address in set(self.addresses) - asked:
+            for address in search.admit(self.addresses):
                 Thread(target=ask, args=(address,), daemon=True).start()
-                asked.add(address)
                 pending += 1
             if not pending:
                 return responses
             try:
-                address, response = results.get(timeout=grace_s)
+                address, response = results.get(timeout=search.wait_s)
             except Empty:
                 return responses
             pending -= 1
@@ -336,13 +331,12 @@ class MasterLocator:
             if response is not None:
                 responses[address] = response
                 report = _parse_report(response)
+            elapsed_s = time.monotonic() - began_s
             if report is not None:
                 self._add_members(_members_in(report))
-                if report.get("leading"):  # Only a leader of a later term could still matter.
-                    stragglers_s = NEXT_ADDRESS_S
-            may_be_grpc = address in self._rejecting and not self._members
-            if (report is not None or may_be_grpc) and stragglers_s < math.inf:
-                grace_s = max(stragglers_s, time.monotonic() - began_s)
+                search.on_opinion(address, _opinion_in(report), elapsed_s)
+            elif address in self._rejecting and not self._members:
+                search.limit_wait(elapsed_s)  # This may be a gRPC port, which can name the masters.
 
     # Addresses and the certificate
 
@@ -355,7 +349,7 @@ class MasterLocator:
         Raises:
             NoLeader: The certificate has expired, and no master can renew it now.
         """
-        timeout_s = max(time_left_s(deadline_s), PROBE_TIMEOUT_S)
+        timeout_s = max(time_left_s(deadline_s), QUERY_TIMEOUT_S)
         rejecting = self._rejecting.copy()
         if rejecting.intersection([*self._members, self._balancer]):
             self._renew_certificate(timeout_s)
@@ -430,20 +424,20 @@ def _members_in(report: Mapping[str, Any]) -> list[str]:
     return [member["http"] for member in report.get("members", ())]
 
 
-def _choose_master(reports: Mapping[str, Any], *, accepts_follower: bool) -> str | None:
-    """Return the address of the leader of the latest term, or else that of a follower."""
-    candidates = [address for address, report in reports.items() if report.get("leading")]
-    if not candidates and accepts_follower:
-        candidates = [address for address, report in reports.items() if report["leader"]]
-    return max(candidates, key=lambda address: reports[address]["term"], default=None)
+def _opinion_in(report: Mapping[str, Any]) -> Opinion:
+    return Opinion(
+        master_id=report["id"],
+        leader_id=report["leader"] or "",
+        term=report["term"],
+        is_leading=bool(report.get("leading")),
+    )
 
 
 def _describe_response(response: HttpResponse) -> str:
     report = _parse_report(response)
     if report is None:
         return f"does not respond like a master (HTTP status {response.status}; {_PORT_HINT})"
-    known = f"{report['leader']} to lead" if report["leader"] else "no leader"
-    return f"is {report['id']} and knows {known} (term {report['term']})"
+    return _opinion_in(report).describe()
 
 
 def _close_late(results: "SimpleQueue[MasterConnection | None]", pending: int) -> None:

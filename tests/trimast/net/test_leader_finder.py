@@ -10,7 +10,7 @@ from tests.harness.clients.cluster_of_fakes import master
 from tests.harness.conditions import until
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import MasterId
-from trimast.net import leader_finder
+from trimast.net import leader_finder, leader_search
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.process.clock import monotonic_ms
 from trimast.protos.trimast.v1 import cluster_pb2
@@ -22,7 +22,7 @@ HOUR_MS = 3_600_000
 @pytest.fixture
 def _no_query_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make a search hang if it waits for a master that does not respond."""
-    monkeypatch.setattr(leader_finder, "QUERY_TIMEOUT_S", HOUR_MS / 1000)
+    monkeypatch.setattr(leader_search, "QUERY_TIMEOUT_S", HOUR_MS / 1000)
 
 
 @asynccontextmanager
@@ -51,8 +51,8 @@ def test_of_two_leaders_the_one_with_the_later_epoch_is_chosen(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # On a busy machine, the second response may take longer than the usual wait for it.
-    monkeypatch.setattr(leader_finder, "SECOND_OPINION_S", 30.0)
-    monkeypatch.setattr(leader_finder, "QUERY_TIMEOUT_S", 30.0)
+    monkeypatch.setattr(leader_search, "GRPC_SECOND_OPINION_S", 30.0)
+    monkeypatch.setattr(leader_search, "QUERY_TIMEOUT_S", 30.0)
 
     async def main() -> None:
         async with (
@@ -202,8 +202,8 @@ def test_an_earlier_outage_does_not_count_against_the_next_leader(
     skipped_ms = 0
     monkeypatch.setattr(leader_finder, "monotonic_ms", lambda: monotonic_ms() + skipped_ms)
     monkeypatch.setattr(leader_finder, "PARTITIONED_AFTER_MS", HOUR_MS)
-    for name in ("SECOND_OPINION_S", "STRAGGLERS_S", "QUERY_TIMEOUT_S"):
-        monkeypatch.setattr(leader_finder, name, 30.0)  # Each round hears both masters.
+    for name in ("GRPC_SECOND_OPINION_S", "GRPC_STRAGGLERS_STEP_S", "QUERY_TIMEOUT_S"):
+        monkeypatch.setattr(leader_search, name, 30.0)  # Each round hears both masters.
 
     async def main() -> None:
         nonlocal skipped_ms

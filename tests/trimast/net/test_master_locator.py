@@ -9,7 +9,7 @@ import pytest
 from tests.harness.clients.fake_master import FakeMaster, run
 from tests.harness.clients.fake_quorum import told
 from trimast.auth.identity_directory import write_balancer, write_masters
-from trimast.net import master_locator
+from trimast.net import leader_search, master_locator
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import NoLeader
 from trimast.net.master_locator import MasterLocator
@@ -51,7 +51,8 @@ def test_a_frozen_master_is_reported_as_unresponsive() -> None:
 
 
 def test_a_frozen_master_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(master_locator, "PROBE_TIMEOUT_S", 3_600.0)
+    for module in (leader_search, master_locator):
+        monkeypatch.setattr(module, "QUERY_TIMEOUT_S", 3_600.0)
 
     async def story() -> None:
         with socket.create_server(("127.0.0.1", 0)) as frozen:

@@ -13,7 +13,8 @@ from trimast.net.content import PIECE_BYTES
 from trimast.net.errors import ClusterError, Denied
 from trimast.net.grpc_channel import open_channel
 from trimast.net.http_peer import HttpPeer
-from trimast.net.master_locator import MASTER_STATUS_PATH, PATIENCE_MAX_S
+from trimast.net.leader_search import PATIENCE_MAX_S
+from trimast.net.master_locator import MASTER_STATUS_PATH
 from trimast.net.responses import MasterStatus
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, content_pb2, content_pb2_grpc
 
