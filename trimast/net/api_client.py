@@ -542,7 +542,7 @@ class ApiClient:
             while True:
                 link = self._idle.pop()
                 is_recent = time.monotonic() - link.used_at_s < IDLE_MAX_S
-                if is_recent and not link.connection.is_readable(0):  # Else it was closed.
+                if is_recent and not link.connection.is_closed():
                     return link
                 link.connection.close()
         return None

@@ -1,7 +1,7 @@
 """A minimal HTTP client for short-lived commands.
 
-`http.client` and `urllib` take longer to import than such a command may run. This client only
-supports what masters and agents send: responses that have a Content-Length or are chunked.
+`http.client` and `urllib` take longer to import than such a command may run. h11 implements the
+protocol, and this module adds the socket.
 """
 
 import select
@@ -9,13 +9,16 @@ import socket
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
+import h11
+
 from trimast.model.addresses import split_host_port
 
 if TYPE_CHECKING:  # Most commands need no certificates.
     import ssl
 
 CHUNK_BYTES_MAX: Final = 256 * 1024
-LINE_BYTES_MAX: Final = 65_536
+HEAD_BYTES_MAX: Final = 256 * 1024
+READ_BYTES: Final = 128 * 1024
 FIRST_WRITE_BYTES: Final = 65_536
 
 
@@ -54,7 +57,7 @@ class ShortConnection:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is not None:
             self._socket = context.wrap_socket(self._socket, server_hostname=server_name)
-        self._file = self._socket.makefile("rb")
+        self._exchange = h11.Connection(h11.CLIENT)
 
     def __enter__(self) -> Self:
         return self
@@ -63,14 +66,11 @@ class ShortConnection:
         self.close()
 
     def close(self) -> None:
-        self._file.close()
         self._socket.close()
 
     def is_closed(self) -> bool:
-        """Return whether the server has closed this idle connection."""
-        poll = select.poll()
-        poll.register(self._socket, select.POLLIN)
-        return bool(poll.poll(0))
+        """Return whether the server has closed this idle connection, or has said that it will."""
+        return self._exchange.their_state is h11.MUST_CLOSE or self.is_readable(0)
 
     def ask(self, method: str, path: str, body: bytes = b"", *, timeout_s: float) -> HttpResponse:
         """Send a request and return the response.
@@ -81,7 +81,7 @@ class ShortConnection:
 
         Raises:
             OSError: The connection was closed, so the outcome is unknown.
-            ValueError: The response is not from a master or an agent.
+            ValueError: The request or the response is malformed.
         """
         self.send(method, path, body, timeout_s=timeout_s)
         return self.receive()
@@ -97,7 +97,7 @@ class ShortConnection:
     ) -> None:
         """Send a request, with any additional headers; see `ask`."""
         self.set_timeout(timeout_s)
-        head = self._encode_head(method, path, len(body), headers or {})
+        head = self._begin_request(method, path, len(body), headers or {})
         # A small request is one write, and a large body is not copied.
         self._socket.sendall(head + body[:FIRST_WRITE_BYTES])
         if len(body) > FIRST_WRITE_BYTES:
@@ -108,7 +108,7 @@ class ShortConnection:
     ) -> None:
         """Send a body of `size` bytes, with a timeout for each chunk. An early response ends it."""
         self.set_timeout(timeout_s)
-        self._socket.sendall(self._encode_head("POST", path, size, {}))
+        self._socket.sendall(self._begin_request("POST", path, size, {}))
         for chunk in chunks:
             # Before the first response, the session tickets of TLS make the socket readable too.
             if self._has_responded and self.is_readable(0):
@@ -119,15 +119,24 @@ class ShortConnection:
         """Set the timeout of each further read and write."""
         self._socket.settimeout(timeout_s)
 
-    def _encode_head(self, method: str, path: str, size: int, headers: Mapping[str, str]) -> bytes:
-        head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {size}"
+    def _begin_request(
+        self, method: str, path: str, size: int, headers: Mapping[str, str]
+    ) -> bytes:
+        """Prepare for the response to a request, and return the head of that request."""
+        fields = [("Host", self._address), ("Content-Length", str(size))]
         for name, value in headers.items():
             if not value.isprintable():
                 raise ValueError(f"the header {name} has a control character")
-            head += f"\r\n{name}: {value}"
+            fields.append((name, value.strip()))
         if self.authorization:
-            head += f"\r\nAuthorization: {self.authorization}"
-        return f"{head}\r\n\r\n".encode("ascii")
+            fields.append(("Authorization", self.authorization))
+        # A body of a known size needs no framing, so it bypasses h11. Since h11 then never sees the
+        # end of a request, each request has its own state machine.
+        self._exchange = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
+        try:
+            return self._exchange.send(h11.Request(method=method, target=path, headers=fields))
+        except h11.LocalProtocolError as error:
+            raise ValueError(f"the request is not valid HTTP: {error}") from error
 
     def is_readable(self, timeout_s: float) -> bool:
         """Wait until a response begins or the server closes the connection."""
@@ -138,38 +147,56 @@ class ShortConnection:
     def receive(self) -> HttpResponse:
         """Read the response to the last request; see `ask`."""
         status, headers = self.receive_head()
-        return HttpResponse(status, headers, b"".join(self.receive_body(headers)))
+        return HttpResponse(status, headers, b"".join(self.receive_body()))
 
     def receive_head(self) -> tuple[int, Mapping[str, str]]:
         """Read the status and the headers of a response; see `ask`."""
-        _, status, *_ = self._line().split()
+        head = self._next_event()
+        while isinstance(head, h11.InformationalResponse):
+            head = self._next_event()
+        assert isinstance(head, h11.Response)
         self._has_responded = True
-        headers = dict[str, str]()
-        while line := self._line():
-            name, _, value = line.partition(":")
-            headers[name.lower()] = value.strip()
-        return int(status), headers
+        headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
+        has_result = head.status_code < 300 and head.status_code != 204
+        if has_result and headers.keys().isdisjoint({"content-length", "transfer-encoding"}):
+            raise ValueError(
+                "the response has no length, so it may be truncated; a proxy must use HTTP/1.1"
+            )
+        return head.status_code, headers
 
-    def receive_body(self, headers: Mapping[str, str]) -> Iterator[bytes]:
-        """Yield the body that follows these headers, in chunks that are not empty; see `ask`."""
-        if headers.get("transfer-encoding") != "chunked":
-            yield from self._read_exactly(int(headers.get("content-length", "")))
-            return
-        while length := int(self._line(), 16):
-            yield from self._read_exactly(length)
-            self._line()
-        self._line()
+    def receive_body(self) -> Iterator[bytes]:
+        """Yield the body that follows the head, in chunks that are not empty; see `ask`."""
+        # TLS delivers 16 KiB at a time. Callers pay for each chunk, so the parts are joined.
+        parts: list[bytes] = []
+        size = 0
+        failure = None
+        try:
+            while isinstance(event := self._next_event(), h11.Data):
+                parts.append(event.data)
+                size += len(event.data)
+                if event.chunk_end or size + READ_BYTES > CHUNK_BYTES_MAX:
+                    yield b"".join(parts)
+                    parts.clear()
+                    size = 0
+        except ConnectionError as error:
+            failure = error  # The caller first gets all that has arrived.
+        if parts:
+            yield b"".join(parts)
+        if failure is not None:
+            raise failure
 
-    def _read_exactly(self, left: int) -> Iterator[bytes]:
-        while left > 0:
-            data = self._file.read(min(left, CHUNK_BYTES_MAX))
-            if not data:
-                raise ConnectionError("the connection closed in the middle of the response")
-            left -= len(data)
-            yield data
-
-    def _line(self) -> str:
-        line = self._file.readline(LINE_BYTES_MAX)
-        if not line.endswith(b"\n"):
-            raise ConnectionError("the connection closed before the response")
-        return line.decode("latin-1").strip()
+    def _next_event(self) -> object:
+        """Read until h11 has parsed the next part of the response; see `ask`."""
+        is_head = self._exchange.their_state is h11.SEND_RESPONSE
+        is_closed = False
+        try:
+            while (event := self._exchange.next_event()) is h11.NEED_DATA:
+                data = self._socket.recv(READ_BYTES)
+                is_closed = not data
+                self._exchange.receive_data(data)
+        except h11.RemoteProtocolError as error:
+            if not is_closed:
+                raise ValueError(f"the response is not valid HTTP: {error}") from error
+            position = "before" if is_head else "in the middle of"
+            raise ConnectionError(f"the connection closed {position} the response") from error
+        return event

@@ -211,7 +211,7 @@ class _Transfer:
             self._connection.post_chunks(target, chunks, size, timeout_s=self._stall_s)
         self._connection.set_timeout(patience_s)
         response = self._connection.receive()
-        if response.headers.get("connection") == "close":
+        if self._connection.is_closed():
             self._disconnect()
         return response
 

@@ -11,13 +11,14 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from trimast.net.http_peer import HttpPeer, detail_in
-from trimast.net.short_http import LINE_BYTES_MAX, HttpResponse, ShortConnection
+from trimast.net.short_http import HttpResponse, ShortConnection
 from trimast.output.errors import AgentUnreachable, ReadError
 from trimast.output.protocol import DELETED_HEADER, WHOLE, Attempts, Entry, File, FileQuery, Launch
 
 CONNECT_TIMEOUT_S: Final = 10.0
 IDLE_MAX_S: Final = 15.0
 IDLE_CONNECTIONS_MAX: Final = 128
+LINE_BYTES_MAX: Final = 65_536
 INSTANCES_PER_REQUEST: Final = 750
 """This bounds the length of the URL."""
 _SENT_FIELDS: Final = frozenset(Entry._fields) - {"is_stored"}
@@ -160,7 +161,7 @@ class AgentClient:
                     method, target, body, timeout_s=self.timeout_s, headers=self.headers
                 )
                 status, headers = connection.receive_head()
-            chunks = self._receive_body(connection, headers)
+            chunks = self._receive_body(connection)
             yield StreamedResponse(status, headers, chunks)
             if status == 401:  # A new connection presents the current certificate.
                 return
@@ -174,11 +175,9 @@ class AgentClient:
             return connection
         return self.peer.connect(min(self.timeout_s, CONNECT_TIMEOUT_S))
 
-    def _receive_body(
-        self, connection: ShortConnection, headers: Mapping[str, str]
-    ) -> Iterator[bytes]:
+    def _receive_body(self, connection: ShortConnection) -> Iterator[bytes]:
         with self._connection_errors():
-            yield from connection.receive_body(headers)
+            yield from connection.receive_body()
 
     @contextmanager
     def _connection_errors(self) -> Iterator[None]:
