@@ -21,7 +21,8 @@ from trimast.master.recovery.online_backups import (
     BackupSender,
 )
 from trimast.master.registry.auth_state import IdentityKey
-from trimast.master.registry.backups import HELD_BY_RESTORE, ReleaseHold, SetRecoveryKey
+from trimast.master.registry.backups import ReleaseHold, SetRecoveryKey
+from trimast.master.registry.jobs.records import HoldCause
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.master.views.restore_hold import HoldAction, HoldRow, hold_rows, validate_release
@@ -175,7 +176,7 @@ class BackupRoutes:
         if not force and (error := validate_release(call.leader.state)):
             raise ApiError(409, f"nothing was released: {error}")
         records = call.registry.jobs.records
-        names = [name for name, job in records.items() if job.held == HELD_BY_RESTORE]
+        names = [name for name, job in records.items() if job.hold_cause is HoldCause.RESTORE]
         for start in range(0, len(names), JOBS_PER_BATCH):
             batch = tuple(names[start : start + JOBS_PER_BATCH])
             await call.commit(ReleaseHold(batch, is_last=False), is_last=False)

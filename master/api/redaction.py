@@ -4,19 +4,24 @@ The message of a task is free text. It may quote an item, a path, a URL or a lin
 """
 
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from trimast.auth.principal import current_principal
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import AttemptRow
 from trimast.master.views.failure_groups import FailureGroup
-from trimast.master.views.job_rows import InstanceRow, JobDetails, JobRow
+from trimast.master.views.job_rows import (
+    HIDDEN_FAILURES,
+    InstanceRow,
+    JobDetails,
+    JobRow,
+    describe_state,
+)
 from trimast.master.views.rows import TaskRow
 from trimast.model.access import Verb
 from trimast.model.status import JobSummary
-from trimast.model.status_update import WAITING_TO_START, WAITING_TO_UPLOAD
 
-_HIDDEN: Final = "it has failures, whose messages need the permission logs"
 _Row = TypeVar("_Row", AttemptRow, FailureGroup, InstanceRow)
 
 
@@ -46,20 +51,14 @@ def redact_task(row: TaskRow, owner: str) -> TaskRow:
     return replace(row, message="")
 
 
-def redact_job(job: JobRecord, row: JobRow) -> JobRow:
+def redact_job(registry: RegistryState, job: JobRecord, row: JobRow) -> JobRow:
     """Hide how a service or a cron job fails. Why a job is held or cancelled stays visible."""
-    if not row.reason or job.held or job.cancelled or may_read_output(job.owner):
+    if not row.reason or may_read_output(job.owner):
         return row
-    for wait in (WAITING_TO_START, WAITING_TO_UPLOAD):
-        if row.reason.startswith(wait):
-            return replace(row, reason=wait)
-    if not row.is_cron:
-        return replace(row, reason=_HIDDEN)
-    schedule, separator, failure = row.reason.partition("; ")
-    return replace(row, reason=schedule + separator + _hide(failure))
+    return replace(row, reason=describe_state(registry, job, row.mixed_inputs, with_messages=False))
 
 
-def redact_details(job: JobRecord, details: JobDetails) -> JobDetails:
+def redact_details(registry: RegistryState, job: JobRecord, details: JobDetails) -> JobDetails:
     if may_read_output(job.owner):
         return details
     rollout = details.rollout
@@ -67,7 +66,7 @@ def redact_details(job: JobRecord, details: JobDetails) -> JobDetails:
         rollout = replace(rollout, reason=_hide(rollout.reason), error=_hide(rollout.error))
     return replace(
         details,
-        job=redact_job(job, details.job),
+        job=redact_job(registry, job, details.job),
         instances=without_output(job, details.instances),
         failures=without_output(job, details.failures),
         successes=without_output(job, details.successes),
@@ -87,4 +86,4 @@ def redact_summary(summary: JobSummary) -> JobSummary:
 
 
 def _hide(message: str) -> str:
-    return _HIDDEN if message else ""
+    return HIDDEN_FAILURES if message else ""

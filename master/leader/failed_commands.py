@@ -14,9 +14,9 @@ from trimast.master.leader.jobs.stops import stop_later
 from trimast.master.leader.requests import request_number
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
-from trimast.master.registry.jobs.records import SET_ASIDE
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
-from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.jobs.stored_sentences import SET_ASIDE
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SetJobAside, SubmitJob
 from trimast.master.registry.ownership import name_of_job
 from trimast.master.registry.pools import MoveMachine, RequestMachines, SetPool
 from trimast.master.registry.state import RegistryState
@@ -46,7 +46,9 @@ def note_outcome(state: LeaderState, event: CommandDecided, now_ms: int) -> list
     job = state.registry.jobs.records.get(JobName(scope.name))
     if scope.kind != "job" or job is None or job.ended_at_ms is not None or job.is_set_aside:
         return []
-    hold = ControlJob(job.info.name, JobAction.HOLD, f"{SET_ASIDE}: {outcome.detail}")
+    # Under older rules, the sentence is what tells this hold from that of a user.
+    hold_type = SetJobAside if state.registry.has_rules_of_1_2 else ControlJob
+    hold = hold_type(job.info.name, JobAction.HOLD, f"{SET_ASIDE}: {outcome.detail}")
     return [propose(state, hold, now_ms)]
 
 

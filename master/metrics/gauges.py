@@ -34,10 +34,10 @@ from trimast.process.clock import monotonic_ms
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 _RESOURCES: Final = (
-    ("cpus", "trimast_master_cpus", "CPU cores of reachable agents", 1),
-    ("mem", "trimast_master_memory_bytes", "Memory of reachable agents", MIB),
-    ("disk", "trimast_master_disk_bytes", "Disk space of reachable agents", MIB),
-    ("gpus", "trimast_master_gpus", "GPUs of reachable agents", 1),
+    ("cpus", "trimast_master_cpus", "CPU cores", 1),
+    ("mem", "trimast_master_memory_bytes", "Memory", MIB),
+    ("disk", "trimast_master_disk_bytes", "Disk space", MIB),
+    ("gpus", "trimast_master_gpus", "GPUs", 1),
 )
 """The resource name, metric name, description and unit of each resource."""
 
@@ -161,7 +161,7 @@ class StateCollector:
             "offered": {} if leader is None else offered_resources(leader),
         }
         for resource, name, description, unit in _RESOURCES:
-            description += ": total, used by tasks, and offered."
+            description += " of reachable agents: total, used by tasks, and offered."
             family = GaugeMetricFamily(name, description, labels=["of"])
             for of, tally in sums.items():
                 family.add_metric([of], tally.get(resource, 0) * unit / 1000)
@@ -375,7 +375,7 @@ def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterat
     for resource, name, description, unit in _RESOURCES:
         family = GaugeMetricFamily(
             name.replace("master", "master_role"),
-            f"{description.partition(' of ')[0]} of each configured role: quota limit, quota "
+            f"{description} of each configured role: quota limit, quota "
             "guarantee, and amount used or reserved. At the limit, the role's work waits.",
             labels=["name", "of"],
         )

@@ -1,6 +1,6 @@
 """Describes a data directory or a backup, as JSON fields and as text."""
 
-from typing import Any, Final
+from typing import Any
 
 from trimast.master.recovery.backup import VerifiedBackup
 from trimast.master.recovery.data_directories import (
@@ -12,8 +12,6 @@ from trimast.master.registry.summary import format_counts
 from trimast.model.units import format_timestamp
 from trimast.replication.recovery.inspection import READ_ERRORS, Damage, Findings
 from trimast.replication.storage.configuration_codec import as_fields
-
-_UNREADABLE: Final = "Permission denied"
 
 
 def directory_fields(found: InspectedDirectory) -> dict[str, Any]:
@@ -129,7 +127,7 @@ def directory_lines(fields: dict[str, Any]) -> list[str]:
             where = f" at byte {damage['offset']}"
         weight = "damage" if damage["fatal"] else "harmless"
         lines.append(f"  {weight:<12} {damage['file']}{where}: {damage['what']}")
-    if any(_UNREADABLE in damage["what"] for damage in fields["damages"]):
+    if any(damage["access_denied"] for damage in fields["damages"]):
         lines.append("some files are not readable: run the command as the master's Unix user")
     elif not fields["sound"]:
         lines.append("no master can start from it: replace this master, or restore a backup")
@@ -221,4 +219,5 @@ def _damage_fields(damage: Damage) -> dict[str, Any]:
         "offset": damage.offset,
         "what": damage.what,
         "fatal": damage.was_synced,
+        "access_denied": damage.is_denied,
     }

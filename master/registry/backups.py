@@ -1,22 +1,16 @@
 """Commands about backups, the recovery key, and the hold after a restore."""
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from trimast.master.registry.auth import LOCKOUT_IN_PROGRESS
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.command import JobCommand, weight_of
+from trimast.master.registry.jobs.records import HoldCause
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, MasterId
 from trimast.model.refusal import RefusalReason
-
-HELD_BY_RESTORE: Final = (
-    "the cluster was restored from a backup, and this job may have run since (trimast hold list)"
-)
-"""The reason in `JobRecord.held` of the jobs that a restore has held."""
 
 
 class SetRecoveryKey(Command):
@@ -99,7 +93,7 @@ class ReleaseHold(JobCommand):
             return refused(RefusalReason.NOTHING_TO_DO, "nothing is held after a restore")
         for name in self.jobs:
             job = state.jobs.records.get(name)
-            if job is not None and job.held == HELD_BY_RESTORE:
+            if job is not None and job.hold_cause is HoldCause.RESTORE:
                 ControlJob(name, JobAction.RELEASE).apply(state, commit)
         if self.is_last:
             state.jobs.survivors_on.clear()

@@ -45,6 +45,7 @@ class PoolRecord(Value):
         failures: The consecutive failures. Machines that were requested together fail only once.
         error: The last failure.
         failed_at_ms, retry_at_ms: The start and end of the backoff, on the cluster clock.
+        failed_machine: The machine of the last failure, or None before the rules of release 1.2.
     """
 
     info: PoolInfo
@@ -52,6 +53,7 @@ class PoolRecord(Value):
     error: str = ""
     failed_at_ms: int = 0
     retry_at_ms: int = 0
+    failed_machine: AgentId | None = None
 
     @property
     def is_paused(self) -> bool:

@@ -262,4 +262,11 @@ def _record_failure(state: RegistryState, machine: PoolMachine, error: str, at_m
     else:
         wait_ms = BACKOFF_FIRST_MS << pool.failures
     error = f"{machine.id}: {error}"
-    state.pools[machine.pool] = PoolRecord(pool.info, failures, error, at_ms, at_ms + wait_ms)
+    state.pools[machine.pool] = PoolRecord(
+        pool.info,
+        failures,
+        error,
+        failed_at_ms=at_ms,
+        retry_at_ms=at_ms + wait_ms,
+        failed_machine=machine.id if state.has_rules_of_1_2 else None,
+    )

@@ -11,10 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.registry.backups import HELD_BY_RESTORE
 from trimast.master.registry.clock import ClockReading, ClusterMs
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.jobs.slurm_ids import skip_unknown_ids
+from trimast.master.registry.jobs.stored_sentences import HELD_BY_RESTORE
 from trimast.master.registry.records import BackupRecord, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.model.task_lifecycle import TaskState
@@ -64,7 +64,7 @@ def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> 
         backup_at_ms = kept.restore.backup_at_ms
     return dataclasses.replace(
         kept,
-        jobs=[(_hold(job), instances) for job, instances in kept.jobs],
+        jobs=[(_hold(job, kept.rules_version), instances) for job, instances in kept.jobs],
         restore=replace(
             kept.restore, is_held=True, backup_at_ms=backup_at_ms, base_index=base_index
         ),
@@ -72,11 +72,11 @@ def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> 
     )
 
 
-def _hold(job: JobRecord) -> JobRecord:
+def _hold(job: JobRecord, rules_version: int) -> JobRecord:
     is_active = job.ended_at_ms is None and not (job.held or job.cancelled)
     if not is_active:
         return job
-    return replace(job, held=HELD_BY_RESTORE)
+    return job.with_hold(HoldCause.RESTORE, HELD_BY_RESTORE, has_rules_of_1_2=rules_version >= 3)
 
 
 def _restore_task(task: TaskRecord) -> TaskRecord:

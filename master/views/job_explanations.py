@@ -106,9 +106,9 @@ def explanation(
     if (scale := job.info.policy.scale) and (history := state.jobs.scaling.get(name)):
         bounds = f"it scales between {scale.min} and {scale.max} instances"
         lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))
-    if wait := describe_wait(state.registry, job):
+    if wait := describe_wait(state.registry, job, with_messages=with_messages):
         if not with_messages:
-            wait = f"an instance is {wait.partition(':')[0]}"
+            wait = f"an instance is {wait}"
         lines[1:1] = [f"  {wait}", "  this wait uses neither a retry nor the time limit"]
     failure = find_failure(state.registry, job, now_ms=None)
     if failure is not None and failure.kind is not FailureKind.UPDATE:  # `explain` covers updates.

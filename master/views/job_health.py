@@ -18,7 +18,8 @@ from trimast.model.status import (
     WaitingJob,
     advise_on_set_aside,
 )
-from trimast.model.status_update import WAITING_TO_START
+from trimast.model.status_update import WAITING_TO_START, WAITING_TO_UPLOAD
+from trimast.model.task_lifecycle import TaskState
 
 CRASH_LOOP_FAILURES: Final = 3
 """A service instance is in a crash loop after this many consecutive failures."""
@@ -88,19 +89,29 @@ def explain_set_aside(failures: FailureMemory, job: JobRecord) -> list[str]:
     return []
 
 
-def describe_wait(registry: RegistryState, job: JobRecord) -> str:
-    """Return the transient error that keeps an instance from starting or finishing, or ""."""
+def describe_wait(registry: RegistryState, job: JobRecord, *, with_messages: bool) -> str:
+    """Return the transient error that keeps an instance from starting or finishing, or "".
+
+    Args:
+        with_messages: Whether to quote the error, or only to say what the instance waits for.
+    """
     jobs = registry.jobs
     name = job.info.name
     for key in islice(reversed(jobs.postponed.get(name, {})), _EXAMINED_MAX):
         task = registry.tasks[key]
         # A restore also leaves tasks in STARTING, but without a report.
-        if task.latest is not None and task.kill is None:
+        if task.latest is None or task.kill is not None:
+            continue
+        if with_messages:
             return f"{task.latest.message} (instance {task.instance_id.number} on {task.agent_id})"
+        return WAITING_TO_START if task.state is TaskState.STARTING else WAITING_TO_UPLOAD
     for number in islice(jobs.waiting.get(name, ()), _EXAMINED_MAX):
-        reason = jobs.instances[name][number].restart_reason
-        if reason.startswith(WAITING_TO_START):
-            return f"{reason} (instance {number}, which has returned to the queue)"
+        instance = jobs.instances[name][number]
+        if not instance.is_start_postponed:
+            continue
+        if with_messages:
+            return f"{instance.restart_reason} (instance {number}, which has returned to the queue)"
+        return WAITING_TO_START
     return ""
 
 

@@ -3,6 +3,7 @@
 import dataclasses
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import Final
 
 from trimast.master.leader.jobs.samples import samples_of
 from trimast.master.leader.state import LeaderState
@@ -29,6 +30,8 @@ from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, ports_of, task_id_of
 from trimast.model.jobs.results import describe_mixed_inputs
 from trimast.model.strings import pluralize
+
+HIDDEN_FAILURES: Final = "it has failures, whose messages need the permission logs"
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,11 +180,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
     outgoing = len(jobs.surging.get(info.name, {}).keys() & jobs.waiting.get(info.name, {}).keys())
     idle = job.unstarted + jobs.number_idle(info.name) - outgoing
     waiting = 0 if job.cancelled else idle
-    reasons = [_describe_state(registry, job)]
     mixed_inputs = find_mixed_inputs(registry, job)
-    if mixed_inputs:
-        is_service = info.policy.is_service
-        reasons.append(describe_mixed_inputs(info.name, mixed_inputs, is_service=is_service))
     return JobRow(
         name=info.name,
         state=jobs.state_of(job).value,
@@ -194,7 +193,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         cancelled=idle - waiting + job.withdrawn.bit_count(),
         priority=info.policy.priority,
         role=info.policy.role,
-        reason="; ".join(filter(None, reasons)),
+        reason=describe_state(registry, job, mixed_inputs, with_messages=True),
         index=job.index,
         owner=job.owner,
         submitted_at_ms=job.submitted_at_ms,
@@ -213,20 +212,42 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
     )
 
 
-def _describe_state(registry: RegistryState, job: JobRecord) -> str:
+def describe_state(
+    registry: RegistryState,
+    job: JobRecord,
+    mixed_inputs: tuple[JobName, ...],
+    *,
+    with_messages: bool,
+) -> str:
+    """Return the value of `JobRow.reason`.
+
+    Args:
+        with_messages: Whether to include the messages of tasks, which may quote their input.
+    """
+    reasons = [
+        job.cancelled or job.held or _describe_progress(registry, job, with_messages=with_messages)
+    ]
+    if mixed_inputs:
+        is_service = job.info.policy.is_service
+        reasons.append(describe_mixed_inputs(job.info.name, mixed_inputs, is_service=is_service))
+    return "; ".join(filter(None, reasons))
+
+
+def _describe_progress(registry: RegistryState, job: JobRecord, *, with_messages: bool) -> str:
     failure = find_failure(registry, job, now_ms=None)
     cron = job.info.policy.cron
     reasons: list[str] = []
     if cron is not None:
         reasons.append(f"runs at {cron.schedule} ({cron.time_zone})")
     if failure is not None:
-        reasons.append(failure.reason)
-    reasons.append(describe_wait(registry, job))
+        failure_reason = failure.reason if with_messages else HIDDEN_FAILURES
+        reasons.append(failure_reason)
+    reasons.append(describe_wait(registry, job, with_messages=with_messages))
     if lost := registry.jobs.count_lost(job.info.name):
         reasons.append(f"a restart of a machine has destroyed {pluralize(lost, 'result')}")
         if job.ended_at_ms is not None and not job.info.policy.is_at_most_once:
             reasons.append(f"see: trimast job retry --lost {job.info.name}")
-    return job.cancelled or job.held or "; ".join(filter(None, reasons))
+    return "; ".join(filter(None, reasons))
 
 
 def _number_healthy(registry: RegistryState, job: JobRecord) -> int:

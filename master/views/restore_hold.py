@@ -7,8 +7,7 @@ from enum import StrEnum
 
 from trimast.master.leader.jobs.volume_pins import find_agents_with_unknown_volumes
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.backups import HELD_BY_RESTORE
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.jobs.volumes import find_needs
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import JOBS
@@ -67,7 +66,7 @@ def hold_rows(state: LeaderState) -> Iterator[HoldRow]:
                 yield HoldRow(HoldAction.RERUN, "task", key.task_id, detail)
     for name in list(registry.jobs.records):
         job = registry.jobs.records.get(name)
-        if job is not None and not job.cancelled and job.held == HELD_BY_RESTORE:
+        if job is not None and not job.cancelled and job.hold_cause is HoldCause.RESTORE:
             yield _job_row(state, job, newer[name], missing[name])
     for framework_id in list(state.frameworks.removed_at_ms):
         if tasks := registry.number_holding_of(framework_id):

@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from typing import Literal
 
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.jobs.submission import UPDATE_STOPPED
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.service_addresses import serving_task
@@ -67,7 +66,7 @@ def _find_failure(registry: RegistryState, job: JobRecord) -> str:
         return f"it is held: {job.held}"
     if job.is_updating:
         return ""
-    if job.update_error.endswith(UPDATE_STOPPED):
+    if job.is_update_stopped:
         return job.update_error
     for failure in job.failures:
         if failure.number < job.info.count:

@@ -158,7 +158,7 @@ class BackupFile:
         except OSError as error:
             raise BackupRefused(f"{self._name} cannot be read: {error.strerror}") from error
         except SnapshotDamaged as error:
-            raise self._damaged(str(error).partition(" is damaged: ")[2]) from error
+            raise self._damaged(error.defect) from error
         assert reader.info is not None
         if (reader.info.index, reader.info.term) != (header.index, header.term):
             raise self._damaged("its header belongs to another snapshot")

@@ -43,12 +43,14 @@ class Damage:
         offset: The offset of the first byte that may be damaged, or None for the whole file.
         was_synced: Whether the damaged data was synced and is therefore lost. Otherwise it is a
             torn write, which the next start truncates without loss.
+        is_denied: Whether this Unix user may not read the file, which may well be intact.
     """
 
     file: str
     offset: int | None
     what: str
     was_synced: bool = True
+    is_denied: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -347,7 +349,9 @@ def inspect(directory: Directory) -> Findings:
     try:
         view = ReadOnlyDirectory(directory)
     except OSError as error:
-        findings.damages.append(Damage("", None, f"the directory cannot be read: {error}"))
+        findings.damages.append(
+            Damage("", None, f"the directory cannot be read: {error}", is_denied=_is_denied(error))
+        )
         return findings
     findings._view = view
     names = view.names()
@@ -402,7 +406,9 @@ def _snapshot(
             pass
     except READ_ERRORS as error:
         # A replica loads only the newest snapshot.
-        findings.damages.append(Damage(name, None, str(error), was_synced=is_newest))
+        findings.damages.append(
+            Damage(name, None, str(error), was_synced=is_newest, is_denied=_is_denied(error))
+        )
         return SnapshotSummary(name, None)
     return SnapshotSummary(name, reader.info)
 
@@ -430,5 +436,11 @@ def _try_read(findings: Findings, file: str, read: Callable[[], _FoundT]) -> _Fo
     try:
         return read()
     except READ_ERRORS as error:
-        findings.damages.append(Damage(file, None, str(error) or repr(error)))
+        findings.damages.append(
+            Damage(file, None, str(error) or repr(error), is_denied=_is_denied(error))
+        )
         return None
+
+
+def _is_denied(error: Exception) -> bool:
+    return isinstance(error, PermissionError) or isinstance(error.__cause__, PermissionError)

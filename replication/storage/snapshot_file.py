@@ -32,7 +32,15 @@ CHUNK_BYTES_MAX: Final = 512 * 1024 * 1024
 
 
 class SnapshotDamaged(Exception):
-    """The snapshot file is corrupt. No part of it may be used."""
+    """The snapshot file is corrupt. No part of it may be used.
+
+    Attributes:
+        defect: What is wrong, without the name of the file.
+    """
+
+    def __init__(self, message: str, *, defect: str | None = None) -> None:
+        super().__init__(message)
+        self.defect = defect or message
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,4 +187,4 @@ class SnapshotReader:
         )
 
     def _damaged(self, reason: str) -> SnapshotDamaged:
-        return SnapshotDamaged(f"snapshot {self._name} is damaged: {reason}")
+        return SnapshotDamaged(f"snapshot {self._name} is damaged: {reason}", defect=reason)

@@ -31,6 +31,7 @@ from trimast.master.leader.jobs.replacements import can_move
 from trimast.master.registry.jobs.dependencies import MissingDependency
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.stored_sentences import escape_hold_reason
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.ownership import bind_stored_files
 from trimast.master.registry.request_outcomes import JobRevision
@@ -194,7 +195,7 @@ class JobRoutes:
         return Listing(
             list(registry.jobs.records.values()),
             key=lambda job: f"{job.index:016d}-{job.info.name}",
-            row=lambda job: redact_job(job, job_row(registry, job, call.state)),
+            row=lambda job: redact_job(registry, job, job_row(registry, job, call.state)),
             matches=lambda job: (
                 (completed or job.ended_at_ms is None)
                 and owner in ("", job.owner)
@@ -264,7 +265,7 @@ class JobRoutes:
             if job is None:
                 rows.append(None)
             else:
-                rows.append(redact_job(job, job_row(call.registry, job, call.state)))
+                rows.append(redact_job(call.registry, job, job_row(call.registry, job, call.state)))
             if part.is_over:
                 await rest()
                 part = Slice()
@@ -284,7 +285,7 @@ class JobRoutes:
         if brief:
             job = find_job(call, name)
             return redact_details(
-                job, brief_details(call.leader.state, job, call.leader.clock_ms())
+                call.registry, job, brief_details(call.leader.state, job, call.leader.clock_ms())
             )
         name = find_job(call, name).info.name
         addresses = await read_addresses(call.registry, name)
@@ -293,7 +294,7 @@ class JobRoutes:
         if instance is not None:
             number = parse_number(job, str(instance))
         shown = job_details(call.leader.state, job, number, addresses, call.leader.clock_ms())
-        return redact_details(job, shown)
+        return redact_details(call.registry, job, shown)
 
     @route("GET", "/v1/jobs/{name}/attempts", Verb.VIEW)
     async def list_attempts(
@@ -341,7 +342,7 @@ class JobRoutes:
         following = end if end < numbers.stop else None
         refusal = current_principal().validate_permission(Verb.LOGS, job.owner) or ""
         return OutputLocations(
-            redact_job(job, job_row(call.registry, job, call.state)),
+            redact_job(call.registry, job, job_row(call.registry, job, call.state)),
             locations,
             following,
             end,
@@ -569,7 +570,10 @@ async def _control(
         only = bytearray(job.next // 8 + 1)
         for number in await find_like(call, job, body.like):
             only[number // 8] |= 1 << number % 8
-    response = await call.commit(ControlJob(name, action, body.reason, lost=lost, only=bytes(only)))
+    reason = body.reason
+    if action is JobAction.HOLD and not call.registry.has_rules_of_1_2:
+        reason = escape_hold_reason(reason)
+    response = await call.commit(ControlJob(name, action, reason, lost=lost, only=bytes(only)))
     log.info("job_action_requested", job=name, action=action, reason=body.reason)
     return JobActionResult(name, not isinstance(response.outcome, Refused))
 

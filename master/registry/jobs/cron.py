@@ -14,7 +14,13 @@ from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.images import with_open_pin
 from trimast.master.registry.jobs.limits import validate_budget, validate_retention
 from trimast.master.registry.jobs.needs import is_needed
-from trimast.master.registry.jobs.records import CronState, DueSpan, JobRecord, size_of_info
+from trimast.master.registry.jobs.records import (
+    CronState,
+    DueSpan,
+    HoldCause,
+    JobRecord,
+    size_of_info,
+)
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.state import RegistryState
@@ -59,7 +65,9 @@ class RunCronJob(JobCommand):
         if job.is_enrolled:
             error = validate_start(job.owner, state.grant_of(job.owner), job)
             if error is not None:
-                held = replace(job, held=error, is_held_for_permissions=state.has_rules_of_1_2)
+                held = job.with_hold(
+                    HoldCause.PERMISSIONS, error, has_rules_of_1_2=state.has_rules_of_1_2
+                )
                 state.jobs.put(held, commit.at_ms)
                 return APPLIED
         if state.has_rules_of_1_2:

@@ -6,6 +6,7 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame, EndReason
 from trimast.master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome
 from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.stored_sentences import TAG_MOVED
 from trimast.master.registry.records import TaskRecord
 from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate, Upload
 from trimast.model.task_lifecycle import TaskState
@@ -13,7 +14,6 @@ from trimast.model.task_lifecycle import TaskState
 MESSAGE_CHARS_MAX: Final = 500
 """Jobs keep many messages, and a message may contain a command or a URI."""
 LINE_CHARS_MAX: Final = 200
-TAG_MOVED: Final = "it ran another image than the rest of its job, because the tag was moved"
 _STOPS: Final = {
     StopReason.LOST: (EndReason.LOST, "its agent was lost"),
     StopReason.DRAINED: (EndReason.DRAINED, "its agent was drained"),
@@ -48,6 +48,7 @@ def describe_attempt(
     *,
     has_rules_of_1_1: bool,
     clock_ms: ClusterMs | None = None,
+    is_image_rejected: bool = False,
 ) -> Attempt:
     """Return the record of an attempt.
 
@@ -55,10 +56,11 @@ def describe_attempt(
         stopping: Why the masters were stopping it. The agent does not know who ordered a kill.
         at_ms: The time of the commit. It bounds the end time, which is by the agent's clock.
         clock_ms: The same time on the cluster clock, or None before the rules of release 1.2.
+        is_image_rejected: Whether it has failed only because its job is pinned to another image.
     """
     summary = update.summary or _NOTHING_MEASURED
     is_success = outcome is AttemptOutcome.SUCCEEDED
-    reason = _find_reason(update, outcome)
+    reason = _find_reason(update, outcome, is_image_rejected=is_image_rejected)
     message = update.message or str(update.state)
     is_stopped_before_start = False
     if stopping is not None and not is_success:
@@ -110,7 +112,9 @@ def explain_loss(update: StatusUpdate, *, is_inherited: bool) -> EndReason:
     return EndReason.LOST
 
 
-def _find_reason(update: StatusUpdate, outcome: AttemptOutcome) -> EndReason:
+def _find_reason(
+    update: StatusUpdate, outcome: AttemptOutcome, *, is_image_rejected: bool
+) -> EndReason:
     if outcome is AttemptOutcome.SUCCEEDED:
         return EndReason.EXITED
     if outcome in NEVER_STARTED or outcome is AttemptOutcome.INVALID:
@@ -119,7 +123,7 @@ def _find_reason(update: StatusUpdate, outcome: AttemptOutcome) -> EndReason:
         return EndReason.KILLED
     if outcome is not AttemptOutcome.FAILED:
         return EndReason.LOST
-    if update.message == TAG_MOVED:
+    if is_image_rejected:
         return EndReason.IMAGE_CHANGED
     if update.reason in _FAILURES:
         return _FAILURES[update.reason]

@@ -11,7 +11,7 @@ from trimast.master.registry.command import EXCLUSIVE_WEIGHT, Commit
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.dependencies import find_input
 from trimast.master.registry.jobs.limits import JobBudget
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.jobs.routes import validate_route_labels
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, uses_rolling_restart
@@ -250,7 +250,7 @@ class HandOverJobs(JobCommand):
             state.jobs.put_past(moved)
             return
         state.jobs.put(moved, commit.at_ms)
-        if job.is_held_for_permissions:
+        if job.hold_cause is HoldCause.PERMISSIONS:
             ControlJob(name, JobAction.RELEASE).apply(state, commit)
         if _can_restart_unnoticed(moved, state.jobs.number_running(name)):
             ControlJob(name, JobAction.RESTART).apply(state, commit)

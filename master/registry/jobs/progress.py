@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.command import JobCommand, weight_of
 from trimast.master.registry.jobs.records import RolloutProgress
-from trimast.master.registry.jobs.submission import UPDATE_STOPPED
 from trimast.master.registry.jobs.surges import revert_surges
 from trimast.master.registry.jobs.targets import needs_restart
+from trimast.master.registry.jobs.verdicts import with_update_error
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -75,8 +75,9 @@ class FinishRestart(JobCommand):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} has no such restart")
         stopped: list[TaskRecord] = []
         if self.error:
-            error = f"the restart has failed: {self.error}: {UPDATE_STOPPED}"
-            job = replace(job, restart_before=0, update_error=error)
+            error = f"the restart has failed: {self.error}"
+            job = with_update_error(state, job, error, is_stopped=True)
+            job = replace(job, restart_before=0)
             job, stopped = revert_surges(state, job, commit.at_ms)
         state.jobs.put(replace(job, progress=None), commit.at_ms)
         return Applied(tasks=tuple(stopped))

@@ -8,6 +8,7 @@ from typing import Any, Final
 from msgspec.structs import astuple, replace
 
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.jobs import stored_sentences
 from trimast.master.registry.jobs.attempts import BYTES_PER_INSTANCE, Attempt
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import AgentId, JobName
@@ -18,11 +19,21 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import CallCounts
 from trimast.model.value import Value
 
-SET_ASIDE: Final = "set aside because of a bug in Trimast"
-"""How `JobRecord.held` begins if a command of the leader about the job has raised."""
 _SHOWN_CHARS: Final = 100
 """How many characters of the command are kept in a job's result."""
 _CALLS: Final = Struct("<II")
+
+
+class HoldCause(StrEnum):
+    """Why a job is held. `JobRecord.held` only describes that to people."""
+
+    USER = "user"
+    INTERNAL_ERROR = "internal_error"
+    """A command of the leader about the job has raised."""
+    RESTORE = "restore"
+    PERMISSIONS = "permissions"
+    """The owner of a cron job may no longer run it."""
+    INVALID_TASK = "invalid_task"
 
 
 class JobState(StrEnum):
@@ -96,6 +107,7 @@ class Instance(Value):
         outgoing: The attempt that a surge replaces, until its task has terminated.
         target: The version of its next attempt, or 0 to keep `version`; see `next_version`.
         proven_index: The log index at which a rollout last found `version` healthy here, or 0.
+        was_declined: See `is_start_postponed`. It is None before the rules of release 1.2.
     """
 
     attempt: int
@@ -113,6 +125,14 @@ class Instance(Value):
     outgoing: Outgoing | None = None
     target: int = 0
     proven_index: int = 0
+    was_declined: bool | None = None
+
+    @property
+    def is_start_postponed(self) -> bool:
+        """Whether `restart_reason` is a transient error, for which an agent declined the start."""
+        if self.was_declined is None:
+            return stored_sentences.is_start_postponed(self.restart_reason)
+        return self.was_declined
 
     @property
     def has_done_its_work(self) -> bool:
@@ -307,7 +327,8 @@ class JobRecord(Value):
         input_changes: The changes of its inputs that may lie between its instances.
         submit_skew_ms, end_skew_ms: The skews of its two wall times; see `registry/clock.py`.
         store_owner: The former owner in whose directory of the store its results are, or None.
-        is_held_for_permissions: Whether a cron job is `held` because its owner may not run it.
+        stored_hold_cause: See `hold_cause`. It is None before the rules of release 1.2.
+        is_update_error_final: See `is_update_stopped`. It is None before these rules, too.
     """
 
     info: JobInfo
@@ -350,7 +371,8 @@ class JobRecord(Value):
     submit_skew_ms: int = 0
     end_skew_ms: int = 0
     store_owner: str | None = None
-    is_held_for_permissions: bool = False
+    stored_hold_cause: HoldCause | None = None
+    is_update_error_final: bool | None = None
 
     @property
     def submitted_clock_ms(self) -> ClusterMs:
@@ -472,7 +494,33 @@ class JobRecord(Value):
 
     @property
     def is_set_aside(self) -> bool:
-        return self.held.startswith(SET_ASIDE)
+        return self.hold_cause is HoldCause.INTERNAL_ERROR
+
+    @property
+    def hold_cause(self) -> HoldCause | None:
+        """Why the job is held, or None if it is not."""
+        if not self.held:
+            return None
+        if self.stored_hold_cause is not None:
+            return self.stored_hold_cause
+        if stored_sentences.is_set_aside(self.held):
+            return HoldCause.INTERNAL_ERROR
+        if stored_sentences.is_held_by_restore(self.held):
+            return HoldCause.RESTORE
+        return HoldCause.USER  # Earlier releases treat all other holds alike.
+
+    def with_hold(self, cause: HoldCause, reason: str, *, has_rules_of_1_2: bool) -> "JobRecord":
+        stored_cause = cause if has_rules_of_1_2 else None
+        return replace(self, held=reason, stored_hold_cause=stored_cause)
+
+    @property
+    def is_update_stopped(self) -> bool:
+        """Whether the last rollout has stayed where it failed, instead of rolling back."""
+        if not self.update_error:
+            return False
+        if self.is_update_error_final is None:
+            return stored_sentences.is_update_stopped(self.update_error)
+        return self.is_update_error_final
 
     @property
     def number_failed(self) -> int:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
-from trimast.master.registry.jobs.end_reasons import TAG_MOVED, describe_attempt, explain_loss
+from trimast.master.registry.jobs.end_reasons import describe_attempt, explain_loss
 from trimast.master.registry.jobs.history import note_attempt
 from trimast.master.registry.jobs.images import record_digest
 from trimast.master.registry.jobs.lifecycle import (
@@ -23,7 +23,8 @@ from trimast.master.registry.jobs.lifecycle import (
     stop_all,
     stop_task,
 )
-from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
+from trimast.master.registry.jobs.records import HoldCause, Instance, JobRecord, StopReason
+from trimast.master.registry.jobs.stored_sentences import TAG_MOVED, is_tag_moved
 from trimast.master.registry.jobs.surges import abandon_outgoing
 from trimast.master.registry.jobs.targets import move_to_version
 from trimast.master.registry.jobs.volumes import note_written
@@ -62,7 +63,8 @@ class UpdateInstanceStatuses(JobCommand):
             ):
                 update = _as_health_failure(task, update)
             has_right_image = record_digest(state, task, update, commit.at_ms)
-            if not has_right_image and update.state is TaskState.FINISHED:
+            is_image_rejected = not has_right_image and update.state is TaskState.FINISHED
+            if is_image_rejected:
                 update = replace(update, state=TaskState.FAILED, exit_code=None, message=TAG_MOVED)
             taken.append(update)
             note_written(state, task, update.state)
@@ -76,7 +78,9 @@ class UpdateInstanceStatuses(JobCommand):
                     # After any other terminal state, the agent returns the successor.
                     if update.state is TaskState.FINISHED:
                         state.jobs.begin(state.tasks[TaskKey(JOBS, next_id)].instance_id)
-                stopped += _finish_attempt(state, task, update, commit.at_ms)
+                stopped += _finish_attempt(
+                    state, task, update, commit.at_ms, is_image_rejected=is_image_rejected
+                )
                 continue
             state.jobs.begin(task.instance_id)
             running = replace(
@@ -151,7 +155,12 @@ def _as_health_failure(task: TaskRecord, update: StatusUpdate) -> StatusUpdate:
 
 
 def _finish_attempt(
-    state: RegistryState, task: TaskRecord, update: StatusUpdate, at_ms: int
+    state: RegistryState,
+    task: TaskRecord,
+    update: StatusUpdate,
+    at_ms: int,
+    *,
+    is_image_rejected: bool = False,
 ) -> list[TaskRecord]:
     """Record a finished attempt and return the tasks that must be stopped as a result."""
     instance_id = task.instance_id
@@ -163,8 +172,15 @@ def _finish_attempt(
     if job is None or task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
     clock_ms = state.clock_ms if state.has_rules_of_1_2 else None
+    if not state.has_rules_of_1_2:
+        is_image_rejected = is_tag_moved(update.message)
     describe = partial(
-        describe_attempt, task, update, has_rules_of_1_1=state.has_rules_of_1_1, clock_ms=clock_ms
+        describe_attempt,
+        task,
+        update,
+        has_rules_of_1_1=state.has_rules_of_1_1,
+        clock_ms=clock_ms,
+        is_image_rejected=is_image_rejected,
     )
     if instance is None:  # Another attempt has produced the result.
         latest = state.jobs.attempts.latest(name, number)
@@ -205,7 +221,8 @@ def _finish_attempt(
         and job.info.policy.is_service
         and not job.is_updating
     ):
-        job = replace(job, held=update.message or "its task is invalid")
+        error = update.message or "its task is invalid"
+        job = job.with_hold(HoldCause.INVALID_TASK, error, has_rules_of_1_2=state.has_rules_of_1_2)
     step = next_step(job.info, number, instance, finished)
     # A rolling update rolls back instead, and a surge keeps the attempt that still serves.
     is_final = (
@@ -219,7 +236,8 @@ def _finish_attempt(
     elif not instance.is_prefetched:
         state.jobs.attempts.add_earlier(name, record)
     if isinstance(step, Instance) and not instance.is_prefetched:
-        step = replace(step, restart_reason=record.message)
+        was_declined = outcome is AttemptOutcome.DECLINED and instance.stopping is None
+        step = _with_restart_reason(state, step, record.message, was_declined=was_declined)
     if step is Result.DONE:
         job = job.counting_calls(number, calls).with_success(number, task.fence)
     elif step is Result.FAILED and _keeps_failure(job, number, instance):
@@ -422,6 +440,14 @@ def _replace_lost(
     if number >= job.info.count or job.cancelled:
         return job.without_result(number)
     assert isinstance(step, Instance)
-    step = replace(step, restart_reason="its agent was lost")
+    step = _with_restart_reason(state, step, "its agent was lost", was_declined=False)
     state.jobs.set_instance(job.info.name, number, step)
     return job
+
+
+def _with_restart_reason(
+    state: RegistryState, instance: Instance, reason: str, *, was_declined: bool
+) -> Instance:
+    if not state.has_rules_of_1_2:
+        return replace(instance, restart_reason=reason)
+    return replace(instance, restart_reason=reason, was_declined=was_declined)

@@ -3,6 +3,7 @@
 import shlex
 from enum import StrEnum
 from itertools import islice
+from typing import ClassVar
 
 from msgspec.structs import replace
 
@@ -28,6 +29,7 @@ from trimast.master.registry.jobs.limits import (
 from trimast.master.registry.jobs.needs import find_reader, is_needed
 from trimast.master.registry.jobs.records import (
     CronState,
+    HoldCause,
     JobRecord,
     JobState,
     RolloutProgress,
@@ -43,8 +45,8 @@ from trimast.master.registry.jobs.targets import (
     keep_versions_in_use,
     must_move_instances,
     next_version,
-    runs_other_version,
 )
+from trimast.master.registry.jobs.verdicts import with_update_error, without_stopped_rollout
 from trimast.master.registry.jobs.volumes import validate_claims
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
@@ -282,6 +284,8 @@ class ControlJob(JobCommand):
             for all failed and cancelled ones.
     """
 
+    HOLD_CAUSE: ClassVar[HoldCause] = HoldCause.USER
+
     job: JobName
     action: JobAction
     reason: str = ""
@@ -326,6 +330,13 @@ class ControlJob(JobCommand):
 
     def __str__(self) -> str:
         return f"{self.action} job {self.job}"
+
+
+class SetJobAside(ControlJob):
+    """The hold of a job about which a command of the leader has raised."""
+
+    SINCE: ClassVar[int] = 3
+    HOLD_CAUSE: ClassVar[HoldCause] = HoldCause.INTERNAL_ERROR
 
 
 def uses_rolling_restart(job: JobRecord) -> bool:
@@ -402,9 +413,9 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
     match command.action:
         case JobAction.HOLD:
             reason = command.reason or "by an operator"
-            return replace(job, held=reason, is_held_for_permissions=False)
+            return job.with_hold(command.HOLD_CAUSE, reason, has_rules_of_1_2=jobs.has_rules_of_1_2)
         case JobAction.RELEASE:
-            return replace(job, held="", is_held_for_permissions=False)
+            return replace(job, held="", stored_hold_cause=None)
         case JobAction.CANCEL:
             if job.ended_at_ms is not None or job.cancelled:
                 return job
@@ -445,7 +456,6 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
 # leader replaces instances of other versions a few at a time. A newer specification therefore takes
 # effect immediately, regardless of how the previous update went.
 
-UPDATE_STOPPED = "the update has stopped"
 _FIXED = {
     "is_service": "service",
     "is_gang": "gang",
@@ -573,7 +583,7 @@ class ScaleJob(JobCommand):
         if job.info.count == self.count:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} already has this count")
         if state.has_rules_of_1_1 and not self.reason:
-            job = _without_stopped_rollout(state.jobs, job)
+            job = without_stopped_rollout(state, job)
         state.jobs.put(replace(job, info=replace(job.info, count=self.count)), commit.at_ms)
         return APPLIED
 
@@ -598,16 +608,6 @@ class ScaleJob(JobCommand):
     @property
     def since(self) -> int:
         return self.SINCE if self.check_index is None else 3
-
-
-def _without_stopped_rollout(jobs: JobsState, job: JobRecord) -> JobRecord:
-    """Clear the verdict of a stopped rollout, unless a failed version still runs."""
-    if runs_other_version(job, jobs.instances.get(job.info.name, {}).values()):
-        return job
-    if job.rejected is None:
-        return replace(job, update_error="")
-    # The rest of the error explains why the rejected specification is refused.
-    return replace(job, update_error=job.update_error.removesuffix(f": {UPDATE_STOPPED}"))
 
 
 class FinishUpdate(JobCommand):
@@ -639,19 +639,14 @@ class FinishUpdate(JobCommand):
             job = replace(job, is_updating=False, good=None)
         elif job.good is None:
             error = f"{job.update_error or f'version {job.version}'}; {self.error}, too"
-            job = replace(job, is_updating=False, update_error=f"{error}: {UPDATE_STOPPED}")
+            job = with_update_error(state, job, error, is_stopped=True)
+            job = replace(job, is_updating=False)
         else:
             error = f"version {job.version} has failed: {self.error}"
             good = job.good
             info = _with_version(state, job.info, good.info)
-            job = replace(
-                job,
-                info=info,
-                version=good.number,
-                good=None,
-                update_error=error,
-                rejected=job.info,
-            )
+            job = replace(job, info=info, version=good.number, good=None, rejected=job.info)
+            job = with_update_error(state, job, error, is_stopped=False)
             job, stopped = revert_surges(state, job, commit.at_ms)
             _reset_backoff(state.jobs, job)
         if not job.is_updating:

@@ -72,6 +72,7 @@ from trimast.master.registry.jobs.submission import (
     FinishUpdate,
     JobAction,
     ScaleJob,
+    SetJobAside,
     SubmitJob,
 )
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
@@ -224,6 +225,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     StopInstances(JOB, (1, 2), StopReason.LOST),
     ControlJob(JOB, JobAction.CANCEL, "why"),
     ControlJob(JOB, JobAction.RETRY, lost=((1, 2),)),
+    SetJobAside(JOB, JobAction.HOLD, "why"),
     FinishUpdate(JOB, 3, "why"),
     ScaleJob(JOB, 3, "why"),
     SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),

@@ -45,7 +45,10 @@ def test_other_users_do_not_see_the_reason() -> None:
     job = cluster.job()
     assert "store" not in str(explanation(cluster.leader.state, job, with_messages=False))
     with acting_for(EVE):
-        assert redact_job(job, job_row(cluster.registry, job)).reason == "waiting to start"
+        assert (
+            redact_job(cluster.registry, job, job_row(cluster.registry, job)).reason
+            == "waiting to start"
+        )
 
 
 def test_an_instance_returns_to_the_queue_any_number_of_times() -> None:

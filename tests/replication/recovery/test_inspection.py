@@ -199,7 +199,9 @@ def test_a_directory_that_cannot_be_read_is_named() -> None:
             raise PermissionError(13, "Permission denied")
 
     [damage] = inspect(Unreadable(Random(0))).damages
-    assert damage == Damage("", None, "the directory cannot be read: [Errno 13] Permission denied")
+    assert damage == Damage(
+        "", None, "the directory cannot be read: [Errno 13] Permission denied", is_denied=True
+    )
 
 
 def a_disk(**files: bytes) -> SimDisk:

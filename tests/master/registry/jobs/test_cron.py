@@ -14,9 +14,10 @@ from trimast.master.registry.jobs.cron import (
     is_past,
     run_name,
 )
-from trimast.master.registry.jobs.records import SET_ASIDE, CronState, StopReason
+from trimast.master.registry.jobs.records import CronState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
+from trimast.master.registry.jobs.stored_sentences import SET_ASIDE
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.model.refusal import Refused
 
