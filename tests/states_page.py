@@ -3,6 +3,7 @@
 from pathlib import Path
 from typing import Final
 
+from trimast.master.leader.liveness.states import TRANSITIONS, Condition
 from trimast.master.registry.agent_lifecycle import LIFECYCLE, AgentPhase
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.lifecycle import (
@@ -93,7 +94,31 @@ instances, whether its silence can count for [the brake](agents.md#the-brake), a
 An agent that returns is active again, or draining if it was drained. `trimast agents` shows retired
 and gone agents as `unreachable`. It also shows what only the leader knows: that an agent is
 `disconnected`, `stalled` or `short_of_space`. Such an agent gets no new tasks in any phase.
+
+### Connections
+
+The leader tracks the handshake of each agent. A new leader begins with `AWAITED`, or with
+`DISCONNECTED` for an agent that is new or unreachable.
+
+```mermaid
+stateDiagram-v2
+    [*] --> AWAITED
+    [*] --> DISCONNECTED
+{_connection_arrows()}
+```
+
+An agent works while it is `READY` or in `STANDBY`, and is not stalled. At all other times it has an
+outage, from whose start `lost_after` counts. Reconnections, rejections and restarts do not move
+that start. A connected agent gets no new tasks while it has one of these conditions:
+{", ".join(f"`{condition}`" for condition in Condition)}.
 """
+
+
+def _connection_arrows() -> str:
+    return "\n".join(
+        f"    {connection.name} --> {following.name} : {trigger.replace('_', ' ')}"
+        for (connection, trigger), following in TRANSITIONS.items()
+    )
 
 
 def _agent_rows() -> str:

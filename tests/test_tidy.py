@@ -298,6 +298,42 @@ def test_only_entry_points_of_the_scheduler_see_the_whole_state() -> None:
     assert problems_in(scheduler, problems_of) == []
 
 
+def test_the_layers_of_the_leader_import_only_downward() -> None:
+    leader = "trimast.master.leader"
+
+    def problems_of(path: Path) -> Iterator[str]:
+        importer = module_of(path)
+        for module in imported_modules(path):
+            if is_allowed(importer, {f"{leader}.jobs", f"{leader}.frameworks"}):
+                if is_allowed(module, {f"{leader}.agents"}):
+                    yield f"may not import {module}; read `state.agents.status` instead"
+            elif is_allowed(importer, {f"{leader}.liveness"}):
+                is_sibling = is_allowed(module, {f"{leader}.liveness"})
+                if is_allowed(module, {leader}) and not is_sibling:
+                    yield f"is the lowest layer, and may not import {module}"
+
+    assert problems_in(sources(), problems_of) == []
+
+
+def test_only_the_tracker_and_the_brake_write_their_state() -> None:
+    """Statuses are frozen, and mypy rejects writes to the indexes. This closes the other ways."""
+    owners = {
+        r"\b(agents|brake)\._[a-z]": None,
+        r"\bbrake\.\w+ [-+|]?= ": None,
+        r"\bagents\.handle\(": "master/leader/agent_changes.py",
+        r"\ballocator\.(add|remove)_agent\(": "master/leader/agent_changes.py",
+        r"\bledger\.mark_(un)?reachable\(": "master/leader/agent_changes.py",
+    }
+
+    def problems_of(path: Path) -> Iterator[str]:
+        text = path.read_text(encoding="utf-8")
+        for pattern, owner in owners.items():
+            if name_of(path) != owner and (found := re.search(pattern, text)):
+                yield f"use `apply_agent_event` instead of {found[0]!r}"
+
+    assert problems_in(sorted((ROOT / "master").rglob("*.py")), problems_of) == []
+
+
 def test_the_messages_of_mesos_stay_in_their_directories() -> None:
     # The SDK for frameworks is a client of the Mesos API, and version 1 of the link contained it.
     exceptions = ("trimast/framework/", "trimast/link/compat/")

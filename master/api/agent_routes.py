@@ -6,7 +6,6 @@ from typing import Literal
 from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import Body, Call, Count, has_labels, route
-from trimast.master.leader.agents import brake
 from trimast.master.leader.agents.drain import validate_activation
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
@@ -185,7 +184,7 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        if brake.holds_agent(call.leader.state, AgentId(agent_id)):
+        if call.leader.state.brake.holds_marking(AgentId(agent_id)):
             raise ApiError(
                 409,
                 f"{agent_id} is not marked unreachable, because most agents are unresponsive and "
@@ -198,9 +197,9 @@ class AgentRoutes:
     async def show_brake(self, call: Call) -> Brake:
         """Show whether the brake against mass loss is engaged."""
         state = call.leader.state
-        unresponsive = brake.count_unresponsive(state)
+        unresponsive = state.brake.unresponsive_count
         connected = state.agents.working_count
-        return Brake(brake.is_engaged(state), unresponsive, connected)
+        return Brake(state.brake.is_engaged, unresponsive, connected)
 
     @route("POST", "/v1/brake/release", Verb.OPERATE)
     async def release_brake(self, call: Call) -> None:

@@ -16,8 +16,8 @@ from trimast.master.api.router import Call, route
 from trimast.master.config import MasterConfig
 from trimast.master.content.quorum import ContentQuorum
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
-from trimast.master.leader.agents import brake
 from trimast.master.leader.agents.foreign_agents import list_foreign
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.recovery.online_backups import backup_error
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.records import AgentRecord
@@ -196,8 +196,14 @@ class StatusRoutes:
         addresses = AgentAddresses()
         leader = self._leader_check.leadership.leader
         leader_state = None if leader is None else leader.state
-        stalls = {} if leader_state is None else leader_state.agents.stalled
-        rejections = {} if leader_state is None else leader_state.agents.rejections
+        stalls: dict[str, str] = {}
+        rejections: dict[str, str] = {}
+        if leader_state is not None:
+            for agent_id in leader_state.agents.outages:
+                agent_status = leader_state.agents.status(agent_id)
+                stalls[agent_id] = agent_status.conditions.get(Condition.STALLED, "")
+                if agent_status.rejection is not None:
+                    rejections[agent_id] = agent_status.rejection.detail
         state_of = agent_state_of(leader_state)
         async for agent in self._agents():
             state = state_of(agent)
@@ -233,8 +239,8 @@ class StatusRoutes:
             dict(versions),
             missing,
             backlog=self._admission.backlog,
-            unresponsive=0 if leader is None else brake.count_unresponsive(leader.state),
-            is_brake_engaged=leader is not None and leader.state.agents.is_brake_reported,
+            unresponsive=0 if leader is None else leader.state.brake.unresponsive_count,
+            is_brake_engaged=leader is not None and leader.state.brake.is_reported,
             distrusted=distrusted,
             copies=addresses.list_copies(self._clock_ms()),
             successors=addresses.find_successors(agent.id for agent in missing),

@@ -3,7 +3,6 @@
 from functools import partial
 from typing import Final
 
-from trimast.master.leader.agents.usable_resources import offerable
 from trimast.master.leader.allocator.allocator import is_worth_offering
 from trimast.master.leader.allocator.ledger import holder_of
 from trimast.master.leader.allocator.pacing import Prospect
@@ -11,13 +10,15 @@ from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.frameworks.offers import open_offer, send_offers
 from trimast.master.leader.jobs.queue_updates import wake_for_changes
 from trimast.master.leader.jobs.starts import CHECKS_MAX, take_turn
+from trimast.master.leader.jobs.volume_pins import keep_room_on
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
+from trimast.master.leader.usable_resources import usable_free
 from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import visible_to
-from trimast.model.resources import total_of
+from trimast.model.resources import Resources, total_of
 
 OFFERS_MAX: Final = 300
 """The approximate limit of offers made in one event loop iteration."""
@@ -67,3 +68,14 @@ def _inspect(state: LeaderState, now_ms: int, taker: Participant, agent_id: Agen
     if is_worth_offering(seen) and state.allocator.filters.allows(taker, agent_id, seen, now_ms):
         return Prospect.WANTED
     return Prospect.UNWANTED
+
+
+def offerable(state: LeaderState, agent_id: AgentId) -> Resources:
+    """Return the usable free resources that are not reserved for a job."""
+    free = usable_free(state, agent_id)
+    if agent_id in state.registry.volumes:
+        free -= free.common(keep_room_on(state, agent_id))
+    reservations = state.jobs.reservations
+    if agent_id not in reservations.by_agent:
+        return free
+    return free - free.common(reservations.on(agent_id))

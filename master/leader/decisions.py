@@ -3,10 +3,9 @@
 Only here do agents and frameworks learn of a command: nothing is announced before it is committed.
 """
 
+from trimast.master.leader.access_rules import on_access_decided
 from trimast.master.leader.agents.absences import on_absences_decided
-from trimast.master.leader.agents.access_rules import on_access_decided
 from trimast.master.leader.agents.drain import follow_drain, on_drain_decided
-from trimast.master.leader.agents.job_volumes import on_volumes_changed, on_volumes_claimed
 from trimast.master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
 from trimast.master.leader.agents.manifests import on_manifests_finished
 from trimast.master.leader.agents.registration import on_agent_admitted, on_agent_trusted
@@ -27,6 +26,7 @@ from trimast.master.leader.frameworks.subscription import (
     on_framework_removed,
     on_tasks_retired,
 )
+from trimast.master.leader.job_volumes import on_volumes_changed, on_volumes_claimed
 from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
 from trimast.master.leader.jobs.handover import on_handover_decided
 from trimast.master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind

@@ -4,26 +4,31 @@ from dataclasses import dataclass, replace
 from typing import assert_never
 
 from trimast.master.leader import events as ev
-from trimast.master.leader.agents import brake
-from trimast.master.leader.agents.access_rules import put_rules_first
-from trimast.master.leader.agents.capacity import (
+from trimast.master.leader.access_rules import put_rules_first
+from trimast.master.leader.agents.claims import on_hello, refuse_challenger, withdraw_challenge
+from trimast.master.leader.agents.conditions import (
     on_broken_gpus,
     on_disk_pressure_changed,
+    on_stall_reported,
     on_stop_announced,
 )
-from trimast.master.leader.agents.claims import on_hello, refuse_challenger, withdraw_challenge
 from trimast.master.leader.agents.foreign_agents import on_agent_key_refused
-from trimast.master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
+from trimast.master.leader.agents.loss import (
+    on_agent_disconnected,
+    on_brake_released,
+    on_goodbye,
+    on_pong_received,
+)
 from trimast.master.leader.agents.manifests import notice_new_manifests, on_manifest_written
 from trimast.master.leader.agents.pings import expect_reports
 from trimast.master.leader.agents.registration import on_inventory_received
 from trimast.master.leader.agents.reports import on_agent_reported, on_report_acknowledged
 from trimast.master.leader.agents.result_audit import on_results_verified
-from trimast.master.leader.agents.stalls import on_stall_reported
 from trimast.master.leader.agents.standby import (
-    confirm_presumption,
+    find_standby_link,
     hold_orders,
     on_agents_standing_by,
+    on_standby_hello,
 )
 from trimast.master.leader.decisions import on_command_decided, on_command_requested
 from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
@@ -58,7 +63,6 @@ from trimast.master.leader.frameworks.subscription import (
 )
 from trimast.master.leader.jobs.eviction import schedule_eviction
 from trimast.master.leader.operator_commands import on_conversion_requested, on_pause_requested
-from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import on_hook_finished
 from trimast.master.leader.requests import request_number, respond_to_request
 from trimast.master.leader.restore_hold import publish_survivors
@@ -130,9 +134,9 @@ class Leader:
                 return on_agent_key_refused(state, event.agent_id, now_ms)
             case ev.AgentsStandingBy():
                 return on_agents_standing_by(state, event, now_ms)
-            case agent_link.Hello() if state.agents.is_in_standby(event.link_id):
-                return confirm_presumption(state, event, now_ms)
             case agent_link.Hello():
+                if link := find_standby_link(state, event.link_id):
+                    return on_standby_hello(state, link, event, now_ms)
                 return on_hello(state, event, now_ms)
             case agent_link.StopAnnounced():
                 return on_stop_announced(state, event, now_ms)
@@ -174,8 +178,7 @@ class Leader:
             case ev.HookFinished():
                 return on_hook_finished(state, event, now_ms)
             case ev.BrakeReleased():
-                state.schedule_by(PeriodicTask.RECORD_ABSENCES, now_ms, now_ms)
-                return brake.release(state, now_ms)
+                return on_brake_released(state, now_ms)
             case ev.PauseRequested():
                 return on_pause_requested(state, event)
             case ev.ConversionRequested():

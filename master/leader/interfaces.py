@@ -8,8 +8,9 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentPresence, FrameworkPresence
+from trimast.master.leader.presence import FrameworkPresence
 from trimast.master.registry.clock import ClusterMs, WallMs
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
@@ -47,7 +48,7 @@ class AgentResources(Protocol):
 
     registry: RegistryState
     ledger: OfferLedger
-    agents: AgentPresence
+    agents: AgentTracker
 
 
 class OfferContext(Timers, Protocol):

@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from trimast.master.leader.agents.job_volumes import send_volumes
 from trimast.master.leader.effects import (
     LeaderEffect,
     LogOperation,
@@ -12,6 +11,7 @@ from trimast.master.leader.effects import (
 )
 from trimast.master.leader.events import CommandDecided, ConversionRequested, PauseRequested
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
+from trimast.master.leader.job_volumes import send_volumes
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.outcome import APPLIED, Outcome, refused

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.liveness.links import AgentLink
+from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink, LinkStage
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.jobs.records import Survivor
@@ -86,7 +87,7 @@ def publish_survivors(state: LeaderState, link_id: LinkId, now_ms: int) -> list[
     if not (registry.restore.is_held and registry.has_rules_of_1_1):
         return []
     link = state.agents.links.get(link_id)
-    if link is None or link.stage is not LinkStage.ACTIVE:
+    if link is None or state.agents.status(link.agent_id).connection is not Connection.READY:
         return []
     tasks = link.unknown_services.values()
     survivors = tuple(filter(None, (_as_survivor(registry, link.agent_id, task) for task in tasks)))

@@ -7,8 +7,6 @@ from typing import Final
 from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.model.backoff import exponential_delay_ms
 
-MS_PER_AGENT: Final = 5
-"""Pings are at least this far apart, and deadlines grow by this much with each absent agent."""
 PONG_TIMEOUT_MS: Final = 4_000
 
 

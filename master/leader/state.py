@@ -13,10 +13,15 @@ from trimast.master.leader.frameworks.deliveries import Deliveries
 from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.memory.retention import RetentionMemory
 from trimast.master.leader.jobs.scheduler import JobScheduler
+from trimast.master.leader.link_traffic import LinkTraffic
+from trimast.master.leader.liveness.backlog import OutageBacklog
+from trimast.master.leader.liveness.brake import Brake
+from trimast.master.leader.liveness.states import Connection
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.memory import PoolMemory
-from trimast.master.leader.presence import AgentPresence, FrameworkPresence, StreamId
-from trimast.master.leader.settings import MS_PER_AGENT, LeaderSettings
+from trimast.master.leader.presence import FrameworkPresence, StreamId
+from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import Step
 from trimast.master.registry.clock import ClusterMs, WallMs
 from trimast.master.registry.command import Command
@@ -75,6 +80,7 @@ class LeaderState:
         uncounted_ms: The time during which this leader could not hear its clients, and which
             deadlines do not count. The server sets it.
         proposed_uuid: A random id for the cluster, in case it has none. The server sets it.
+        agents: Whether each agent works. Only `apply_agent_event` changes it.
         launching: The launches that the log has not decided yet.
         accepts: The ACCEPT calls that wait for the log, by correlation id.
         paused_accepts: The ids of those that only wait for a later event loop iteration.
@@ -97,7 +103,10 @@ class LeaderState:
     wall_offset_ms: int
     clock_offset_ms: int
     ledger: OfferLedger = field(default_factory=OfferLedger)
-    agents: AgentPresence = field(default_factory=AgentPresence)
+    agents: AgentTracker = field(init=False)
+    brake: Brake = field(init=False)
+    traffic: LinkTraffic = field(default_factory=LinkTraffic)
+    outage_backlog: OutageBacklog = field(default_factory=OutageBacklog)
     frameworks: FrameworkPresence = field(default_factory=FrameworkPresence)
     allocator: Allocator = field(default_factory=Allocator)
     launching: dict[TaskKey, LaunchTask | LaunchGroup] = field(default_factory=dict)
@@ -124,6 +133,8 @@ class LeaderState:
     _accepts_begun: int = 0
 
     def __post_init__(self) -> None:
+        self.agents = AgentTracker(self.settings.agent_timeout_ms)
+        self.brake = Brake(self.registry, self.agents)
         self.allocator.order = RoleTree(roles=self.registry.roles)
         self.jobs = JobScheduler(self.registry.jobs)
         self.jobs.queue = JobQueue(self.settings.job_order, self.allocator.order.cluster)
@@ -144,11 +155,21 @@ class LeaderState:
         """Return whether the agent is unreachable in the registry, or is proposed to be."""
         record = self.registry.agents.get(agent_id)
         is_committed = record is not None and not record.is_reachable
-        return is_committed or agent_id in self.agents.marking
+        return is_committed or self.agents.status(agent_id).is_being_marked
 
-    def agent_deadline_ms(self, since_ms: int, timeout_ms: int) -> int:
-        """Return the end of a timeout for an agent. It is later if many others must reconnect."""
-        return since_ms + timeout_ms + MS_PER_AGENT * (1 + len(self.agents.lost_at_ms))
+    def check_invariants(self) -> None:
+        """Check that all that derives from the status of agents agrees with it. For tests."""
+        agents = self.agents
+        agents.check_invariants()
+        self.brake.check_invariants()
+        assert self.traffic.ping_queue.keys() == agents.links.keys()
+        assert self.jobs.lost.given_up <= agents.outages.keys()
+        assert self.jobs.lost.check_at_ms.keys() <= agents.outages.keys()
+        for agent_id in self.allocator.agents:
+            assert agents.status(agent_id).accepts_tasks, agent_id
+        for link_id, link in agents.links.items():
+            is_held = link_id in self.traffic.to_invite or link_id in self.traffic.held_orders
+            assert is_held == (agents.status(link.agent_id).connection is Connection.STANDBY)
 
     def clock_ms(self, now_ms: int) -> ClusterMs:
         return ClusterMs(now_ms + self.clock_offset_ms)

@@ -62,10 +62,8 @@ def take_over(
     _resume_accounts(state)
     resume_absences(state, waiting_agents, now_ms)
     for agent in registry.inactive_agents():
-        del state.agents.lost_at_ms[agent.agent_id]
-        state.agents.to_exclude[agent.agent_id] = None
+        state.outage_backlog.to_exclude[agent.agent_id] = None
         continue_removal(state, agent.agent_id, now_ms)
-    state.agents.awaited = set(state.agents.lost_at_ms)
     for framework in registry.frameworks.values():
         timeout_ms = max(
             framework.info.failover_timeout_ms, settings.framework_reregister_timeout_ms

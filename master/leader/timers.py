@@ -5,8 +5,8 @@ from itertools import islice
 from operator import itemgetter
 from typing import Final
 
+from trimast.master.leader.access_rules import share_access_rules
 from trimast.master.leader.agents.absences import record_absences
-from trimast.master.leader.agents.access_rules import share_access_rules
 from trimast.master.leader.agents.claims import decide_challenges
 from trimast.master.leader.agents.drain import drain_agents
 from trimast.master.leader.agents.loss import (

@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from trimast.auth.principal import current_principal
 from trimast.master.leader.effects import LeaderEffect, SendOrder
-from trimast.master.leader.presence import LinkStage
+from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.state import LeaderState
 from trimast.master.mesos.operator_codec import (
     agent_to_proto,
@@ -261,7 +261,8 @@ def _agent_added(leader: LeaderState, agent_id: AgentId) -> _Event | None:
             total=leader.registry.total_on(agent_id),
             used=shares_of_tasks(leader.registry, leader.registry.tasks_of_agent(agent_id)),
             offered=shares_of_offers(leader.ledger.offers_of(agent_id)),
-            connected=link is not None and link.stage is not LinkStage.ADMITTING,
+            connected=link is not None
+            and leader.agents.status(agent_id).connection is not Connection.ADMITTING,
         )
     )
     return event

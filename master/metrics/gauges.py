@@ -8,7 +8,6 @@ from typing import Final, TypeVar
 
 from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
-from trimast.master.leader.agents import brake
 from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agent_lifecycle import AgentPhase
@@ -103,7 +102,7 @@ class StateCollector:
             "Agents of another cluster that try to register. The masters may have lost their data.",
             len(list_foreign(leader, monotonic_ms())),
         )
-        unresponsive = brake.count_unresponsive(leader) if leader else 0
+        unresponsive = leader.brake.unresponsive_count if leader else 0
         yield _gauge(
             "trimast_master_agents_unresponsive",
             "Agents that are stalled or not connected, and count for the brake.",
@@ -113,7 +112,7 @@ class StateCollector:
             "trimast_master_brake_engaged",
             "1 while so many agents are unresponsive that this leader suspects a partition, "
             "and does not give up on their tasks.",
-            leader is not None and leader.agents.is_brake_reported,
+            leader is not None and leader.brake.is_reported,
         )
         streams = len(leader.frameworks.stream_of) if leader else 0
         yield _gauge("trimast_master_frameworks_connected", "Subscribed frameworks.", streams)

@@ -355,7 +355,7 @@ class Leadership:
         self.metrics.leadership_began(
             leaderless_since_ms=self._leaderless_since_ms,
             elected_ms=self._elected_ms,
-            agents=set(state.agents.lost_at_ms),
+            agents=set(state.agents.unreachable_at_ms),
         )
         self._leaderless_since_ms = None
         log.info(

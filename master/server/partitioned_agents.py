@@ -116,7 +116,7 @@ async def transfer_when_partitioned(leader_check: LeaderCheck, admission: Admiss
 def _has_missing_agents(leader: ActiveLeader) -> bool:
     """Return whether agents are missing. In a new cluster, all agents may be unable to connect."""
     agents = leader.state.agents
-    is_any_missing = any(agent_id not in agents.stalled for agent_id in agents.lost_at_ms)
+    is_any_missing = any(agent_id not in agents.stalled for agent_id in agents.unreachable_at_ms)
     return is_any_missing or not agents.link_of
 
 

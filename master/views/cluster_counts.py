@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.records import AgentRecord, AgentState
@@ -79,7 +80,6 @@ def agent_state(agent: AgentRecord) -> str:
 
 def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
     """Return a function that gives the state of an agent. Only a leader knows its connection."""
-    short_of_space = frozenset() if leader is None else leader.agents.short_of_space()
 
     def state_of(agent: AgentRecord) -> str:
         if leader is not None and agent.agent_id in leader.agents.stalled:
@@ -87,7 +87,8 @@ def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
         if agent.is_reachable and leader is not None:
             if agent.agent_id not in leader.agents.link_of:
                 return DISCONNECTED
-            if agent.agent_id in short_of_space:
+            conditions = leader.agents.status(agent.agent_id).conditions
+            if Condition.SHORT_OF_SPACE in conditions and Condition.STOPPING not in conditions:
                 return SHORT_OF_SPACE
         return agent_state(agent)
 

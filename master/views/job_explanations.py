@@ -7,7 +7,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.leader.agents import brake
 from trimast.master.leader.jobs.agent_survey import AgentSurvey
 from trimast.master.leader.jobs.deadlines import UNAVAILABLE, fails_at_ms
 from trimast.master.leader.jobs.explanations import (
@@ -318,19 +317,19 @@ def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[Agent
 
 def _is_braked(state: LeaderState, job: JobRecord) -> bool:
     """Return whether the brake is all that keeps instances on missing agents from replacement."""
-    if job.info.policy.lost_after_ms is None or not brake.is_engaged(state):
+    if job.info.policy.lost_after_ms is None or not state.brake.is_engaged:
         return False
     hosts = state.registry.jobs.running_on(job.info.name)
-    missing = (agent_id for agent_id in hosts if not state.agents.is_working(agent_id))
+    missing = (agent_id for agent_id in hosts if not state.agents.status(agent_id).is_working)
     return any(agent_id not in state.jobs.lost.given_up for agent_id in missing)
 
 
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
     """Return the wall-clock time at which the first unreachable instance is replaced."""
     registry = state.registry
-    lost = state.jobs.lost.since_ms
+    lost = state.agents.outages
     since_ms = [
-        lost[agent_id]
+        lost[agent_id].lost_since_ms
         for agent_id in registry.jobs.running_on(job.info.name)
         if agent_id in lost
         and any(

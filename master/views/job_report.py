@@ -12,7 +12,7 @@ from heapq import heappush, heappushpop, nlargest
 from itertools import pairwise
 from typing import Final
 
-from trimast.master.leader.presence import AgentPresence
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.registry.jobs.attempts import EndReason, Span, span_of
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
@@ -213,7 +213,7 @@ def report_job(
     job: JobRecord,
     calls: CallCounts | None,
     now_ms: int,
-    agents: AgentPresence | None = None,
+    agents: AgentTracker | None = None,
 ) -> Generator[None, None, JobReport]:
     """Return the report of a job as it is at the call, and yield after each small step.
 
@@ -406,7 +406,7 @@ def _estimate_left_ms(
 
 
 def _find_starvation(
-    agents: AgentPresence, job: JobRecord, agent_ids: Sequence[AgentId]
+    agents: AgentTracker, job: JobRecord, agent_ids: Sequence[AgentId]
 ) -> Generator[None, None, bool]:
     """Return whether one of these agents has seen a task of the job wait for a CPU."""
     for agent_id in agent_ids:

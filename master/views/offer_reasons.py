@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from enum import Enum
 from typing import Final
 
-from trimast.master.leader.agents.usable_resources import offerable, usable_free
+from trimast.master.leader.allocation import offerable
 from trimast.master.leader.allocator.allocator import (
     CPUS_MILLI_MIN,
     MEM_MILLI_MIN,
@@ -13,6 +13,7 @@ from trimast.master.leader.allocator.allocator import (
 from trimast.master.leader.allocator.shares import within
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
+from trimast.master.leader.usable_resources import usable_free
 from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resource_kind import visible_to

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from trimast.master.leader.presence import LinkStage
+from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import (
     AgentRecord,
@@ -112,7 +112,7 @@ def take_view(leader: LeaderState) -> RegistryView:
         linked=frozenset(
             agent_id
             for agent_id, link in leader.agents.link_of.items()
-            if link.stage is not LinkStage.ADMITTING
+            if leader.agents.status(agent_id).connection is not Connection.ADMITTING
         ),
         subscribed=frozenset(subscribed),
         recent_jobs=recent_jobs,

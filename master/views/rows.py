@@ -3,6 +3,7 @@
 from collections.abc import Container
 from dataclasses import dataclass
 
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -190,7 +191,9 @@ def agent_row(
         distrusted=agent.distrusted,
         gpus=gpus_in_use(registry, agent),
         broken_gpus=broken_gpus(agent),
-        stall="" if leader is None else leader.agents.stalled.get(agent.agent_id, ""),
+        stall=""
+        if leader is None
+        else leader.agents.status(agent.agent_id).conditions.get(Condition.STALLED, ""),
         key=registry.access.key_of_agent(agent.agent_id),
         usage=machine.usage,
         no_limits_reason=machine.no_limits_reason,

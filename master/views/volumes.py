@@ -130,7 +130,7 @@ def _explain_instance(
 
 def _explain_moves(state: LeaderState, homes: Iterable[AgentId]) -> Iterator[str]:
     for home in sorted(homes):
-        if address := state.agents.unconfirmed_moves.get(home):
+        if address := state.agents.status(home).moved_to:
             yield (
                 f"the disk of {home}, or a copy of it, has appeared at {address}; "
                 "the log of that agent says how to confirm a move"

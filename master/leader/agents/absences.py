@@ -4,64 +4,40 @@ The leader's memory decides, and the registry follows it with a delay. So an age
 reconnects, as all do after a failover, causes no write.
 """
 
+from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
-from trimast.master.leader.agents.brake import RECOVERY_MS
+from msgspec.structs import replace
+
+from trimast.master.leader.agent_changes import RECORD_AFTER_MS, record_outage_soon
 from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.liveness.brake import RECOVERY_MS
+from trimast.master.leader.liveness.links import MS_PER_AGENT
+from trimast.master.leader.liveness.states import Outage, OutageCause
+from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.settings import MS_PER_AGENT
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.records import Absence
 from trimast.model.ids import AgentId
 
-RECORD_AFTER_MS: Final = 1_000
 RECORDED_MAX: Final = 200
 TAKEOVER_GRACE_MS: Final = 2_000
 """No deadline expires this soon after a takeover. Live agents wait at every master, and register
 within that time, however long there was no leader and however wrong its clock is."""
-RESTART_GRACE_MS: Final = 30_000
-"""The time for an orderly restart of an agent, after which `lost_after` begins to count."""
 
 
-def begin_absence(state: LeaderState, agent_id: AgentId, since_ms: int, now_ms: int) -> None:
-    """Start the deadlines of an agent that has stopped working, from a listening time."""
-    # Earlier deadlines stay, or an agent that keeps reconnecting would keep its work forever.
-    state.jobs.lost.since_ms.setdefault(agent_id, since_ms)
-    lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
-    state.agents.lost_at_ms.setdefault(agent_id, lost_at_ms)
-    note_absence_changed(state, agent_id, now_ms)
-
-
-def end_absence(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
-    """Cancel the deadlines of an agent that is ready for tasks and not stalled."""
-    if agent_id in state.jobs.lost.since_ms:
-        note_absence_changed(state, agent_id, now_ms)
-    state.agents.forget_absence(agent_id)
-    state.jobs.lost.forget(agent_id)
-    account = state.ledger.accounts.get(agent_id)
-    if account is not None and account.lost is not None:
-        state.ledger.mark_reachable(agent_id)
-
-
-def note_absence_changed(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
-    """Have the registry learn that an agent has stopped working, or works again."""
-    due_ms = state.agent_deadline_ms(state.listening_ms(now_ms), RECORD_AFTER_MS)
-    state.agents.unrecorded.setdefault(agent_id, due_ms)
-    state.schedule_by(PeriodicTask.RECORD_ABSENCES, due_ms + state.uncounted_ms, now_ms)
-
-
-def note_all_absences_changed(state: LeaderState, now_ms: int) -> None:
+def record_all_outages(state: LeaderState, now_ms: int) -> None:
     """Have the registry learn that the brake has begun or ceased to hold the absent agents."""
-    absent = dict.fromkeys(state.jobs.lost.since_ms, state.listening_ms(now_ms))
-    state.agents.unrecorded.update(absent)
+    unrecorded = state.outage_backlog.unrecorded
+    unrecorded.update(dict.fromkeys(state.agents.outages, state.listening_ms(now_ms)))
     state.schedule_by(PeriodicTask.RECORD_ABSENCES, now_ms, now_ms)
 
 
 def record_absences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Propose a batch of the absences that differ from those in the registry."""
-    unrecorded = state.agents.unrecorded
+    unrecorded = state.outage_backlog.unrecorded
     due: list[AgentId] = []
     if state.registry.has_rules_of_1_1:
         oldest = islice(unrecorded.items(), RECORDED_MAX)
@@ -83,22 +59,23 @@ def record_absences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def on_absences_decided(state: LeaderState, command: RecordAbsences, now_ms: int) -> None:
     """Compare again, since the command may have been refused, or an agent may have returned."""
     for agent_id, _ in command.absences:
-        note_absence_changed(state, agent_id, now_ms)
+        record_outage_soon(state, agent_id, now_ms)
 
 
 def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
-    since_ms = state.jobs.lost.since_ms.get(agent_id)
-    if since_ms is None:
+    outage = state.agents.status(agent_id).outage
+    if outage is None:
         return None
-    unreachable_at_ms = state.agents.lost_at_ms.get(agent_id, since_ms)
+    since_ms = outage.lost_since_ms
+    unreachable_at_ms = state.agents.unreachable_at_ms.get(agent_id, since_ms)
     offset_ms = state.clock_offset_ms + state.uncounted_ms
-    is_confirmed = agent_id in state.agents.confirmed_lost
+    is_confirmed = outage.is_confirmed
     held_until_ms: int | None = 0
     if state.registry.has_rules_of_1_2 and not is_confirmed:
-        if state.agents.is_held:
+        if state.brake.is_holding:
             held_until_ms = None
-        elif state.agents.recovered_by_ms is not None:
-            held_until_ms = state.agents.recovered_by_ms + offset_ms
+        elif state.brake.recovered_by_ms is not None:
+            held_until_ms = state.brake.recovered_by_ms + offset_ms
     return Absence(since_ms + offset_ms, unreachable_at_ms + offset_ms, is_confirmed, held_until_ms)
 
 
@@ -112,41 +89,47 @@ def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
 
 
 def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> None:
-    """Give every agent its deadlines. None has registered with this new leader yet."""
-    agents = state.agents
-    lost = state.jobs.lost
+    """Give every agent an outage. None has registered with this new leader yet."""
     records = state.registry.agents
     # Waiting agents need no allowance: the clock stands still until they have had their turn.
     connected_ms = now_ms + MS_PER_AGENT * max(0, len(records) - waiting_agents)
-    agents.grace_until_ms = connected_ms + TAKEOVER_GRACE_MS
+    deadline_ms = connected_ms + state.settings.agent_reregister_timeout_ms
     # An agent that has died with the former leader was last heard about one ping ago.
     since_ms = connected_ms - state.settings.agent_ping_ms
-    lost_at_ms = connected_ms + state.settings.agent_reregister_timeout_ms
-    lost.since_ms = dict.fromkeys(records, since_ms)
-    agents.lost_at_ms = dict.fromkeys(records, lost_at_ms)
+    assumed = Outage(since_ms, OutageCause.TAKEOVER, unreachable_at_ms=deadline_ms)
+    absences = {
+        agent.agent_id: agent.absence for agent in records.values() if agent.absence is not None
+    }
+    _resume_brake(state, absences.values(), connected_ms)
+    known: dict[AgentId, Outage] = {}
+    for agent_id, absence in absences.items():
+        stored_due_ms = absence.unreachable_at_ms - state.clock_offset_ms
+        # The upper bounds matter if a leader before release 1.2 had a clock that was ahead.
+        known[agent_id] = Outage(
+            since_ms=min(absence.since_ms - state.clock_offset_ms, now_ms + RESTART_GRACE_MS),
+            cause=OutageCause.INHERITED,
+            unreachable_at_ms=min(max(stored_due_ms, state.brake.grace_until_ms), deadline_ms),
+            is_confirmed=absence.is_confirmed,
+        )
+    for agent in state.registry.inactive_agents():
+        known[agent.agent_id] = replace(known.get(agent.agent_id, assumed), unreachable_at_ms=None)
+    state.agents.resume(records, assumed, known)
+    for agent_id, outage in known.items():
+        if outage.is_confirmed:
+            state.brake.assess(agent_id)
     if records:
         record_at_ms = connected_ms + RECORD_AFTER_MS
-        agents.unrecorded = dict.fromkeys(records, record_at_ms)
+        state.outage_backlog.unrecorded = dict.fromkeys(records, record_at_ms)
         state.schedule_by(PeriodicTask.RECORD_ABSENCES, record_at_ms, now_ms)
-    for agent_id, agent in records.items():
-        if agent.absence is None:
-            continue
-        _resume_hold(state, agent.absence, connected_ms)
-        # The upper bounds matter if a leader before release 1.2 had a clock that was ahead.
-        stored_since_ms = agent.absence.since_ms - state.clock_offset_ms
-        lost.since_ms[agent_id] = min(stored_since_ms, now_ms + RESTART_GRACE_MS)
-        stored_due_ms = agent.absence.unreachable_at_ms - state.clock_offset_ms
-        agents.lost_at_ms[agent_id] = min(max(stored_due_ms, agents.grace_until_ms), lost_at_ms)
-        if agent.absence.is_confirmed:
-            agents.confirmed_lost.add(agent_id)
 
 
-def _resume_hold(state: LeaderState, absence: Absence, connected_ms: int) -> None:
+def _resume_brake(state: LeaderState, absences: Iterable[Absence], connected_ms: int) -> None:
     """Give the agents that the brake has held the rest of their time to return."""
-    agents = state.agents
-    if absence.held_until_ms is None:
-        agents.is_held = True
-        agents.grace_until_ms = connected_ms + RECOVERY_MS
-    elif absence.held_until_ms:
-        held_until_ms = absence.held_until_ms - state.clock_offset_ms
-        agents.grace_until_ms = max(agents.grace_until_ms, held_until_ms)
+    grace_until_ms = connected_ms + TAKEOVER_GRACE_MS
+    for absence in absences:
+        if absence.held_until_ms is None:
+            state.brake.resume(connected_ms + RECOVERY_MS, is_holding=True)
+            return
+        if absence.held_until_ms:
+            grace_until_ms = max(grace_until_ms, absence.held_until_ms - state.clock_offset_ms)
+    state.brake.resume(grace_until_ms, is_holding=False)

@@ -7,11 +7,14 @@ earlier incarnation may have received. See docs/decisions/0087-incarnations.md.
 from enum import Enum, auto
 from typing import Final
 
+from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.agents.foreign_agents import is_foreign, refuse_foreign
 from trimast.master.leader.agents.registration import on_agent_connected
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
+from trimast.master.leader.link_traffic import Challenge
+from trimast.master.leader.liveness.events import MoveDetected
+from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink, Challenge
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import RecordAgentCopy
 from trimast.master.registry.records import AgentRecord
@@ -68,7 +71,7 @@ def judge_claim(record: AgentRecord, hello: Hello, *, is_vacant: bool, has_volum
 
 
 def on_hello(state: LeaderState, hello: Hello, now_ms: int) -> list[LeaderEffect]:
-    state.agents.foreign.pop(hello.info.http_address, None)
+    state.traffic.foreign.pop(hello.info.http_address, None)
     # This comes first, since an agent that is refused as a copy terminates its tasks.
     if is_foreign(state.registry, hello):
         return refuse_foreign(state, hello, now_ms)
@@ -78,10 +81,10 @@ def on_hello(state: LeaderState, hello: Hello, now_ms: int) -> list[LeaderEffect
     if incumbent is None or _is_reconnection(incumbent, hello, now_ms):
         dismissal = _dismiss_challenger(state, hello.agent_id)
         return dismissal + _decide(state, hello.agent_id, hello, now_ms)
-    if hello.agent_id in state.agents.challenges:
+    if hello.agent_id in state.traffic.challenges:
         return [CloseAgentLink(hello.link_id, f"another machine claims to be {hello.agent_id}")]
     due_ms = state.listening_ms(now_ms) + PROBE_TIMEOUT_MS
-    state.agents.challenges[hello.agent_id] = Challenge(hello, due_ms)
+    state.traffic.challenges[hello.agent_id] = Challenge(hello, due_ms)
     state.reschedule(PeriodicTask.DECIDE_CHALLENGES, now_ms, is_more=False)
     probe = Ping(max(0, incumbent.ping_at_ms - now_ms), probe=hello.link_id)
     return [SendOrder(incumbent.link_id, probe)]
@@ -90,41 +93,41 @@ def on_hello(state: LeaderState, hello: Hello, now_ms: int) -> list[LeaderEffect
 def refuse_challenger(state: LeaderState, pong: Pong, now_ms: int) -> list[LeaderEffect]:
     """Refuse a waiting hello. An agent has only one link, so this pong is from another."""
     link = state.agents.links.get(pong.link_id)
-    if link is None or link.agent_id not in state.agents.challenges:
+    if link is None or link.agent_id not in state.traffic.challenges:
         return []
-    hello = state.agents.challenges[link.agent_id].hello
+    hello = state.traffic.challenges[link.agent_id].hello
     is_proof = pong.probe == hello.link_id
     # An agent of release 1.0 repeats no probe. Its pong may be old, so the other may try again.
     if link.incarnation.id and not is_proof:
         return []
-    del state.agents.challenges[link.agent_id]
+    del state.traffic.challenges[link.agent_id]
     return _refuse_copy(state, link.agent_id, link.info, hello, now_ms, is_final=is_proof)
 
 
 def withdraw_challenge(state: LeaderState, link_id: LinkId) -> None:
     """Forget the waiting hello of a link that has closed."""
-    for agent_id, challenge in state.agents.challenges.items():
+    for agent_id, challenge in state.traffic.challenges.items():
         if challenge.hello.link_id == link_id:
-            del state.agents.challenges[agent_id]
+            del state.traffic.challenges[agent_id]
             return
 
 
 def decide_challenges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Decide one waiting hello whose incumbent has disconnected or has not responded."""
-    agents = state.agents
-    for agent_id, challenge in agents.challenges.items():
-        if agent_id not in agents.link_of or challenge.due_ms <= state.listening_ms(now_ms):
-            del agents.challenges[agent_id]
+    challenges = state.traffic.challenges
+    for agent_id, challenge in challenges.items():
+        if agent_id not in state.agents.link_of or challenge.due_ms <= state.listening_ms(now_ms):
+            del challenges[agent_id]
             state.reschedule(PeriodicTask.DECIDE_CHALLENGES, now_ms, is_more=True)
             return _decide(state, agent_id, challenge.hello, now_ms)
-    if agents.challenges:
+    if challenges:
         state.reschedule(PeriodicTask.DECIDE_CHALLENGES, now_ms, is_more=False)
     return []
 
 
 def _dismiss_challenger(state: LeaderState, agent_id: AgentId) -> list[LeaderEffect]:
     """Let a waiting hello try again. Its probe went to a former link, and will get no response."""
-    challenge = state.agents.challenges.pop(agent_id, None)
+    challenge = state.traffic.challenges.pop(agent_id, None)
     if challenge is None:
         return []
     return [CloseAgentLink(challenge.hello.link_id, f"{agent_id} has reconnected")]
@@ -151,13 +154,14 @@ def _decide(state: LeaderState, agent_id: AgentId, hello: Hello, now_ms: int) ->
         case Claim.COPY:
             return _refuse_copy(state, agent_id, record.info, hello, now_ms, is_final=True)
         case Claim.UNCONFIRMED:
-            state.agents.unconfirmed_moves[agent_id] = hello.info.http_address
+            move = MoveDetected(hello.info.http_address)
+            effects = apply_agent_event(state, agent_id, move, now_ms)
             reason = (
                 f"{agent_id} has volumes, and last ran at {record.info.http_address}. If this is"
                 " the same disk and not an older copy, restart the agent with the setting"
                 f' moved_from = "{record.incarnation.id}". On a copy, run: trimast agent reset'
             )
-            return [SendOrder(hello.link_id, AgentRejected(reason))]
+            return [*effects, SendOrder(hello.link_id, AgentRejected(reason))]
         case Claim.POSTPONED:
             reason = (
                 f"{agent_id} last ran on another machine, at {record.info.http_address}; this one"
@@ -170,7 +174,7 @@ def _is_vacant(state: LeaderState, record: AgentRecord, now_ms: int) -> bool:
     if not record.is_reachable or record.has_announced_stop:
         return True
     # The brake may keep an overdue agent from being marked unreachable.
-    lost_at_ms = state.agents.lost_at_ms.get(record.agent_id)
+    lost_at_ms = state.agents.unreachable_at_ms.get(record.agent_id)
     return lost_at_ms is not None and lost_at_ms <= state.listening_ms(now_ms)
 
 

@@ -3,15 +3,15 @@
 from collections.abc import Iterable
 from typing import Final
 
+from trimast.master.leader.agent_changes import update_allocator
 from trimast.master.leader.effects import LeaderEffect, RespondToOperator, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
 from trimast.master.leader.jobs.health import is_known_up
 from trimast.master.leader.jobs.prefetch import revoke_prefetched
 from trimast.master.leader.jobs.replacements import replace_instances
 from trimast.master.leader.jobs.stops import stop_attempts
+from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.records import JobRecord, StopReason
@@ -43,13 +43,12 @@ def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[Lea
     kills: list[LeaderEffect] = []
     if agent is not None and link is not None and link.grace_max_ms != _grace_max_ms(agent):
         kills = resend_kills(link, agent, state.registry.tasks_of_agent(agent_id))
+    rescissions = update_allocator(state, agent_id, now_ms)
     if agent is not None and agent.rules.accepts_tasks:
-        offer_resources_of(state, agent_id, now_ms)
-        return []
-    state.allocator.remove_agent(agent_id)
+        return rescissions
     state.schedule_by(PeriodicTask.DRAIN_AGENTS, now_ms, now_ms)
     revocations = revoke_prefetched(state.agents, state.registry.tasks_of_agent(agent_id))
-    return [*withdraw_offers_of_agent(state, agent_id), *revocations, *kills]
+    return [*rescissions, *revocations, *kills]
 
 
 def resend_kills(

@@ -69,13 +69,13 @@ def list_foreign(state: LeaderState | None, now_ms: int) -> list[str]:
     """Return the addresses or ids of the recently refused agents, or [] on a follower."""
     if state is None:
         return []
-    refusals = state.agents.foreign.items()
+    refusals = state.traffic.foreign.items()
     return sorted(address for address, at_ms in refusals if now_ms - at_ms < REMEMBERED_MS)
 
 
 def _record_refusal(state: LeaderState, name: str, now_ms: int) -> None:
-    state.agents.foreign[name] = now_ms
-    keep_newest(state.agents.foreign, FOREIGN_MAX)
+    state.traffic.foreign[name] = now_ms
+    keep_newest(state.traffic.foreign, FOREIGN_MAX)
 
 
 def _may_have_forgotten(registry: RegistryState, agent_id: AgentId) -> bool:

@@ -7,29 +7,34 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
-from trimast.master.leader.agents import brake
-from trimast.master.leader.agents.absences import (
-    RESTART_GRACE_MS,
-    note_absence_changed,
-    note_all_absences_changed,
-)
-from trimast.master.leader.agents.capacity import record_broken_gpus, record_link
+from trimast.master.leader.agent_changes import apply_agent_event, exclude_from_shares
+from trimast.master.leader.agents.absences import record_all_outages
+from trimast.master.leader.agents.conditions import record_broken_gpus, record_link
 from trimast.master.leader.agents.missing_tasks import report_task_removed
 from trimast.master.leader.effects import (
     AnnounceAgentFailure,
     CloseAgentLink,
     LeaderEffect,
     LogAgentLoss,
+    LogBrake,
     RespondToOperator,
     SendOrder,
     propose,
 )
 from trimast.master.leader.events import AgentDisconnected, CommandDecided
-from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.frameworks.status_updates import announce_tasks
 from trimast.master.leader.jobs.ready_agents import update_agent_index
+from trimast.master.leader.link_traffic import UnansweredPing
+from trimast.master.leader.liveness.brake import Purpose
+from trimast.master.leader.liveness.events import (
+    LinkClosed,
+    LossConfirmed,
+    MarkingDecided,
+    MarkingProposed,
+)
+from trimast.master.leader.liveness.links import AgentLink
+from trimast.master.leader.liveness.states import Condition, OutageCause
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import MarkAgentUnreachable, RemoveAgent
 from trimast.master.registry.outcome import Outcome
@@ -58,7 +63,8 @@ def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[Leade
     link.samples = {sample.task_id: sample for sample in event.samples}
     if event.machine is not None:
         link.machine = event.machine
-    if link.is_shrunk and not state.registry.has_inherited_tasks(link.agent_id):
+    is_shrunk = Condition.SHRUNK in state.agents.status(link.agent_id).conditions
+    if is_shrunk and not state.registry.has_inherited_tasks(link.agent_id):
         return [CloseAgentLink(link.link_id, f"{link.agent_id} can now register its new size")]
     return record_broken_gpus(state, link, now_ms) + record_link(state, link, now_ms)
 
@@ -80,24 +86,23 @@ def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEf
     link = state.agents.links.get(event.link_id)
     if link is None:
         return [CloseAgentLink(event.link_id, "the agent has stopped")]
-    # An agent that did not work before gets no more time, or restarts would keep its work forever.
-    since_ms = state.listening_ms(now_ms) + RESTART_GRACE_MS
-    state.jobs.lost.since_ms.setdefault(link.agent_id, since_ms)
-    effects = disconnect(state, link, "it has stopped, and left its tasks running", now_ms)
+    link.last_message_ms = now_ms
+    reason = "it has stopped, and left its tasks running"
+    effects = disconnect(state, link, reason, now_ms, cause=OutageCause.RESTART)
     return [*effects, CloseAgentLink(link.link_id, f"{link.agent_id} has stopped")]
 
 
 def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Disconnect agents that have not answered a ping within the timeout."""
-    agents = state.agents
+    unanswered = state.traffic.unanswered
     listening_ms = state.listening_ms(now_ms)
     timeout_ms = state.settings.pong_timeout_ms(len(state.registry.agents))
     effects: list[LeaderEffect] = []
-    for link_id, (pinged_ms, pinged_listening_ms) in list(agents.unanswered.items()):
-        link = agents.links.get(link_id)
-        if link is None or link.last_message_ms >= pinged_ms:
-            del agents.unanswered[link_id]
-        elif listening_ms - pinged_listening_ms >= timeout_ms:
+    for link_id, ping in list(unanswered.items()):
+        link = state.agents.links[link_id]
+        if link.last_message_ms >= ping.sent_ms:
+            del unanswered[link_id]
+        elif listening_ms - ping.listening_ms >= timeout_ms:
             reason = f"no message for {now_ms - link.last_message_ms} ms"
             effects += disconnect(state, link, reason, now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {reason}"))
@@ -111,50 +116,77 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     Each agent causes one message per framework and one per task, so the batch is limited.
     """
     effects: list[LeaderEffect] = []
-    for agent_id in list(islice(state.agents.to_exclude, LOST_AT_ONCE_MAX)):
+    for agent_id in list(islice(state.outage_backlog.to_exclude, LOST_AT_ONCE_MAX)):
         exclude_from_shares(state, agent_id)
     messages = 0
     due_ms = now_ms + state.settings.tick_ms
     # If work is left, the next batch follows soon instead of at the next tick.
-    if state.agents.to_exclude:
+    if state.outage_backlog.to_exclude:
         due_ms = now_ms + MARKED_AGAIN_MS
-    brake.extend_stall_hold(state, now_ms)
-    is_held = brake.holds_marking(state)
+    reports = _update_brake(state, now_ms)
     listening_ms = state.listening_ms(now_ms)
     # Agents that are not marked keep their deadlines, so continue behind those already examined.
-    batch_end = state.agents.skipped + EXAMINED_MAX
-    batch = list(islice(state.agents.lost_at_ms.items(), state.agents.skipped, batch_end))
-    has_more = len(state.agents.lost_at_ms) > batch_end
+    batch_end = state.outage_backlog.skipped + EXAMINED_MAX
+    batch = list(
+        islice(state.agents.unreachable_at_ms.items(), state.outage_backlog.skipped, batch_end)
+    )
+    has_more = len(state.agents.unreachable_at_ms) > batch_end
     skipped = 0
-    for agent_id, lost_at_ms in batch:
-        if listening_ms < lost_at_ms or brake.holds_stalled(state, agent_id, now_ms):
+    purpose = Purpose.MARK_UNREACHABLE
+    for agent_id, deadline_ms in batch:
+        is_overdue = deadline_ms <= listening_ms
+        if not is_overdue or not state.brake.may_give_up(agent_id, purpose, listening_ms):
             skipped += 1
             continue
-        task_count = state.registry.number_holding_on(agent_id)
-        if task_count and (is_held or not brake.try_to_give_up(state, agent_id, now_ms)):
+        if agent_id not in state.registry.agents:  # It is new, or about to be forgotten.
             skipped += 1
             continue
-        messages += task_count + len(state.frameworks.stream_of)
+        messages += state.registry.number_holding_on(agent_id) + len(state.frameworks.stream_of)
         # The first agent always passes, or one with very many tasks would never be marked.
         if effects and (messages > MARKED_TASKS_MAX or len(effects) >= MARKED_AGENTS_MAX):
             due_ms = now_ms + MARKED_AGAIN_MS
             break
-        del state.agents.lost_at_ms[agent_id]
-        state.agents.awaited.discard(agent_id)
-        if agent_id in state.registry.agents:
-            state.agents.marking.add(agent_id)
-            effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
+        effects += _propose_marking(state, agent_id, now_ms)
     else:
         if has_more:
-            state.agents.skipped += skipped
+            state.outage_backlog.skipped += skipped
             due_ms = now_ms + MARKED_AGAIN_MS
         else:
-            state.agents.skipped = 0  # The pass is complete.
+            state.outage_backlog.skipped = 0  # The pass is complete.
     state.schedule_by(PeriodicTask.MARK_LOST_AGENTS, due_ms, now_ms)
-    reports = brake.report_change(state, now_ms)
-    if brake.update_hold(state, now_ms):
-        note_all_absences_changed(state, now_ms)
     return reports + effects
+
+
+def _propose_marking(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[LeaderEffect]:
+    effects = apply_agent_event(state, agent_id, MarkingProposed(), now_ms)
+    return [*effects, propose(state, MarkAgentUnreachable(agent_id), now_ms)]
+
+
+def _update_brake(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    was_holding = state.brake.is_holding
+    was_reported = state.brake.is_reported
+    state.brake.tick(state.listening_ms(now_ms))
+    if state.brake.is_holding != was_holding:
+        record_all_outages(state, now_ms)
+    return _log_brake(state, was_reported=was_reported)
+
+
+def on_brake_released(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Give up on all agents that are missing now, because an operator has confirmed their loss."""
+    record_all_outages(state, now_ms)
+    effects: list[LeaderEffect] = []
+    for agent_id in list(state.agents.outages):
+        effects += apply_agent_event(state, agent_id, LossConfirmed(), now_ms)
+    was_reported = state.brake.is_reported
+    state.brake.release(state.listening_ms(now_ms))
+    return effects + _log_brake(state, was_reported=was_reported)
+
+
+def _log_brake(state: LeaderState, *, was_reported: bool) -> list[LeaderEffect]:
+    brake = state.brake
+    if brake.is_reported == was_reported:
+        return []
+    return [LogBrake(brake.is_reported, brake.unresponsive_count, state.agents.working_count)]
 
 
 def dismiss_agent(
@@ -165,11 +197,8 @@ def dismiss_agent(
     if (link := state.agents.link_of.get(agent_id)) is not None:
         effects += disconnect(state, link, reason, now_ms)
         effects.append(SendOrder(link.link_id, AgentRejected(f"{agent_id}: {reason}")))
-    state.agents.lost_at_ms.pop(agent_id, None)
-    state.agents.awaited.discard(agent_id)
-    if agent_id not in state.agents.marking:
-        state.agents.marking.add(agent_id)
-        effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
+    if not state.agents.status(agent_id).is_being_marked:
+        effects += _propose_marking(state, agent_id, now_ms)
     return effects
 
 
@@ -177,16 +206,14 @@ def on_agent_marked_unreachable(
     state: LeaderState, command: MarkAgentUnreachable, outcome: Outcome, now_ms: int
 ) -> list[LeaderEffect]:
     agent_id = command.agent_id
-    state.agents.marking.discard(agent_id)
+    effects = apply_agent_event(state, agent_id, MarkingDecided(), now_ms)
     if isinstance(outcome, Refused):
-        return []
-    effects: list[LeaderEffect] = []
+        return effects
     agent = state.registry.agents.get(agent_id)
-    if agent_id not in state.agents.link_of:
-        state.jobs.lost.since_ms.setdefault(agent_id, state.listening_ms(now_ms))
     exclude_from_shares(state, agent_id)
     if agent is not None and not agent.has_announced_stop:
-        reason = state.agents.stalled.get(agent_id, "it has not reconnected in time")
+        conditions = state.agents.status(agent_id).conditions
+        reason = conditions.get(Condition.STALLED, "it has not reconnected in time")
         effects += _log_loss(state, agent_id, agent.info, reason, is_unreachable=True)
     effects += [
         AnnounceAgentFailure(stream.stream_id, agent_id)
@@ -205,41 +232,30 @@ def on_agent_marked_unreachable(
     return effects
 
 
-def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
-    """Exclude the tasks of a lost agent from their roles' shares and quotas.
+def disconnect(
+    state: LeaderState,
+    link: AgentLink,
+    reason: str,
+    now_ms: int,
+    *,
+    cause: OutageCause = OutageCause.DISCONNECTION,
+) -> list[LeaderEffect]:
+    """Drop the link of an agent that has failed or stopped, and log the reason."""
+    if Condition.STOPPING in state.agents.status(link.agent_id).conditions:
+        reason = "it has stopped, as announced"
+    closed = LinkClosed(cause, _measure_unresponsive_ms(state, link, now_ms))
+    loss = _log_loss(state, link.agent_id, link.info, reason)
+    return loss + apply_agent_event(state, link.agent_id, closed, now_ms)
 
-    Otherwise a role at its limit could not start replacements. Jobs may need those before the
-    agent is marked unreachable.
-    """
-    state.agents.to_exclude.pop(agent_id, None)
-    agent = state.registry.agents.get(agent_id)
-    if agent is None or state.ledger.accounts[agent_id].lost is not None:
-        return
-    is_absent = agent_id in state.jobs.lost.since_ms and agent_id not in state.agents.registering
-    if is_absent or not agent.is_reachable:
-        state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
 
-
-def disconnect(state: LeaderState, link: AgentLink, reason: str, now_ms: int) -> list[LeaderEffect]:
-    """Drop a link, withdraw its agent's offers, and set when the agent becomes unreachable."""
+def _measure_unresponsive_ms(state: LeaderState, link: AgentLink, now_ms: int) -> int:
     # A large cluster pings rarely, so an old last message does not mean that the agent has failed.
     # The timeout counts from the first unanswered ping, or from now if there is none. That time is
     # moved back towards the last message, but by no more than `agent_ping_ms`.
-    pinged_ms, since_ms = state.agents.unanswered.pop(link.link_id, (link.last_message_ms, 0))
-    if link.last_message_ms >= pinged_ms:
-        pinged_ms = now_ms
-        since_ms = state.listening_ms(now_ms)
-    since_ms -= min(state.settings.agent_ping_ms, pinged_ms - link.last_message_ms)
-    lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
-    if link.is_stopping:
-        lost_at_ms = since_ms  # It has said that it will not return.
-        reason = "it has stopped, as announced"
-    state.agents.disconnect(link.link_id, lost_at_ms)
-    note_absence_changed(state, link.agent_id, now_ms)
-    state.jobs.lost.since_ms.setdefault(link.agent_id, since_ms)
-    state.allocator.remove_agent(link.agent_id)
-    loss = _log_loss(state, link.agent_id, link.info, reason)
-    return [*loss, *withdraw_offers_of_agent(state, link.agent_id)]
+    listening_ms = state.listening_ms(now_ms)
+    ping = state.traffic.find_unanswered(link) or UnansweredPing(now_ms, listening_ms)
+    before_ping_ms = min(state.settings.agent_ping_ms, ping.sent_ms - link.last_message_ms)
+    return listening_ms - ping.listening_ms + before_ping_ms
 
 
 def _log_loss(

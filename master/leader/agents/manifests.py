@@ -10,8 +10,8 @@ from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.jobs.memory.retention import ManifestWrite
+from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.eviction import FinishManifests
 from trimast.model.agent_link import ManifestWritten, WriteManifest
@@ -109,7 +109,7 @@ def _choose_writer(state: LeaderState, write: ManifestWrite) -> AgentLink | None
     candidates = _select_writers(state, reversed(write.manifest.attempts.agents))
     if is_second_try or not candidates:
         # The pings rotate the links, so later tries reach other agents.
-        links = islice(state.agents.links.values(), _STRANGERS_MAX)
+        links = islice(state.traffic.ping_queue.values(), _STRANGERS_MAX)
         candidates = _select_writers(state, (link.agent_id for link in links)) or candidates
     if not candidates:
         return None

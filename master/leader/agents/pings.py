@@ -7,8 +7,10 @@ from itertools import islice
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.leader.link_traffic import UnansweredPing
+from trimast.master.leader.liveness.links import AgentLink
+from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink, LinkStage
 from trimast.master.leader.state import LeaderState
 from trimast.model.agent_link import KillTask, Ping, RunTask
 
@@ -22,16 +24,16 @@ _ORDERS_WITH_REPORT: Final = (RunTask, KillTask)
 
 def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Ping a batch of the agents that are due."""
-    agents = state.agents
+    traffic = state.traffic
     interval_ms = state.settings.agent_ping_ms
     effects = _ping_silent_agents(state, now_ms)
-    for link in list(islice(agents.links.values(), PINGS_MAX)):
+    for link in list(islice(traffic.ping_queue.values(), PINGS_MAX)):
         if now_ms < link.ping_at_ms:
             break
-        agents.schedule_ping(link, now_ms + interval_ms)
-        if link.stage is not LinkStage.ADMITTING:
+        traffic.schedule_ping(link, now_ms + interval_ms)
+        if state.agents.status(link.agent_id).connection is not Connection.ADMITTING:
             effects.append(_ping(state, link, now_ms))
-    first = next(iter(agents.links.values()), None)
+    first = next(iter(traffic.ping_queue.values()), None)
     due_ms = now_ms + interval_ms // 2
     if first is not None:
         due_ms = min(due_ms, first.ping_at_ms)
@@ -41,7 +43,7 @@ def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def expect_reports(state: LeaderState, effects: list[LeaderEffect], now_ms: int) -> None:
     """Remember which agents are sent a launch or a kill long before their next ping."""
-    ordered_ms = state.agents.ordered_ms
+    ordered_ms = state.traffic.ordered_ms
     for effect in effects:
         if not isinstance(effect, SendOrder) or not isinstance(effect.order, _ORDERS_WITH_REPORT):
             continue
@@ -54,13 +56,13 @@ def expect_reports(state: LeaderState, effects: list[LeaderEffect], now_ms: int)
 
 
 def _ping_silent_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    agents = state.agents
+    traffic = state.traffic
     effects: list[LeaderEffect] = []
-    for link_id, ordered_ms in list(islice(agents.ordered_ms.items(), EXAMINED_MAX)):
+    for link_id, ordered_ms in list(islice(traffic.ordered_ms.items(), EXAMINED_MAX)):
         if now_ms < ordered_ms + state.settings.agent_ping_ms or len(effects) >= EARLY_PINGS_MAX:
             break
-        del agents.ordered_ms[link_id]
-        link = agents.links[link_id]
+        del traffic.ordered_ms[link_id]
+        link = state.agents.links[link_id]
         if link.last_message_ms <= ordered_ms:
             effects.append(_ping(state, link, now_ms))
     return effects
@@ -68,8 +70,7 @@ def _ping_silent_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def _ping(state: LeaderState, link: AgentLink, now_ms: int) -> SendOrder:
     # The timeout runs from the first unanswered ping, so later pings must not restart it.
-    asked_ms, _ = state.agents.unanswered.get(link.link_id, (link.last_message_ms, 0))
-    if link.last_message_ms >= asked_ms:
-        state.agents.unanswered[link.link_id] = now_ms, state.listening_ms(now_ms)
+    if state.traffic.find_unanswered(link) is None:
+        state.traffic.unanswered[link.link_id] = UnansweredPing(now_ms, state.listening_ms(now_ms))
     next_ms = max(0, link.ping_at_ms - now_ms)
     return SendOrder(link.link_id, Ping(next_ms, cluster_uuid=state.registry.identity.uuid))

@@ -2,20 +2,34 @@
 
 from msgspec.structs import replace
 
-from trimast.master.leader.agents.absences import begin_absence, end_absence
-from trimast.master.leader.agents.access_rules import send_access_rules
+from trimast.master.leader.access_rules import send_access_rules
+from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.agents.drain import resend_kills
-from trimast.master.leader.agents.job_volumes import adopt_volumes, send_volumes
 from trimast.master.leader.agents.missing_tasks import report_task_gone
-from trimast.master.leader.agents.run_orders import run_task
-from trimast.master.leader.agents.stalls import follow_stall
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
+from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.frameworks.status_updates import announce_tasks
+from trimast.master.leader.job_volumes import adopt_volumes, send_volumes
+from trimast.master.leader.link_traffic import ResultAudit
+from trimast.master.leader.liveness.events import (
+    AdmissionCommitted,
+    ConditionRaised,
+    HelloReceived,
+    InventoryRequested,
+    LinkClosed,
+    TasksSynced,
+)
+from trimast.master.leader.liveness.links import AgentLink
+from trimast.master.leader.liveness.states import (
+    Condition,
+    Connection,
+    Rejection,
+    conditions_from_hello,
+)
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink, LinkStage, ResultAudit
 from trimast.master.leader.restore_hold import must_postpone_loss, publish_survivors
+from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import AdmitAgent, TrustAgent, validate_capacity
 from trimast.master.registry.outcome import Outcome
@@ -50,20 +64,15 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
         reason = f"another agent is connected as {requested}: a hook has started it twice"
         return [SendOrder(event.link_id, AgentRejected(reason))]
     agent_id = event.agent_id or requested or state.new_agent_id()
-    link = AgentLink.from_hello(event, agent_id, LinkStage.ADMITTING, now_ms)
+    link = AgentLink.from_hello(event, agent_id, now_ms)
     record = state.registry.agents.get(agent_id)
-    if agent_id in state.agents.awaited and record is not None and record.absence is None:
-        state.jobs.lost.forget(agent_id)  # The takeover has only assumed this absence.
-    effects: list[LeaderEffect] = []
-    former = state.agents.connect(link)
-    state.agents.schedule_ping(link, now_ms + state.settings.agent_ping_ms)
-    effects += follow_stall(state, link, event.stall, now_ms)
-    if record is not None:
-        begin_absence(state, agent_id, state.listening_ms(now_ms), now_ms)
+    former = state.agents.link_of.get(agent_id)
+    has_recorded_outage = record is not None and record.absence is not None
+    received = HelloReceived(link, conditions_from_hello(event), has_recorded_outage)
+    effects = apply_agent_event(state, agent_id, received, now_ms)
+    state.traffic.schedule_ping(link, now_ms + state.settings.agent_ping_ms)
     if former is not None:
         link.displaced_ms = now_ms
-        state.allocator.remove_agent(agent_id)
-        effects += withdraw_offers_of_agent(state, agent_id)
         effects.append(CloseAgentLink(former.link_id, f"{agent_id} has reconnected"))
     return effects + _admit(state, link, record, now_ms)
 
@@ -76,22 +85,24 @@ def _admit(
     agent_id = link.agent_id
     info = link.info
     is_unreachable = state.is_marked_unreachable(agent_id)
+    is_stopping = Condition.STOPPING in state.agents.status(agent_id).conditions
+    effects: list[LeaderEffect] = []
     if record is not None:
         is_current = record.is_continued_by(link.incarnation, info)
         if is_current and is_unreachable and agent_id in state.agents.stalled:
             return welcome(state, link, now_ms)  # It stays unreachable until it recovers.
         # The registry already describes this agent, as is usual after a failover.
-        is_unchanged = record.claimed_info == info and record.has_announced_stop == link.is_stopping
+        is_unchanged = record.claimed_info == info and record.has_announced_stop == is_stopping
         if is_current and is_unchanged and not is_unreachable:
             return welcome(state, link, now_ms)
         # Tasks that have died with the machine hold its former size until it has reported them.
         has_dead_tasks = not is_current or registry.has_inherited_tasks(agent_id)
         if has_dead_tasks and validate_capacity(registry, agent_id, info.resources) is not None:
-            link.is_shrunk = True
+            effects += apply_agent_event(state, agent_id, ConditionRaised(Condition.SHRUNK), now_ms)
             info = replace(info, resources=record.claimed_info.resources)
     link.was_unreachable = is_unreachable
-    admission = AdmitAgent(agent_id, info, link.incarnation, link.is_stopping)
-    return [propose(state, admission, now_ms, link.link_id)]
+    admission = AdmitAgent(agent_id, info, link.incarnation, is_stopping)
+    return [*effects, propose(state, admission, now_ms, link.link_id)]
 
 
 def on_agent_admitted(
@@ -101,25 +112,32 @@ def on_agent_admitted(
     if isinstance(event.outcome, Refused):
         if link is None:
             return []
-        state.agents.disconnect(link.link_id, _reconnect_deadline_ms(state, now_ms))
-        if event.outcome.reason is RefusalReason.OVERLOADED:
-            return [CloseAgentLink(link.link_id, event.outcome.detail)]
-        if link.agent_id in state.registry.agents:
-            state.agents.rejections[link.agent_id] = event.outcome.detail
-        return [SendOrder(link.link_id, AgentRejected(f"{link.agent_id}: {event.outcome.detail}"))]
-    effects = _fit_account(state, command.agent_id)
-    state.agents.to_exclude.pop(command.agent_id, None)
-    state.ledger.mark_reachable(command.agent_id)
-    if link is None:  # It has disconnected in the meantime, and may reconnect.
-        lost_at_ms = _reconnect_deadline_ms(state, now_ms)
-        successor = state.agents.link_of.get(command.agent_id)
-        if successor is None:
-            state.agents.lost_at_ms.setdefault(command.agent_id, lost_at_ms)
-        elif successor.stage is not LinkStage.ADMITTING:
-            # It was welcomed by the record that this command has replaced.
-            effects += _close_link(state, successor, "its registration has changed", now_ms)
-        return effects
-    return effects + welcome(state, link, now_ms)
+        return _reject(state, link, event.outcome, now_ms)
+    agent_id = command.agent_id
+    effects = _fit_account(state, agent_id)
+    effects += apply_agent_event(state, agent_id, AdmissionCommitted(), now_ms)
+    if link is not None:
+        return effects + welcome(state, link, now_ms)
+    # The agent has disconnected in the meantime, and may have reconnected.
+    successor = state.agents.link_of.get(agent_id)
+    is_admitting = state.agents.status(agent_id).connection is Connection.ADMITTING
+    if successor is not None and not is_admitting:
+        # It was welcomed by the record that this command has replaced.
+        effects += apply_agent_event(state, agent_id, LinkClosed(), now_ms)
+        effects.append(CloseAgentLink(successor.link_id, "its registration has changed"))
+    return effects
+
+
+def _reject(
+    state: LeaderState, link: AgentLink, refusal: Refused, now_ms: int
+) -> list[LeaderEffect]:
+    agent_id = link.agent_id
+    if refusal.reason is RefusalReason.OVERLOADED:  # This says nothing about the agent.
+        effects = apply_agent_event(state, agent_id, LinkClosed(), now_ms)
+        return [*effects, CloseAgentLink(link.link_id, refusal.detail)]
+    closed = LinkClosed(rejection=Rejection(refusal.reason, refusal.detail))
+    effects = apply_agent_event(state, agent_id, closed, now_ms)
+    return [*effects, SendOrder(link.link_id, AgentRejected(f"{agent_id}: {refusal.detail}"))]
 
 
 def on_agent_trusted(
@@ -137,16 +155,8 @@ def on_agent_trusted(
     if link is None:
         return effects
     reason = "an operator has changed what it is trusted with"
-    return effects + _close_link(state, link, reason, now_ms)
-
-
-def _close_link(
-    state: LeaderState, link: AgentLink, reason: str, now_ms: int
-) -> list[LeaderEffect]:
-    state.agents.disconnect(link.link_id, _reconnect_deadline_ms(state, now_ms))
-    begin_absence(state, link.agent_id, state.listening_ms(now_ms), now_ms)
-    state.allocator.remove_agent(link.agent_id)
-    return [*withdraw_offers_of_agent(state, link.agent_id), CloseAgentLink(link.link_id, reason)]
+    effects += apply_agent_event(state, agent_id, LinkClosed(), now_ms)
+    return [*effects, CloseAgentLink(link.link_id, reason)]
 
 
 def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> list[LeaderEffect]:
@@ -156,7 +166,7 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
     restore postpones both.
     """
     link = state.agents.links.get(event.link_id)
-    if link is None or link.stage is not LinkStage.AWAITING_INVENTORY:
+    if link is None or state.agents.status(link.agent_id).connection is not Connection.SYNCING:
         return []
     link.last_message_ms = now_ms
     held = dict.fromkeys(event.tasks)  # Unlike a set, it has a deterministic order.
@@ -185,18 +195,16 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
     for service in event.services:
         if TaskKey(JOBS, service.task_id) in link.unknown_tasks:
             link.unknown_services[service.task_id] = service
+    if _is_overdue(state, link.agent_id):
+        return effects + _restart_registration(state, link, now_ms)
+    effects += apply_agent_event(state, link.agent_id, TasksSynced(), now_ms)
     return effects + _activate(state, link, tasks, now_ms)
-
-
-def _reconnect_deadline_ms(state: LeaderState, now_ms: int) -> int:
-    return state.agent_deadline_ms(state.listening_ms(now_ms), state.settings.agent_timeout_ms)
 
 
 def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
     """Accept an agent's hello, send the orders that have waited for it, and compare the tasks."""
     tasks = _expected_tasks(state, link.agent_id)
-    state.agents.rejections.pop(link.agent_id, None)
-    held_orders = state.agents.held_orders.pop(link.link_id, [])
+    held_orders = state.traffic.held_orders.pop(link.link_id, [])
     unsent = {
         HeldTask(order.framework_id, order.task.task_id, order.fence)
         for order in held_orders
@@ -206,7 +214,8 @@ def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffe
     # A new agent sends its inventory once its id is on disk. Until then it could crash and return
     # with another id, and tasks that were sent to it would be lost.
     differs = link.is_new or link.digest != expected
-    link.stage = LinkStage.AWAITING_INVENTORY
+    if not differs and _is_overdue(state, link.agent_id):
+        return _restart_registration(state, link, now_ms)
     effects: list[LeaderEffect] = [
         SendOrder(
             link.link_id,
@@ -221,6 +230,8 @@ def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffe
             ),
         )
     ]
+    progress = InventoryRequested() if differs else TasksSynced()
+    effects += apply_agent_event(state, link.agent_id, progress, now_ms)
     effects += send_access_rules(state, link.link_id)
     effects += send_volumes(state, link.agent_id)  # Sent before any task that may use them.
     effects += adopt_volumes(state, link, now_ms)
@@ -230,21 +241,26 @@ def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffe
     return effects + _activate(state, link, tasks, now_ms)
 
 
+def _is_overdue(state: LeaderState, agent_id: AgentId) -> bool:
+    """Return whether the agent was marked during its handshake. A stalled one stays marked."""
+    return state.is_marked_unreachable(agent_id) and agent_id not in state.agents.stalled
+
+
+def _restart_registration(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+    """Make an overdue agent reconnect, since only another admission makes it reachable."""
+    effects = apply_agent_event(state, link.agent_id, LinkClosed(), now_ms)
+    return [*effects, CloseAgentLink(link.link_id, "it became unreachable while it registered")]
+
+
 def _activate(
     state: LeaderState, link: AgentLink, tasks: list[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
-    if link.agent_id in state.agents.registering:
-        if state.is_marked_unreachable(link.agent_id):  # Only another admission reverses that.
-            return _close_link(state, link, "it became unreachable while it registered", now_ms)
-        end_absence(state, link.agent_id, now_ms)
-    link.stage = LinkStage.ACTIVE
-    if not link.is_presumed:
-        offer_resources_of(state, link.agent_id, now_ms)
+    """Send and announce what has waited for the end of the handshake."""
     record = state.registry.agents[link.agent_id]
     effects = resend_kills(link, record, tasks)
     effects += publish_survivors(state, link.link_id, now_ms)
     if record.is_audit_due and link.incarnation.id:
-        state.agents.audits[link.agent_id] = ResultAudit(link.link_id)
+        state.traffic.audits[link.agent_id] = ResultAudit(link.link_id)
         state.schedule_by(PeriodicTask.AUDIT_RESULTS, now_ms, now_ms)
     if link.was_unreachable:
         link.was_unreachable = False

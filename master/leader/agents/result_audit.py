@@ -9,8 +9,8 @@ from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.link_traffic import ResultAudit
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import ResultAudit
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.model.agent_link import ExpectedResult, ResultsVerified, VerifyResults
@@ -22,7 +22,7 @@ EXAMINED_MAX: Final = 200
 
 def audit_results(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Take one step in the audit of one agent."""
-    audits = state.agents.audits
+    audits = state.traffic.audits
     for agent_id in list(islice(audits, EXAMINED_MAX)):
         audit = audits.pop(agent_id)
         if audit.link_id not in state.agents.links:
@@ -47,7 +47,7 @@ def _advance(
     if audit.jobs is None:
         audit.jobs = list(map(JobName, jobs.count_unstored(agent_id)))
     if not audit.jobs:
-        del state.agents.audits[agent_id]
+        del state.traffic.audits[agent_id]
         index = state.registry.agents[agent_id].incarnation_index
         return [propose(state, FinishResultAudit(agent_id, index), now_ms)]
     job = jobs.find(audit.jobs[-1])
@@ -76,7 +76,7 @@ def on_results_verified(
     link = state.agents.links.get(event.link_id)
     if link is None:
         return []
-    audit = state.agents.audits.get(link.agent_id)
+    audit = state.traffic.audits.get(link.agent_id)
     if audit is None or audit.pending is None:
         return []
     question = audit.pending
@@ -95,7 +95,7 @@ def on_results_verified(
 
 def on_results_marked(state: LeaderState, command: MarkResultsLost, now_ms: int) -> None:
     update_jobs(state, (command.job,), now_ms)
-    audit = state.agents.audits.get(command.agent_id)
+    audit = state.traffic.audits.get(command.agent_id)
     if audit is not None and audit.marking == command:
         _continue(state, audit, now_ms)
 

@@ -1,21 +1,24 @@
 """Lets a new leader use the agents that wait at it, before it has exchanged a message with them.
 
 Their resources are offered and scheduled at once, but no order leaves before the usual handshake:
-an order is held, and moves that handshake to the front. So a wrong presumption is no worse than a
-link that closes. See docs/decisions/0100-agents-in-standby.md.
+an order is held, and moves that handshake to the front. So an agent that has died is no worse than
+a link that closes. See docs/decisions/0100-agents-in-standby.md.
 """
 
 from itertools import islice
 from typing import Final
 
+from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.agents.claims import on_hello
 from trimast.master.leader.agents.loss import disconnect
 from trimast.master.leader.agents.registration import welcome
-from trimast.master.leader.agents.stalls import follow_stall
 from trimast.master.leader.effects import InviteAgent, LeaderEffect, SendOrder
 from trimast.master.leader.events import AgentsStandingBy
+from trimast.master.leader.link_traffic import UnansweredPing
+from trimast.master.leader.liveness.events import FoundWaiting
+from trimast.master.leader.liveness.links import AgentLink
+from trimast.master.leader.liveness.states import Connection, conditions_from_hello
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentLink, LinkStage
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentRecord
 from trimast.model.agent_link import Hello, KeepVolumes, LinkId
@@ -33,12 +36,12 @@ UNANSWERED_MS: Final = 100
 def on_agents_standing_by(
     state: LeaderState, event: AgentsStandingBy, now_ms: int
 ) -> list[LeaderEffect]:
-    """Presume that agents are present, and invite those that need their handshake first."""
+    """Put waiting agents in standby, and invite those that need their handshake first."""
     effects: list[LeaderEffect] = []
     for hello in event.hellos:
         record = _find_unchanged(state, hello)
-        if record is not None and _is_settled(state, record):
-            effects += _presume(state, hello, record.agent_id, now_ms)
+        if record is not None and _can_defer_handshake(state, record):
+            effects += _enter_standby(state, hello, record.agent_id, now_ms)
         else:
             effects.append(InviteAgent(hello.link_id))
     state.schedule_by(PeriodicTask.INVITE_AGENTS, now_ms + BACKGROUND_AFTER_MS, now_ms)
@@ -47,7 +50,7 @@ def on_agents_standing_by(
 
 def _find_unchanged(state: LeaderState, hello: Hello) -> AgentRecord | None:
     """Return the record of a working agent if it describes the sender exactly, or else None."""
-    if hello.agent_id is None or hello.stall or hello.is_stopping or hello.is_short_of_space:
+    if hello.agent_id is None or conditions_from_hello(hello):
         return None
     record = state.registry.agents.get(hello.agent_id)
     if record is None or record.has_announced_stop or state.is_marked_unreachable(hello.agent_id):
@@ -57,7 +60,7 @@ def _find_unchanged(state: LeaderState, hello: Hello) -> AgentRecord | None:
     return record
 
 
-def _is_settled(state: LeaderState, record: AgentRecord) -> bool:
+def _can_defer_handshake(state: LeaderState, record: AgentRecord) -> bool:
     """Return whether no other machine claims the agent, and no earlier leader has work for it.
 
     A deposed leader can send only what it has committed. If all that has arrived, its late orders
@@ -74,68 +77,73 @@ def _is_settled(state: LeaderState, record: AgentRecord) -> bool:
     return not any(task.state is staging or task.kill is not None for task in tasks)
 
 
-def _presume(
+def _enter_standby(
     state: LeaderState, hello: Hello, agent_id: AgentId, now_ms: int
 ) -> list[LeaderEffect]:
-    agents = state.agents
-    link = AgentLink.from_hello(hello, agent_id, LinkStage.STANDBY, now_ms)
+    link = AgentLink.from_hello(hello, agent_id, now_ms)
     # As for any agent after a takeover, its last message is about one ping old.
     link.last_message_ms -= state.settings.agent_ping_ms
-    agents.connect(link)
-    agents.uninvited[link.link_id] = None
-    agents.schedule_ping(link, now_ms + BACKGROUND_AFTER_MS + state.settings.agent_ping_ms)
-    state.jobs.lost.forget(agent_id)  # The takeover has only assumed this absence.
-    return follow_stall(state, link, hello.stall, now_ms)
+    state.traffic.to_invite[link.link_id] = None
+    state.traffic.schedule_ping(link, now_ms + BACKGROUND_AFTER_MS + state.settings.agent_ping_ms)
+    return apply_agent_event(state, agent_id, FoundWaiting(link), now_ms)
 
 
 def hold_orders(state: LeaderState, effects: list[LeaderEffect], now_ms: int) -> list[LeaderEffect]:
     """Keep back the orders for agents in standby, and invite those agents instead."""
-    agents = state.agents
-    if not agents.uninvited and not agents.held_orders:
+    traffic = state.traffic
+    if not traffic.to_invite and not traffic.held_orders:
         return effects
     passed: list[LeaderEffect] = []
     for effect in effects:
-        if isinstance(effect, SendOrder) and effect.link_id in agents.uninvited:
+        if isinstance(effect, SendOrder) and effect.link_id in traffic.to_invite:
             passed.append(_invite(state, effect.link_id, now_ms))
-        if not isinstance(effect, SendOrder) or effect.link_id not in agents.held_orders:
+        if not isinstance(effect, SendOrder) or effect.link_id not in traffic.held_orders:
             passed.append(effect)
         elif not isinstance(effect.order, KeepVolumes):  # The welcome has the latest.
-            agents.held_orders[effect.link_id].append(effect.order)
+            traffic.held_orders[effect.link_id].append(effect.order)
     return passed
 
 
 def invite_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Invite a batch of the agents for which there has been no order."""
-    agents = state.agents
-    if not agents.uninvited:
+    traffic = state.traffic
+    if not traffic.to_invite:
         return []
     state.schedule_by(PeriodicTask.INVITE_AGENTS, now_ms + INVITED_AGAIN_MS, now_ms)
     listening_ms = state.listening_ms(now_ms)
-    is_busy = len(agents.held_orders) >= INVITED_MAX
-    if is_busy and listening_ms - agents.invited_ms < UNANSWERED_MS:
+    is_busy = len(traffic.held_orders) >= INVITED_MAX
+    if is_busy and listening_ms - traffic.invited_ms < UNANSWERED_MS:
         return []
-    agents.invited_ms = listening_ms
-    batch = list(islice(agents.uninvited, INVITED_MAX))
+    traffic.invited_ms = listening_ms
+    batch = list(islice(traffic.to_invite, INVITED_MAX))
     return [_invite(state, link_id, now_ms) for link_id in batch]
 
 
 def _invite(state: LeaderState, link_id: LinkId, now_ms: int) -> InviteAgent:
-    agents = state.agents
-    del agents.uninvited[link_id]
-    agents.held_orders[link_id] = []
+    traffic = state.traffic
+    del traffic.to_invite[link_id]
+    traffic.held_orders[link_id] = []
     # The invitation counts as a ping, so a frozen agent is dropped in the usual time.
-    agents.unanswered.setdefault(link_id, (now_ms, state.listening_ms(now_ms)))
+    traffic.unanswered.setdefault(link_id, UnansweredPing(now_ms, state.listening_ms(now_ms)))
     return InviteAgent(link_id)
 
 
-def confirm_presumption(state: LeaderState, hello: Hello, now_ms: int) -> list[LeaderEffect]:
+def find_standby_link(state: LeaderState, link_id: LinkId) -> AgentLink | None:
+    link = state.agents.links.get(link_id)
+    if link is None or state.agents.status(link.agent_id).connection is not Connection.STANDBY:
+        return None
+    return link
+
+
+def on_standby_hello(
+    state: LeaderState, link: AgentLink, hello: Hello, now_ms: int
+) -> list[LeaderEffect]:
     """Handle the hello of an agent in standby. One that has changed registers from the start."""
-    link = state.agents.links[hello.link_id]
     is_same = hello.agent_id == link.agent_id and hello.broken_gpus == link.broken_gpus
     if not is_same or hello.epoch_seen > state.epoch or _find_unchanged(state, hello) is None:
         effects = disconnect(state, link, "it has changed since the election", now_ms)
         return effects + on_hello(state, hello, now_ms)
-    state.agents.uninvited.pop(link.link_id, None)  # It may have asked for its invitation.
+    state.traffic.to_invite.pop(link.link_id, None)  # It may have asked for its invitation.
     link.digest = hello.digest
     link.job_volumes = hello.job_volumes
     link.last_message_ms = now_ms

@@ -5,7 +5,6 @@ A launch does not fail because its offer is no longer open: see `run_on_free_res
 
 from collections import deque
 
-from trimast.master.leader.agents.usable_resources import usable_free
 from trimast.master.leader.allocator.shares import within
 from trimast.master.leader.effects import CountOffers, LeaderEffect
 from trimast.master.leader.events import OffersAccepted
@@ -19,6 +18,7 @@ from trimast.master.leader.presence import FrameworkStream
 from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from trimast.master.leader.state import Accept, LeaderState
 from trimast.master.leader.steps import InvalidOperation, Step, TaskGroup
+from trimast.master.leader.usable_resources import usable_free
 from trimast.master.registry.ownership import owner_of_framework
 from trimast.master.registry.records import Participant
 from trimast.master.registry.retention import RECORD_BYTES
@@ -274,7 +274,7 @@ def _usable(state: LeaderState, accept: Accept) -> Resources:
     agent_id = accept.agent_id
     is_reserved = agent_id in state.jobs.reservations.by_agent
     accepts_tasks = state.registry.agents[agent_id].rules.accepts_tasks
-    if is_reserved or not accepts_tasks or state.agents.refuses_tasks(agent_id):
+    if is_reserved or not accepts_tasks or state.agents.status(agent_id).conditions:
         return accept.left
     state.update_shares()
     allowed = state.allocator.allowed(accept.holder)

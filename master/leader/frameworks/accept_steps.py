@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.leader.agents.job_volumes import send_volumes
 from trimast.master.leader.effects import LeaderEffect, LogOperation, Propose, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.decline import add_filter
@@ -26,6 +25,7 @@ from trimast.master.leader.frameworks.operation_feedback import (
     report_failed_operation,
     send_operation_update,
 )
+from trimast.master.leader.job_volumes import send_volumes
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import FrameworkStream
 from trimast.master.leader.requests import respond_to_request
@@ -286,7 +286,8 @@ def can_launch_on(state: LeaderState, agent_id: AgentId) -> bool:
     """
     agent = state.registry.agents.get(agent_id)
     is_active = agent is not None and agent.is_reachable
-    return is_active and agent_id in state.ledger.accounts and agent_id not in state.agents.marking
+    is_being_marked = state.agents.status(agent_id).is_being_marked
+    return is_active and agent_id in state.ledger.accounts and not is_being_marked
 
 
 def _is_agent_usable(state: LeaderState, accept: Accept) -> bool:

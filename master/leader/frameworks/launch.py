@@ -2,12 +2,12 @@
 
 from typing import Final
 
-from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.effects import LeaderEffect, SendUpdate
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.accept_steps import resume_steps
 from trimast.master.leader.frameworks.decline import add_filter
 from trimast.master.leader.frameworks.status_updates import master_update
+from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import Participant

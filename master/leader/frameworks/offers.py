@@ -40,16 +40,6 @@ def send_offers(state: LeaderState, offers: list[Offer]) -> list[LeaderEffect]:
     ]
 
 
-def offer_resources_of(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
-    """Start offering resources of an agent if it is ready for tasks and not drained."""
-    if state.agents.active_link(agent_id) is None or state.agents.refuses_tasks(agent_id):
-        return
-    if not state.registry.agents[agent_id].rules.accepts_tasks:
-        return
-    state.allocator.add_agent(agent_id, state.registry.total_on(agent_id))
-    state.offer_soon((), now_ms)
-
-
 def resume_offers_to(
     state: LeaderState, framework_id: FrameworkId, suppressed: Collection[str], now_ms: int
 ) -> None:

@@ -11,13 +11,14 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from trimast.master.leader.agents.usable_resources import usable_free, usable_total
 from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgents
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.jobs.volume_pins import Pins, keep_room_on, list_next_starts
+from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection
+from trimast.master.leader.usable_resources import usable_free, usable_total
 from trimast.master.registry.jobs.dependencies import reads_from_agents
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
@@ -29,6 +30,7 @@ from trimast.model.jobs.info import JOBS, JobInfo, host_volumes_of
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import NOTHING, Resources
 
+_READY: Final = AgentStatus(Connection.READY)
 _UNLIMITED: Final = 1 << 30
 _ELIGIBLE_CACHED_MAX: Final = 1_000
 
@@ -120,10 +122,7 @@ class Room:
     free: Resources
     running: int = 0
     is_failing: bool = False
-    is_connected: bool = True
-    is_stalled: bool = False
-    is_shrunk: bool = False
-    is_short_of_space: bool = False
+    status: AgentStatus = _READY
     is_too_old: bool = False
     can_bridge: bool = True
     volume_roots: tuple[str, ...] = ("/",)
@@ -206,10 +205,7 @@ class Snapshot:
             running=self.running_on(agent_id),
             is_failing=agent_id in self._failing,
             has_environment=agent_id in self._warm,
-            is_connected=link is not None,
-            is_stalled=agent_id in cluster.agents.stalled,
-            is_shrunk=link is not None and link.is_shrunk,
-            is_short_of_space=link is not None and link.is_short_of_space,
+            status=cluster.agents.status(agent_id),
             is_too_old=link is not None and link.runs_release_1_0 and self._reads_from_agents,
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
@@ -458,17 +454,17 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return UnschedulableReason.TOO_OLD
     if agent.has_announced_stop:
         return UnschedulableReason.STOPPED
-    if room.is_stalled:
+    if Condition.STALLED in room.status.conditions:
         return UnschedulableReason.STALLED
-    if not agent.is_reachable or not room.is_connected:
+    if not agent.is_reachable or not room.status.takes_orders:
         return UnschedulableReason.UNREACHABLE
     if agent.drain is not None:
         return UnschedulableReason.DRAINING
     if room.volume_slots <= 0:
         return UnschedulableReason.NO_DATA
-    if room.is_shrunk:
+    if Condition.SHRUNK in room.status.conditions:
         return UnschedulableReason.SHRUNK
-    if room.is_short_of_space:
+    if Condition.SHORT_OF_SPACE in room.status.conditions:
         return UnschedulableReason.SHORT_OF_SPACE
     if job.policy.max_per_agent is not None and room.running >= job.policy.max_per_agent:
         return UnschedulableReason.MAX_PER_AGENT

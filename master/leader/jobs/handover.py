@@ -1,6 +1,6 @@
 """Follows a handover of jobs to another user."""
 
-from trimast.master.leader.agents.access_rules import announce_access_rules
+from trimast.master.leader.access_rules import announce_access_rules
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.queue_updates import requeue_soon

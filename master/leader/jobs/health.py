@@ -1,7 +1,7 @@
 """Decides whether an instance of a service is up, for rolling updates, drains and surges."""
 
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
-from trimast.master.leader.presence import AgentPresence
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.registry.jobs.readiness import is_ready
 from trimast.master.registry.jobs.surges import outgoing_task
 from trimast.master.registry.state import RegistryState
@@ -18,7 +18,7 @@ def is_instance_up(registry: RegistryState, name: JobName, number: int) -> bool:
     return is_ready(registry, task)
 
 
-def is_known_up(registry: RegistryState, agents: AgentPresence, name: JobName, number: int) -> bool:
+def is_known_up(registry: RegistryState, agents: AgentTracker, name: JobName, number: int) -> bool:
     """Return whether an instance is up, and its agent would report if that changed.
 
     A task on an unresponsive agent may or may not serve. So relying on an instance requires this,
@@ -26,7 +26,7 @@ def is_known_up(registry: RegistryState, agents: AgentPresence, name: JobName, n
     """
     if not is_instance_up(registry, name, number):
         return False
-    return agents.is_working(registry.task_of_instance(name, number).agent_id)
+    return agents.status(registry.task_of_instance(name, number).agent_id).is_working
 
 
 def is_outgoing_up(cluster: Cluster, name: JobName, number: int) -> bool:
@@ -34,7 +34,7 @@ def is_outgoing_up(cluster: Cluster, name: JobName, number: int) -> bool:
     task = outgoing_task(cluster.registry, name, number)
     if task is None:
         return False
-    return cluster.agents.is_working(task.agent_id) and is_ready(cluster.registry, task)
+    return cluster.agents.status(task.agent_id).is_working and is_ready(cluster.registry, task)
 
 
 def count_stoppable(cluster: Cluster, job: JobInfo) -> int:

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile
 from typing import Final, Protocol
 
-from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.allocator.ledger import holder_of
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
@@ -19,8 +18,9 @@ from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemo
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
 from trimast.master.leader.jobs.queue_updates import first_in_line, update_jobs
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentPresence
+from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.starts import (
@@ -82,7 +82,7 @@ def on_instances_prefetched(
     return [run_task(state, link.link_id, task) for task, link in links if link is not None]
 
 
-def revoke_prefetched(agents: AgentPresence, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
+def revoke_prefetched(agents: AgentTracker, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
     """Ask agents to give back those tasks that have not started.
 
     The agents confirm with a report, which returns the instances to the queue.

@@ -1,10 +1,10 @@
 """Follows which agents are ready for tasks."""
 
-from trimast.master.leader.agents.usable_resources import usable_total
 from trimast.master.leader.allocator.allocator import Allocator
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.agent_index import Capacity
+from trimast.master.leader.usable_resources import usable_total
 from trimast.model.ids import AgentId
 from trimast.model.resources import NOTHING
 

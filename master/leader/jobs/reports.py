@@ -15,7 +15,7 @@ from trimast.master.leader.jobs.prefetch import prefetch_behind
 from trimast.master.leader.jobs.queue_updates import on_services_changed, update_jobs
 from trimast.master.leader.jobs.replacements import keep_room_for_replacements
 from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
-from trimast.master.leader.presence import AgentPresence
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
@@ -184,7 +184,7 @@ def _record_work_done(
 
 
 def _confirm(
-    agents: AgentPresence, updates: Iterable[StatusUpdate], reports: tuple[bytes, ...]
+    agents: AgentTracker, updates: Iterable[StatusUpdate], reports: tuple[bytes, ...]
 ) -> list[LeaderEffect]:
     """Acknowledge the reports of a command, which all come from one agent."""
     agent_id: AgentId = next(iter(updates)).agent_id

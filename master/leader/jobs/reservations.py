@@ -71,7 +71,7 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     reservations = state.jobs.reservations
     reservations.now_ms = now_ms
     if reservations.maintenance is None:
-        is_settling = state.listening_ms(now_ms) < state.agents.grace_until_ms
+        is_settling = state.listening_ms(now_ms) < state.brake.grace_until_ms
         reservations.maintenance = _run_pass(state, is_settling=is_settling)
     late = next(reservations.maintenance, None)
     if late is None:

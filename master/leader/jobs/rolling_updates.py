@@ -23,8 +23,8 @@ from trimast.master.leader.jobs.replacements import (
     replace_instances,
 )
 from trimast.master.leader.jobs.stops import kill_tasks, stop_later
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
@@ -117,7 +117,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     if job.is_updating and job.progress is None and state.registry.has_rules_of_1_1:
         return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
     # After a failover or a partition, agents may report that their instances have become healthy.
-    is_settling = state.listening_ms(now_ms) < state.agents.grace_until_ms
+    is_settling = state.listening_ms(now_ms) < state.brake.grace_until_ms
     counted_ms = state.clock_ms(now_ms - rollouts.extension_ms(job))
     is_late = not is_settling and is_overdue(job, counted_ms)
     return _next_step(state, rollouts, job, now_ms, is_late=is_late)
@@ -200,7 +200,7 @@ def _finish(job: JobRecord, error: str = "") -> FinishUpdate | FinishRestart:
 
 
 def _measure_health(
-    registry: RegistryState, agents: AgentPresence, rollout: Rollout, job: JobRecord, now_ms: int
+    registry: RegistryState, agents: AgentTracker, rollout: Rollout, job: JobRecord, now_ms: int
 ) -> None:
     """Note the instances that have been healthy for long enough, also in a superseded version."""
     name = job.info.name
@@ -221,7 +221,7 @@ def _measure_health(
 
 
 def _survey(
-    registry: RegistryState, agents: AgentPresence, rollout: Rollout, job: JobRecord
+    registry: RegistryState, agents: AgentTracker, rollout: Rollout, job: JobRecord
 ) -> _Survey:
     name = job.info.name
     survey = _Survey()

@@ -2,14 +2,14 @@
 
 from collections.abc import Iterator
 
-from trimast.master.leader.presence import AgentPresence
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import TaskSample
 from trimast.model.ids import JobName
 
 
 def samples_of(
-    registry: RegistryState, agents: AgentPresence, name: JobName
+    registry: RegistryState, agents: AgentTracker, name: JobName
 ) -> Iterator[TaskSample]:
     """Yield the latest sample of each running instance that has one. A new leader has none."""
     for number, instance in registry.jobs.instances.get(name, {}).items():

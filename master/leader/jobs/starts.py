@@ -7,7 +7,6 @@ then chooses among all agents.
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
@@ -26,10 +25,10 @@ from trimast.master.leader.jobs.feasibility import (
 )
 from trimast.master.leader.jobs.interfaces import Cluster, QueueContext, QueueMemory
 from trimast.master.leader.jobs.memory.pace import Pace
-from trimast.master.leader.jobs.memory.stops import LostAgents
 from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
 from trimast.master.leader.jobs.volume_pins import PINNED_MAX
+from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
@@ -339,7 +338,11 @@ def on_instances_started(
     needed = state.jobs.starts.end(command)
     outcome = event.outcome
     tasks = () if isinstance(outcome, Refused) else outcome.tasks
-    _settle_promises(state.ledger, state.jobs.lost, command, needed, tasks)
+    _settle_promises(state.ledger, command, needed, tasks)
+    for assignment in command.starts:
+        if tasks and assignment.agent_id in state.agents.outages:  # It was lost before the commit.
+            state.jobs.lost.reexamine(assignment.agent_id)
+            state.brake.assess(assignment.agent_id)
     if len(tasks) < len(command.numbers):
         state.offer_soon([assignment.agent_id for assignment in command.starts], now_ms)
     state.jobs.paces.setdefault(command.job, Pace(now_ms))
@@ -354,7 +357,6 @@ def on_instances_started(
 
 def _settle_promises(
     ledger: OfferLedger,
-    lost: LostAgents,
     command: StartInstances,
     needed: Resources,
     tasks: Sequence[TaskRecord],
@@ -366,8 +368,6 @@ def _settle_promises(
     # or its resources would stay held forever.
     for assignment in command.starts:
         kept = started.get(assignment.agent_id, [])
-        if kept:
-            lost.reexamine(assignment.agent_id)
         _settle_promise(ledger, command.role, assignment, needed, kept)
 
 

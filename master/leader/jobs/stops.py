@@ -1,9 +1,9 @@
 """Stops instances of jobs: of cancelled and restarted jobs, and on lost or draining agents."""
 
 from collections.abc import Iterable, Iterator
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
-from trimast.master.leader.agents import brake
+from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.interfaces import Proposer, Timers
@@ -12,8 +12,11 @@ from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.jobs.queue_updates import requeue_soon, update_jobs
 from trimast.master.leader.jobs.replacements import keep_room_for_replacements
+from trimast.master.leader.liveness.backlog import OutageBacklog
+from trimast.master.leader.liveness.brake import Brake, Purpose
+from trimast.master.leader.liveness.events import AgentForgotten
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.dependencies import dependents_of
@@ -144,7 +147,7 @@ def on_instances_stopped(
     return kill_tasks(state.agents, event.outcome.tasks)
 
 
-def kill_tasks(agents: AgentPresence, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
+def kill_tasks(agents: AgentTracker, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
     """Kill the tasks on connected agents. The others are killed when their agent reconnects."""
     effects: list[LeaderEffect] = []
     for task in tasks:
@@ -160,39 +163,52 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     This does not wait until an agent is marked unreachable. Unlike most frameworks, a job tolerates
     two concurrent attempts for a while.
     """
+    registry = state.registry
+    lost = state.jobs.lost
+    effects: list[LeaderEffect] = []
     # This comes first, because agents that are given up no longer engage the brake.
-    _record_given_up(state.registry, state.agents, state.jobs.lost)
-    lost, has_unchecked = _give_up_instances(state, now_ms)
-    is_more = has_unchecked or bool(state.jobs.lost.batch)
+    for agent_id in _take_lost_agents(registry, state.agents, lost):
+        if agent_id in registry.agents:
+            _examine_tasks(registry, lost, state.outage_backlog, agent_id)
+            state.brake.assess(agent_id)
+        elif not state.agents.status(agent_id).is_connected:
+            effects += apply_agent_event(state, agent_id, AgentForgotten(), now_ms)
+    batch = _give_up_instances(
+        registry, state.agents, state.brake, lost, state.listening_ms(now_ms)
+    )
+    is_more = batch.is_full or bool(lost.batch)
     state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=is_more)
-    return stop_attempts(state, state.registry.jobs, lost, StopReason.LOST, now_ms)
+    return effects + stop_attempts(state, registry.jobs, batch.instances, StopReason.LOST, now_ms)
 
 
-def _give_up_instances(state: brake.BrakeContext, now_ms: int) -> tuple[list[InstanceId], bool]:
-    """Return a batch of overdue instances that the brake lets go, and whether work may be left."""
-    listening_ms = state.listening_ms(now_ms)
-    if brake.is_engaged(state) or listening_ms < state.agents.grace_until_ms:
-        return [], False
-    lost: list[InstanceId] = []
+class _OverdueBatch(NamedTuple):
+    instances: list[InstanceId]
+    is_full: bool = False
+
+
+def _give_up_instances(
+    registry: RegistryState, agents: AgentTracker, brake: Brake, lost: LostAgents, listening_ms: int
+) -> _OverdueBatch:
+    """Return a batch of overdue instances that the brake lets go."""
+    if brake.holds_replacements(listening_ms):
+        return _OverdueBatch([])
+    instances: list[InstanceId] = []
     examined_tasks = 0
-    for agent_id, since_ms in state.jobs.lost.since_ms.items():
-        if not state.jobs.lost.is_check_due(agent_id, listening_ms):
+    for agent_id, outage in agents.outages.items():
+        if not lost.is_check_due(agent_id, listening_ms):
             continue
-        if brake.holds_stalled(state, agent_id, now_ms):
+        if brake.holds_stalled(agent_id, listening_ms):
             continue
-        overdue = list(
-            _overdue(
-                state.registry, state.jobs.lost, agent_id, listening_ms - since_ms, listening_ms
-            )
-        )
-        if overdue and not brake.try_to_give_up(state, agent_id, now_ms):
-            break
-        lost += overdue
+        lost_for_ms = listening_ms - outage.lost_since_ms
+        overdue = list(_overdue(registry, lost, agent_id, lost_for_ms, listening_ms))
+        if overdue and not brake.may_give_up(agent_id, Purpose.REPLACE_INSTANCES, listening_ms):
+            break  # The rate limit is reached.
+        instances += overdue
         if not overdue:  # The next batch skips only such agents, so others must not use it up.
-            examined_tasks += state.registry.number_holding_on(agent_id)
-        if len(lost) >= STOPPED_MAX or examined_tasks >= EXAMINED_TASKS_MAX:
-            return lost, True
-    return lost, False
+            examined_tasks += registry.number_holding_on(agent_id)
+        if len(instances) >= STOPPED_MAX or examined_tasks >= EXAMINED_TASKS_MAX:
+            return _OverdueBatch(instances, is_full=True)
+    return _OverdueBatch(instances)
 
 
 def stop_attempts(
@@ -216,25 +232,30 @@ def stop_attempts(
     return [propose(proposer, command, now_ms) for command in commands]
 
 
-def _record_given_up(registry: RegistryState, agents: AgentPresence, lost: LostAgents) -> None:
-    """Record the unresponsive agents that have no wanted tasks, block quotas or need no brake."""
+def _take_lost_agents(
+    registry: RegistryState, agents: AgentTracker, lost: LostAgents
+) -> Iterator[AgentId]:
+    """Yield a batch of the agents with an outage that may have wanted tasks, or were removed."""
     if not lost.batch:
-        lost.begin_batch(EXAMINED_MAX)
+        lost.begin_batch(agents.outages, EXAMINED_MAX)
     examined_tasks = 0
     while lost.batch and examined_tasks < EXAMINED_TASKS_MAX:
         agent_id = lost.batch.popleft()
-        if agent_id not in registry.agents and agent_id not in agents.link_of:
-            lost.forget(agent_id)
-            agents.forget_absence(agent_id)
-        elif agent_id in lost.since_ms and agent_id not in lost.given_up:
-            tasks = list(registry.tasks_of_agent(agent_id))
-            if any(_awaits_replacement(registry, task) for task in tasks):
-                agents.to_exclude[agent_id] = None
-            if not any(is_awaited(registry, task) for task in tasks):
-                lost.given_up.add(agent_id)
-            if not brake.is_suspect(registry, agent_id):
-                lost.unsuspected.add(agent_id)
-            examined_tasks += len(tasks)
+        is_concluded = agent_id in lost.given_up and agent_id in registry.agents
+        if agent_id in agents.outages and not is_concluded:
+            examined_tasks += len(list(registry.tasks_of_agent(agent_id)))
+            yield agent_id
+
+
+def _examine_tasks(
+    registry: RegistryState, lost: LostAgents, backlog: OutageBacklog, agent_id: AgentId
+) -> None:
+    """Note whether a lost agent blocks a quota, and whether it has no wanted tasks left."""
+    tasks = list(registry.tasks_of_agent(agent_id))
+    if any(_awaits_replacement(registry, task) for task in tasks):
+        backlog.to_exclude[agent_id] = None
+    if not any(is_awaited(registry, task) for task in tasks):
+        lost.given_up.add(agent_id)
 
 
 def _awaits_replacement(registry: RegistryState, task: TaskRecord) -> bool:

@@ -6,8 +6,8 @@ from typing import Final
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs.health import is_known_up
 from trimast.master.leader.jobs.memory.rollouts import SurgeClocks, SurgePhase
+from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import AgentPresence
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
@@ -36,7 +36,7 @@ def advance_surges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 
 def _choose_steps(
-    registry: RegistryState, agents: AgentPresence, clocks: SurgeClocks, job: JobRecord, now_ms: int
+    registry: RegistryState, agents: AgentTracker, clocks: SurgeClocks, job: JobRecord, now_ms: int
 ) -> dict[SurgeStep, list[int]]:
     """Observe the surges of a service, and return the instances that are due for each step."""
     name = job.info.name
@@ -53,14 +53,14 @@ def _choose_steps(
 
 
 def _choose_step(
-    registry: RegistryState, agents: AgentPresence, job: JobRecord, number: int, for_ms: int
+    registry: RegistryState, agents: AgentTracker, job: JobRecord, number: int, for_ms: int
 ) -> SurgeStep | None:
     """Return the step for an instance whose new attempt has been in its phase for some time."""
     name = job.info.name
     instance = registry.jobs.instances[name][number]
     task = outgoing_task(registry, name, number)
     if task is None or task.kill is not None:
-        if task is not None and agents.is_working(task.agent_id):
+        if task is not None and agents.status(task.agent_id).is_working:
             return None  # The outgoing attempt is exiting, and its agent will report that.
         return SurgeStep.RETIRE
     if registry.restore.protects(task):
@@ -72,6 +72,6 @@ def _choose_step(
         return SurgeStep.RETIRE
     is_stuck = not (instance.is_running or instance.failures) and for_ms >= NO_ROOM_MS
     # Returning to the outgoing attempt helps only if that is known to run.
-    if is_stuck and agents.is_working(task.agent_id):
+    if is_stuck and agents.status(task.agent_id).is_working:
         return SurgeStep.REVERT
     return None

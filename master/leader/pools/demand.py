@@ -18,6 +18,7 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
 )
 from trimast.master.leader.jobs.ready_agents import update_agent_index
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.dependencies import reads_from_agents
@@ -116,9 +117,12 @@ def _is_coming(state: LeaderState, machine: PoolMachine) -> bool:
     """Return whether a machine is about to take tasks, or would if its pool kept it."""
     if machine.stage.is_pending:
         return True
-    if not state.agents.is_working(machine.id) or state.registry.number_holding_on(machine.id):
+    status = state.agents.status(machine.id)
+    if not status.is_connected or Condition.STALLED in status.conditions:
         return False
-    is_registering = machine.stage is Stage.ACTIVE and state.agents.active_link(machine.id) is None
+    if state.registry.number_holding_on(machine.id):
+        return False
+    is_registering = machine.stage is Stage.ACTIVE and not status.takes_orders
     return is_registering or machine.stage is Stage.DRAINING
 
 

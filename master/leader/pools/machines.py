@@ -409,7 +409,6 @@ def on_machine_moved(
         return []
     if command.stage is Stage.FORGOTTEN:
         note_use(state, name)
-        state.jobs.lost.forget(name)
     if name not in state.registry.agents:
         return []
     return follow_drain(state, name, now_ms)

@@ -12,7 +12,7 @@ from tests.bench.scale.build_steps import AGENTS_PER_RACK
 from tests.bench.scale.fleet import AgentFleet
 from tests.bench.scale.masters import Masters
 from tests.bench.scale.submitter import constrained_job
-from trimast.master.leader.agents.brake import MASS_LOSS_MIN
+from trimast.master.leader.liveness.brake import MASS_LOSS_MIN
 
 _QUIET_S: Final = (2.0, 6.0)
 """The range of the pause after the launch, which must not decide when the next probe is due."""

@@ -8,7 +8,9 @@ from msgspec.structs import replace
 
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
+from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.dispatch import Leader
+from trimast.master.leader.liveness.events import HelloReceived
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.takeover import take_over
@@ -151,6 +153,13 @@ class LedCluster:
     def _answer_ping(self, link_id: LinkId) -> list[fx.LeaderEffect]:
         return self.leader.handle(Pong(link_id), self.now_ms) if self.answers_pings else []
 
+    def begin_admission(self, agent_id: AgentId) -> None:
+        """Put a connected agent back at the start of its handshake, and leave it there."""
+        state = self.leader.state
+        link = state.agents.link_of[agent_id]
+        apply_agent_event(state, agent_id, HelloReceived(link, {}), self.now_ms)
+        state.traffic.schedule_ping(link, link.ping_at_ms)
+
     def release_log(self) -> list[fx.LeaderEffect]:
         """Commit in order what was held back."""
         self.holds_log = False
@@ -247,6 +256,7 @@ class LedCluster:
 
     def assert_sums_balance(self) -> None:
         """Assert that the ledger and the registry agree on the used resources of each agent."""
+        self.leader.state.check_invariants()
         for agent_id, account in self.leader.state.ledger.accounts.items():
             account.assert_balanced()
             assert account.used == self.registry.used_on(agent_id)

@@ -124,17 +124,17 @@ def invite_agents_and_share_rules(meter: Meter, size: Size) -> dict[str, int]:
         # An allocation indexes the agents that have arrived since the last one, so the simulated
         # time must pass about as fast as a real leader handles these batches.
         cluster.wait(4)
-    agents = cluster.leader.state.agents
-    assert len(agents.uninvited) == size.agents
-    while agents.uninvited:
+    traffic = cluster.leader.state.traffic
+    assert len(traffic.to_invite) == size.agents
+    while traffic.to_invite:
         cluster.wait(20)
-        for link_id in list(agents.held_orders):
+        for link_id in list(traffic.held_orders):
             cluster.feed(hellos[link_id])
     assert cluster.sent[Welcome] == size.agents
     grants = [GrantAccess(user, Grant(Level.DEVELOPER)) for user in ("carl", "dora")]
     for command in (FOUND, *grants):
         cluster.feed(ev.CommandRequested(1, command))
-        while agents.without_rules:
+        while traffic.without_rules:
             cluster.wait(100)
     assert cluster.sent[AccessRules] == 3 * size.agents
     return cluster.peaks

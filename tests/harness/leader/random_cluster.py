@@ -292,7 +292,7 @@ class RandomServiceRun(RandomRun):
             if not invariants.list_rollouts(self.cluster.registry):
                 return
             # A deadline does not expire while the leader suspects a partition.
-            if self.cluster.leader.state.agents.is_brake_reported:
+            if self.cluster.leader.state.brake.is_reported:
                 self.cluster.feed(ev.BrakeReleased())
             self._settle(1_000)
         raise invariants.Violation(

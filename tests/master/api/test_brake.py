@@ -20,7 +20,7 @@ async def test_what_the_brake_holds_names_its_release(edge: JobEdge, send: Send)
     assert REMEDY in str(await send("GET /v1/jobs/job/explanation"))
     await send("POST /v1/brake/release")
     assert edge.audited == ["release the brake"]
-    assert not cluster.leader.state.agents.is_brake_reported
+    assert not cluster.leader.state.brake.is_reported
     assert REMEDY not in str(await send("GET /v1/jobs/job/explanation"))
     cluster.wait(2_000)
     assert "error" not in await send("DELETE /v1/agents/b0")

@@ -34,10 +34,10 @@ from tests.harness.leader.load_scenarios import (
 from tests.harness.line_counter import count_lines
 from trimast.master.api.lockout_routes import filter_in_batches
 from trimast.master.leader import events as ev
-from trimast.master.leader import presence
+from trimast.master.leader import link_traffic
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
+from trimast.master.leader.liveness.links import MS_PER_AGENT
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.settings import MS_PER_AGENT
 from trimast.model.ids import OfferId, TaskId
 
 pytestmark = pytest.mark.heavy
@@ -165,7 +165,7 @@ BATCH_SIZES: Final = {
 def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, size in BATCH_SIZES.items():
         monkeypatch.setattr(f"trimast.master.{name}", size.small)
-    monkeypatch.setattr(presence, "MS_PER_AGENT", 10 * MS_PER_AGENT)
+    monkeypatch.setattr(link_traffic, "MS_PER_AGENT", 10 * MS_PER_AGENT)
 
 
 def find_long_iterations(peaks: dict[str, int]) -> dict[str, int]:

@@ -1,6 +1,5 @@
 """Rows of listings."""
 
-import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
@@ -20,6 +19,7 @@ from tests.harness.master.listings import agent_rows, framework_rows, offer_rows
 from trimast.master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.rows import TaskRow
+from trimast.model.agent_link import DiskSpace
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources
@@ -75,9 +75,9 @@ def test_tasks_of_an_unreachable_agent_are_shown_unreachable() -> None:
     assert [row.state for row in shown_tasks(cluster.registry)] == ["unreachable"]
 
 
-def test_an_agent_short_of_space_is_shown_as_such(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_agent_short_of_space_is_shown_as_such() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    monkeypatch.setattr(type(cluster.leader.state.agents), "short_of_space", lambda _: {AGENT})
+    cluster.feed(DiskSpace(LINK, is_short=True))
     assert [row.state for row in agent_rows(cluster.leader.state)] == ["short_of_space"]
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(40_000)

@@ -171,7 +171,7 @@ class JobStory(Story):
     def _check_limit(self, registry: RegistryState) -> None:
         """A returned agent may bring back tasks that did not count while it was lost."""
         newest = self.masters.newest
-        missing = {} if newest is None else newest.leader.state.jobs.lost.since_ms
+        missing = {} if newest is None else newest.leader.state.agents.outages
         given_up = given_up_agents(registry, missing)
         for agent_id, agent in registry.agents.items():
             if agent.state is AgentState.UNREACHABLE or agent_id in given_up:

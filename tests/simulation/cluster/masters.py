@@ -9,7 +9,12 @@ from tests.simulation.cluster.bugs import Bug, Bugs, no_bugs
 from tests.simulation.cluster.world import World
 from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, Propose
-from trimast.master.leader.events import CommandDecided, DeadlinePassed, LeaderEvent
+from trimast.master.leader.events import (
+    AgentDisconnected,
+    CommandDecided,
+    DeadlinePassed,
+    LeaderEvent,
+)
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import take_over
@@ -18,6 +23,7 @@ from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.outcome import Applied
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
+from trimast.model.agent_link import Hello
 from trimast.model.ids import MasterId
 from trimast.model.refusal import Refused
 
@@ -113,13 +119,15 @@ class Masters:
         if leader.epoch != self.registry_log.state.epoch:
             # A real leader steps down before it applies a successor's entries. This one shares the
             # registry, so it would subtract tasks from its ledger that it has never added.
-            leader.leader.state.agents.to_exclude.clear()
+            leader.leader.state.outage_backlog.to_exclude.clear()
         try:
             with self.bugs:
                 effects = leader.leader.handle(event, self.world.now_ms)
         except Bug:
             self._start_again(leader)
             return
+        if isinstance(event, CommandDecided | AgentDisconnected | Hello):
+            leader.leader.state.check_invariants()
         for effect in effects:
             if isinstance(effect, Propose):
                 self._propose(leader, effect)

@@ -29,6 +29,7 @@ from tests.simulation.cluster.lasting_faults import (
     slow_link,
 )
 from tests.simulation.seeds import long_if_in, with_long
+from trimast.master.leader.liveness.states import AgentStatus
 from trimast.master.registry.records import AgentState
 
 _SEED = os.environ.get("SEED")
@@ -102,8 +103,12 @@ def test_nothing_is_given_up_if_all_agents_stall(seed: int) -> None:
     ("function", "result", "invariant"),
     [
         ("trimast.master.leader.dispatch.on_stall_reported", [], "P2"),
-        ("trimast.master.leader.agents.brake.holds_stalled", True, "P1"),
-        ("trimast.master.leader.presence.AgentPresence.refuses_tasks", False, "P3"),
+        ("trimast.master.leader.liveness.brake.Brake.holds_stalled", True, "P1"),
+        (
+            "trimast.master.leader.liveness.states.AgentStatus.accepts_tasks",
+            AgentStatus.takes_orders,
+            "P3",
+        ),
     ],
 )
 def test_a_leader_that_mishandles_stalls_is_caught(
@@ -113,7 +118,8 @@ def test_a_leader_that_mishandles_stalls_is_caught(
         for seed in range(30):
             test_work_goes_on_beside_a_faulty_agent(frozen_disk, seed)
 
-    monkeypatch.setattr(function, lambda *_: result)
+    replacement = result if isinstance(result, property) else lambda *_: result
+    monkeypatch.setattr(function, replacement)
     with pytest.raises(AssertionError, match=invariant):
         run_seeds()
 

@@ -14,7 +14,7 @@ def count_in_standby(cluster: SimulatedMachines) -> int:
     leader = cluster.masters.newest
     if leader is None or leader.is_over:
         return 0
-    return len(leader.leader.state.agents.uninvited)
+    return len(leader.leader.state.traffic.to_invite)
 
 
 def test_work_takes_an_agent_away_from_a_deposed_leader(seed: int) -> None:

@@ -31,43 +31,32 @@ class StopBacklog:
 
 @dataclass(slots=True)
 class LostAgents:
-    """The unresponsive agents. All times are listening times: see `LeaderState.listening_ms`.
+    """The conclusions that the scheduler has drawn from the tasks of agents with an outage.
 
     Invariants:
-        - Every agent in `given_up`, `unsuspected` or `check_at_ms` is in `since_ms`. The brake
-          relies on this when it subtracts their sizes.
+        - Every agent in `given_up` or `check_at_ms` has an outage.
 
     Attributes:
-        since_ms: The time from which each agent counts as unresponsive.
-        check_at_ms: When to check each agent again for instances to replace.
+        check_at_ms: The listening time at which to check each agent for instances to replace.
         given_up: The agents that have no wanted tasks left.
-        unsuspected: The unresponsive agents that do not count toward the brake.
-        batch: The agents to examine for these two sets in this tick. Some may have returned.
+        batch: The agents to examine in this tick. Some may have returned.
     """
 
-    since_ms: dict[AgentId, int] = field(default_factory=dict)
     check_at_ms: dict[AgentId, int] = field(default_factory=dict)
     given_up: set[AgentId] = field(default_factory=set)
-    unsuspected: set[AgentId] = field(default_factory=set)
     batch: deque[AgentId] = field(default_factory=deque)
     _unexamined: dict[AgentId, None] = field(default_factory=dict)
 
     def is_check_due(self, agent_id: AgentId, listening_ms: int) -> bool:
         return agent_id not in self.given_up and self.check_at_ms.get(agent_id, 0) <= listening_ms
 
-    def begin_batch(self, limit: int) -> None:
+    def begin_batch(self, agent_ids: Iterable[AgentId], limit: int) -> None:
         """Put the next agents into `batch`, and start over when all have had their turn."""
         if not self._unexamined:
-            self._unexamined = dict.fromkeys(self.since_ms)
+            self._unexamined = dict.fromkeys(agent_ids)
         self.batch.extend(take_batch(self._unexamined, limit))
 
-    def forget(self, agent_id: AgentId) -> None:
-        """Stop tracking an agent that responds again or was removed."""
-        self.since_ms.pop(agent_id, None)
-        self.reexamine(agent_id)
-
     def reexamine(self, agent_id: AgentId) -> None:
-        """Forget what was concluded from an agent's tasks. A start may commit after its loss."""
+        """Forget what was concluded about an agent whose tasks or outage have changed."""
         self.check_at_ms.pop(agent_id, None)
         self.given_up.discard(agent_id)
-        self.unsuspected.discard(agent_id)

@@ -6,7 +6,8 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, SETTINGS, orders_in
 from tests.harness.leader.machine_cluster import FIRST, MachineCluster, with_job
-from trimast.master.leader.agents.absences import RECORDED_MAX, RESTART_GRACE_MS, TAKEOVER_GRACE_MS
+from trimast.master.leader.agents.absences import RECORDED_MAX, TAKEOVER_GRACE_MS
+from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
 from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.records import Absence
 from trimast.model.agent_link import AgentRejected, Goodbye, Hello, Inventory, Stall

@@ -4,7 +4,7 @@ import pytest
 
 from tests.harness.leader.led_cluster import AGENT, SETTINGS
 from tests.harness.leader.machine_cluster import with_job
-from trimast.master.leader.agents import brake
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.model.agent_link import Pong, StopAnnounced
 
@@ -31,7 +31,7 @@ def test_an_agent_stops_without_a_timeout_or_the_brake_and_may_return() -> None:
     cluster.disconnect(AGENT)
     cluster.wait(SETTINGS.tick_ms)
     assert cluster.record().phase is AgentPhase.STOPPED
-    assert brake.count_unresponsive(cluster.leader.state) == 0
+    assert cluster.leader.state.brake.unresponsive_count == 0
     cluster.hello()
     assert cluster.record().phase is AgentPhase.ACTIVE
 
@@ -41,7 +41,7 @@ def test_a_new_leader_learns_of_the_stop_from_the_hello() -> None:
     cluster.elect()
     cluster.hello(is_stopping=True, is_short_of_space=True)
     assert cluster.record().phase is AgentPhase.STOPPING
-    assert not cluster.leader.state.agents.short_of_space()
+    assert Condition.STOPPING in cluster.leader.state.agents.status(AGENT).conditions
 
 
 def test_a_stop_that_commits_after_the_restart_is_corrected() -> None:

@@ -6,9 +6,9 @@ import pytest
 
 from tests.harness.leader.led_cluster import AGENT, SETTINGS
 from tests.harness.leader.machine_cluster import MachineCluster, with_job
-from trimast.master.leader.agents import brake
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.leader.jobs import stops
+from trimast.master.leader.liveness import brake
 
 
 def after_loss(lost: int, working: int, **fields: Any) -> MachineCluster:
@@ -35,19 +35,19 @@ def after_loss(lost: int, working: int, **fields: Any) -> MachineCluster:
     ],
 )
 def test_it_takes_a_large_majority_or_all_agents(lost: int, working: int, is_engaged: bool) -> None:
-    assert brake.is_engaged(after_loss(lost, working).leader.state) is is_engaged
+    assert after_loss(lost, working).leader.state.brake.is_engaged is is_engaged
 
 
 def test_tasks_that_are_never_replaced_are_no_evidence_of_a_partition() -> None:
     cluster = after_loss(2, 0, at_most_once=True)
-    assert brake.count_unresponsive(cluster.leader.state) == 0
+    assert cluster.leader.state.brake.unresponsive_count == 0
 
 
 def test_agents_with_many_such_tasks_stop_counting_as_soon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stops, "EXAMINED_TASKS_MAX", 1)
     cluster = after_loss(brake.MASS_LOSS_MIN, 0, at_most_once=True)
     cluster.wait(100)
-    assert brake.count_unresponsive(cluster.leader.state) == 0
+    assert cluster.leader.state.brake.unresponsive_count == 0
 
 
 def test_a_service_is_replaced_after_two_of_three_agents_die_with_at_most_once_tasks() -> None:
@@ -78,4 +78,4 @@ def test_a_release_survives_a_failover() -> None:
     cluster.feed(BrakeReleased())
     cluster.wait(10)
     cluster.elect()
-    assert not brake.is_engaged(cluster.leader.state)
+    assert not cluster.leader.state.brake.is_engaged

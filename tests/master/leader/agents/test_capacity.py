@@ -14,6 +14,7 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.master.listings import agent_rows
 from trimast.master.leader.effects import RescindOffer
+from trimast.master.leader.liveness.states import Condition
 from trimast.model.agent import BrokenGpu, inventory_digest
 from trimast.model.agent_link import BrokenGpus, DiskSpace, Hello, LinkId, Pong
 from trimast.model.ids import AgentId, TaskId, TaskKey
@@ -92,7 +93,7 @@ def test_agents_under_disk_pressure_are_not_offered() -> None:
     effects = cluster.feed(DiskSpace(LINK, is_short=True))
     assert RescindOffer(STREAM, offer.offer_id) in effects
     assert cluster.offers_within(5_000) == []
-    assert cluster.leader.state.agents.short_of_space() == {AGENT}
+    assert Condition.SHORT_OF_SPACE in cluster.leader.state.agents.status(AGENT).conditions
 
 
 def test_agents_are_offered_again_after_disk_pressure() -> None:
@@ -112,7 +113,7 @@ def test_messages_of_a_former_link_are_ignored() -> None:
 def test_an_agent_with_a_full_disk_refuses_tasks() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.feed(DiskSpace(LINK, is_short=True))
-    assert cluster.leader.state.agents.refuses_tasks(AGENT)
+    assert cluster.leader.state.agents.status(AGENT).conditions
     assert AGENT not in cluster.leader.state.allocator.agents
 
 

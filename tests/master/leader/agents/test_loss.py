@@ -20,6 +20,7 @@ from tests.harness.leader.led_cluster import (
     updates_in,
 )
 from trimast.master.leader import effects as fx
+from trimast.master.leader.agent_changes import exclude_from_shares
 from trimast.master.leader.agents import loss
 from trimast.master.leader.agents.loss import MARKED_AGAIN_MS, MARKED_AGENTS_MAX
 from trimast.master.leader.agents.missing_tasks import report_task_removed
@@ -263,7 +264,7 @@ def test_a_link_is_dropped_when_its_ping_has_been_unanswered_for_the_timeout(ans
     assert loss.drop_unresponsive_links(state, due_ms - 1) == []
     loss.drop_unresponsive_links(state, due_ms)
     assert (LINK in state.agents.links) is answers
-    assert (AGENT in state.jobs.lost.since_ms) is not answers
+    assert (AGENT in state.agents.outages) is not answers
 
 
 def test_a_ping_on_a_replaced_link_needs_no_answer() -> None:
@@ -273,7 +274,7 @@ def test_a_ping_on_a_replaced_link_needs_no_answer() -> None:
     ping_agents(state, cluster.now_ms)
     cluster.agent_connects(link_id=LinkId(2))
     assert loss.drop_unresponsive_links(state, cluster.now_ms + LOST_MS) == []
-    assert not state.agents.unanswered
+    assert not state.traffic.unanswered
 
 
 @pytest.mark.parametrize("is_connected", [True, False])
@@ -284,21 +285,21 @@ def test_a_dismissed_agent_is_rejected_and_marked_once(is_connected: bool) -> No
     state = cluster.leader.state
     effects = loss.dismiss_agent(state, AGENT, "it is gone", cluster.now_ms)
     assert bool(orders_in(effects, AgentRejected)) is is_connected
-    assert not state.agents.lost_at_ms
+    assert not state.agents.unreachable_at_ms
     assert not state.agents.awaited
     assert loss.dismiss_agent(state, AGENT, "it is gone", cluster.now_ms) == []
     [marking] = [effect for effect in effects if isinstance(effect, fx.Propose)]
     cluster.release_one(marking)
-    assert not state.agents.marking
-    assert AGENT in state.jobs.lost.since_ms
+    assert not state.agents.status(AGENT).is_being_marked
+    assert AGENT in state.agents.outages
 
 
 def test_a_new_leader_stops_waiting_for_an_agent_that_it_marks() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.elect("m2")
     state = cluster.leader.state
-    loss.mark_lost_agents(state, state.agents.lost_at_ms[AGENT])
-    assert state.agents.marking == {AGENT}
+    loss.mark_lost_agents(state, state.agents.unreachable_at_ms[AGENT])
+    assert state.agents.status(AGENT).is_being_marked
     assert not state.agents.awaited
 
 
@@ -321,7 +322,7 @@ def test_tasks_count_in_shares_only_while_their_agent_is_reachable() -> None:
     assert share_of_framework(cluster) == 0
     cluster.agent_connects(link_id=LinkId(2))
     for agent_id in (AGENT, AgentId("forgotten")):
-        loss.exclude_from_shares(cluster.leader.state, agent_id)
+        exclude_from_shares(cluster.leader.state, agent_id)
     assert share_of_framework(cluster) == 1_000
 
 
@@ -331,7 +332,7 @@ def test_a_new_leader_excludes_unreachable_tasks_from_shares_but_keeps_them() ->
     state = cluster.leader.state
     loss.mark_lost_agents(state, cluster.now_ms)
     assert share_of_framework(cluster) == 0
-    assert not state.agents.to_exclude
+    assert not state.outage_backlog.to_exclude
     assert not state.removing
     assert not state.retiring
 

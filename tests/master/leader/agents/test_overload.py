@@ -12,9 +12,10 @@ from tests.harness.leader.led_cluster import (
     orders_in,
 )
 from trimast.master.leader import effects as fx
-from trimast.master.leader.agents import brake, loss
+from trimast.master.leader.agents import loss
 from trimast.master.leader.events import BrakeReleased, FrameworkDisconnected
-from trimast.master.leader.settings import MS_PER_AGENT
+from trimast.master.leader.liveness import brake
+from trimast.master.leader.liveness.links import MS_PER_AGENT
 from trimast.master.registry.records import AgentState
 from trimast.model.agent_link import LinkId, Ping
 from trimast.model.ids import AgentId
@@ -75,7 +76,7 @@ def test_nothing_is_given_up_while_most_agents_are_missing() -> None:
     for agent_id in agents[:13]:
         cluster.disconnect(agent_id)
     cluster.wait(LONG_MS)
-    assert brake.is_engaged(cluster.leader.state)
+    assert cluster.leader.state.brake.is_engaged
     assert (unreachable(cluster), replaced(cluster)) == (0, 0)
     for agent_id in agents[:2]:
         cluster.connect(agent_id, an_agent(cpus=9))
@@ -91,11 +92,11 @@ def test_the_brake_holds_after_a_failover_until_an_operator_releases_it() -> Non
     for agent_id in agents[:3]:
         cluster.connect(agent_id, an_agent(cpus=9))
     cluster.wait(LONG_MS)
-    assert (unreachable(cluster), brake.count_unresponsive(cluster.leader.state)) == (0, 11)
+    assert (unreachable(cluster), cluster.leader.state.brake.unresponsive_count) == (0, 11)
     cluster.feed(BrakeReleased())
     cluster.wait(8_000)
     assert (unreachable(cluster), replaced(cluster)) == (11, 11)
-    assert not brake.is_engaged(cluster.leader.state)
+    assert not cluster.leader.state.brake.is_engaged
 
 
 def test_overdue_agents_behind_many_held_ones_are_examined(monkeypatch: pytest.MonkeyPatch) -> None:

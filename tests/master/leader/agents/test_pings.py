@@ -26,8 +26,8 @@ DROPPED_MS = SETTINGS.agent_ping_ms + SETTINGS.pong_timeout_ms(1) + 3 * SETTINGS
 def cluster() -> LedCluster:
     """A leader that has sent a launch to an agent whose turn is as far as in a large cluster."""
     cluster = a_cluster_with_agent_and_framework()
-    agents = cluster.leader.state.agents
-    agents.schedule_ping(agents.links[LINK], cluster.now_ms + TURN_MS)
+    state = cluster.leader.state
+    state.traffic.schedule_ping(state.agents.links[LINK], cluster.now_ms + TURN_MS)
     cluster.accept(a_task(), offers=[cluster.next_offer().offer_id])
     return cluster
 

@@ -243,12 +243,12 @@ def test_an_agent_that_left_during_admission_has_a_deadline_unless_it_is_back(
     cluster.agent_connects()
     cluster.feed(AgentDisconnected(LINK))
     state = cluster.leader.state
-    cluster.now_ms = state.agents.lost_at_ms[AGENT]
+    cluster.now_ms = state.agents.unreachable_at_ms[AGENT]
     mark_lost_agents(state, cluster.now_ms)  # The first deadline passes before the log decides.
     if is_back:
         cluster.agent_connects(link_id=AGAIN)
     cluster.release_log()
-    assert (AGENT in state.agents.lost_at_ms) is not is_back
+    assert (AGENT in state.agents.unreachable_at_ms) is not is_back
 
 
 @pytest.mark.parametrize("link_id", [LINK, AGAIN])
@@ -279,9 +279,11 @@ def test_the_reason_for_a_rejection_is_kept_until_the_agent_is_accepted() -> Non
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     cluster.agent_connects(link_id=AGAIN, info=replace(AGENT_INFO, resources=NOTHING))
-    assert "its tasks use" in cluster.leader.state.agents.rejections[AGENT]
+    rejection = cluster.leader.state.agents.status(AGENT).rejection
+    assert rejection is not None
+    assert "its tasks use" in rejection.detail
     cluster.agent_connects(link_id=LinkId(AGAIN + 1))
-    assert not cluster.leader.state.agents.rejections
+    assert not cluster.leader.state.agents.status(AGENT).rejection
 
 
 @pytest.mark.parametrize("outcome", [APPLIED, refused(RefusalReason.OVERLOADED, "busy")])

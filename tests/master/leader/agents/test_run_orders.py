@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import LINK, orders_in
-from trimast.master.leader.agents.run_orders import peers_of, run_task
+from trimast.master.leader.run_orders import peers_of, run_task
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.jobs.info import JOBS

@@ -88,12 +88,12 @@ def test_a_stall_leaves_no_trace_once_it_is_over() -> None:
     cluster = a_cluster_with_agent_and_framework()
     state = cluster.leader.state
     cluster.feed(Stall(LINK, "its disk hangs"))
-    assert not state.agents.is_working(AGENT)
+    assert not state.agents.status(AGENT).is_working
     assert AGENT not in state.allocator.agents
     cluster.feed(Stall(LINK, ""))
-    assert state.agents.is_working(AGENT)
-    assert not state.agents.announced_stalls
-    assert not state.jobs.lost.since_ms
+    assert state.agents.status(AGENT).is_working
+    assert state.agents.status(AGENT).last_stall is None
+    assert not state.agents.outages
 
 
 def test_a_stalled_agent_that_disconnects_is_missed_only_once() -> None:

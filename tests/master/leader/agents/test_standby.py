@@ -63,7 +63,7 @@ def test_a_wrong_presumption_drops_the_orders(cluster: LedCluster, change: dict[
     launch_in_standby(cluster)
     effects = cluster.feed(replace(HELLO, **change)) + cluster.feed(Inventory(LINK, ()))
     assert not orders_in(effects, RunTask)
-    assert not cluster.leader.state.agents.held_orders
+    assert not cluster.leader.state.traffic.held_orders
 
 
 @pytest.mark.parametrize(
@@ -96,12 +96,12 @@ def test_a_volume_that_is_destroyed_in_standby_is_forgotten(cluster: LedCluster)
     assert cluster.leader.state.agents.links[LINK].job_volumes == ()
 
 
-def test_only_one_of_two_identical_machines_is_presumed(cluster: LedCluster) -> None:
+def test_only_one_of_two_identical_machines_enters_standby(cluster: LedCluster) -> None:
     copy = replace(HELLO, link_id=LinkId(99))
     assert cluster.feed(AgentsStandingBy((HELLO, copy))) == [InviteAgent(copy.link_id)]
 
 
-def test_nothing_is_presumed_during_the_hold_after_a_restore(cluster: LedCluster) -> None:
+def test_nothing_enters_standby_during_the_hold_after_a_restore(cluster: LedCluster) -> None:
     cluster.registry.restore = replace(cluster.registry.restore, is_held=True)
     assert cluster.feed(STANDING_BY) == [InviteAgent(LINK)]
     assert may_run_unknown(cluster.leader.state, TaskKey(FRAMEWORK, TASK), AGENT)
@@ -111,13 +111,13 @@ def test_an_agent_that_ignores_its_invitation_is_dropped(cluster: LedCluster) ->
     launch_in_standby(cluster)
     effects = cluster.wait(SETTINGS.pong_timeout_ms(1) + 2 * SETTINGS.tick_ms)
     assert any(isinstance(effect, CloseAgentLink) for effect in effects)
-    assert AGENT in cluster.leader.state.agents.lost_at_ms
+    assert AGENT in cluster.leader.state.agents.unreachable_at_ms
 
 
 def test_an_agent_that_restarts_in_standby_has_time_to_return(cluster: LedCluster) -> None:
     for event in (STANDING_BY, Goodbye(LINK), AgentDisconnected(LINK)):
         cluster.feed(event)
-    assert cluster.leader.state.jobs.lost.since_ms[AGENT] > cluster.now_ms
+    assert cluster.leader.state.agents.outages[AGENT].lost_since_ms > cluster.now_ms
 
 
 def test_changed_rules_wait_for_the_welcome(cluster: LedCluster) -> None:

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, LINK, LedCluster
-from trimast.master.leader.agents.usable_resources import usable_free, usable_total
+from trimast.master.leader.usable_resources import usable_free, usable_total
 from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import BrokenGpus
 from trimast.model.resources import Resources

@@ -20,6 +20,7 @@ from tests.harness.leader.led_cluster import (
 from tests.harness.leader.operations import DATABASE, HAS, INFO, a_cluster, accepted
 from tests.harness.registry.access_commands import FOUND
 from trimast.framework.operations import create_volume, destroy_volumes, reserve, unreserve
+from trimast.master.leader.agents.loss import dismiss_agent
 from trimast.master.leader.effects import LogOperation, Propose, SendOrder
 from trimast.master.leader.events import (
     AgentDisconnected,
@@ -30,7 +31,7 @@ from trimast.master.leader.events import (
     ReconciliationRequested,
 )
 from trimast.master.leader.frameworks.accept_steps import KIND_CHARS_MAX, KINDS_MAX, can_launch_on
-from trimast.master.leader.presence import LinkStage, StreamId
+from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import InvalidOperation
 from trimast.master.registry.auth import GrantAccess
@@ -260,7 +261,7 @@ def test_nothing_is_launched_on_an_agent_that_is_lost(obstacle: str) -> None:
     elif obstacle == "unreachable":
         agents[AGENT] = replace(agents[AGENT], state=AgentState.UNREACHABLE)
     elif obstacle == "being marked":
-        state.agents.marking.add(AGENT)
+        dismiss_agent(state, AGENT, "it is gone", now_ms=0)
     else:
         state.ledger.remove_agent(AGENT)
     assert not can_launch_on(state, AGENT)
@@ -291,6 +292,8 @@ def test_a_task_behind_an_operation_is_undecided_until_its_framework_leaves() ->
 def test_an_agent_receives_no_volumes_before_it_is_admitted() -> None:
     cluster = a_cluster()
     event = accepted(cluster, RESERVE, CREATE)
-    cluster.leader.state.agents.link_of[AGENT].stage = LinkStage.ADMITTING
-    assert orders_in(cluster.feed(event), KeepVolumes) == []
+    cluster.holds_log = True
+    cluster.feed(event)
+    cluster.begin_admission(AGENT)
+    assert orders_in(cluster.release_log(), KeepVolumes) == []
     assert cluster.registry.volumes[AGENT]

@@ -22,6 +22,7 @@ from tests.harness.leader.led_cluster import (
     updates_in,
 )
 from trimast.framework.operations import reserve
+from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.effects import RescindOffer, RespondToOperator, SendUpdate
 from trimast.master.leader.events import (
     AgentDisconnected,
@@ -30,6 +31,8 @@ from trimast.master.leader.events import (
     OffersDeclined,
 )
 from trimast.master.leader.frameworks.offers import rescind_expired
+from trimast.master.leader.liveness.events import ConditionRaised
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
@@ -263,7 +266,7 @@ def test_a_closed_offer_gives_no_access_to_an_agent_that_is_not_offered(obstacle
     elif obstacle == "draining":
         agents[AGENT] = replace(agents[AGENT], drain=Drain(None))
     elif obstacle == "full disk":
-        state.agents.link_of[AGENT].is_short_of_space = True
+        apply_agent_event(state, AGENT, ConditionRaised(Condition.SHORT_OF_SPACE), now_ms=0)
     else:
         del agents[AGENT]
     cluster.holds_log = True

@@ -17,6 +17,7 @@ from trimast.master.leader.jobs.feasibility import (
     find_lasting_obstacle,
     unschedulable_reason,
 )
+from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection
 from trimast.master.registry.records import AgentState
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
@@ -115,7 +116,7 @@ def test_an_agent_must_be_both_active_and_connected(
     snapshot = snapshot_for(cluster)
     room = snapshot.rooms[AGENT]
     room.agent = replace(room.agent, state=state)
-    room.is_connected = is_connected
+    room.status = AgentStatus(Connection.READY if is_connected else Connection.DISCONNECTED)
     assert unschedulable_reason(snapshot.job, room) is UnschedulableReason.UNREACHABLE
 
 
@@ -136,5 +137,6 @@ def test_a_stopping_agent_is_not_explained_by_its_disk(cluster: JobCluster) -> N
     snapshot = snapshot_for(cluster)
     room = snapshot.rooms[AGENT]
     room.agent = replace(room.agent, has_announced_stop=True)
-    room.is_short_of_space = True  # A stopping agent reports this for the masters of release 1.0.
+    # A stopping agent reports this for the masters of release 1.0.
+    room.status = AgentStatus(Connection.READY, {Condition.SHORT_OF_SPACE: ""})
     assert unschedulable_reason(snapshot.job, room) is UnschedulableReason.STOPPED

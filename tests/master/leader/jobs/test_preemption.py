@@ -217,7 +217,7 @@ def test_an_unschedulable_job_loses_its_reservation_once_agents_had_time_to_retu
     cluster = with_stored_reservation()
     cluster.elect()
     reservation = cluster.scheduler.reservations.by_job[JOB]
-    cluster.leader.state.agents.grace_until_ms = 0
+    cluster.leader.state.brake.grace_until_ms = 0
     maintain_reservations(cluster.leader.state, cluster.now_ms)
     assert not reservation.awaits_agents
     assert not cluster.scheduler.reservations.by_job

@@ -13,8 +13,8 @@ from tests.harness.registry.users import a_story_with_users
 from tests.simulation.seeds import seeds_from, with_long
 from trimast.auth.authority import Seal
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
-from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.events import CommandRequested
+from trimast.master.leader.run_orders import run_task
 from trimast.master.registry.auth import GrantAccess
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob

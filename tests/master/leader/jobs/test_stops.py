@@ -8,6 +8,7 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs import stops
+from trimast.master.leader.liveness.events import AdmissionCommitted
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.lifecycle import stop_task
@@ -139,7 +140,7 @@ def test_lost_instances_are_replaced_on_time_and_in_batches(
         cluster.disconnect(cluster.registry.task_of_instance(JOB, number).agent_id)
     patience_ms = cluster.job().info.policy.lost_after_ms
     assert patience_ms is not None
-    cluster.now_ms = cluster.scheduler.lost.since_ms[DEAD] + patience_ms
+    cluster.now_ms = cluster.leader.state.agents.outages[DEAD].lost_since_ms + patience_ms
     assert cluster.step(stops.replace_lost_instances) == [StopInstances(JOB, (0,), StopReason.LOST)]
     assert cluster.continues_at_once(PeriodicTask.REPLACE_LOST_INSTANCES)
 
@@ -148,9 +149,10 @@ def test_an_idle_lost_agent_is_given_up_and_a_removed_one_forgotten() -> None:
     cluster = with_agents(1)
     cluster.disconnect(DEAD)
     lost = cluster.scheduler.lost
-    lost.since_ms[AgentId("removed")] = 0
+    agents = cluster.leader.state.agents
+    agents.handle(AgentId("removed"), AdmissionCommitted(), 0)
     cluster.step(stops.replace_lost_instances)
-    assert lost.given_up == set(lost.since_ms) == {DEAD}
+    assert lost.given_up == set(agents.outages) == {DEAD}
 
 
 def test_a_lost_attempt_does_not_hold_the_quota_that_its_replacement_needs() -> None:

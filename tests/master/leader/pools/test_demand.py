@@ -8,7 +8,6 @@ from tests.harness.leader.led_cluster import AGENT
 from tests.harness.leader.machine_cluster import MachineCluster
 from trimast.master.leader.pools.demand import find_pools, measure_demand
 from trimast.master.leader.pools.memory import Demand
-from trimast.master.leader.presence import LinkStage
 from trimast.master.registry.pool_records import Stage
 from trimast.model.ids import AgentId, JobName
 
@@ -92,7 +91,7 @@ def test_a_job_waits_only_for_a_machine_that_is_about_to_take_tasks(
     elif agent == "disconnected":
         cluster.disconnect(AGENT)
     elif agent == "registering":
-        cluster.leader.state.agents.link_of[AGENT].stage = LinkStage.ADMITTING
+        cluster.begin_admission(AGENT)
     cluster.put_machine(AGENT, stage)
     assert (JOB in measure(cluster).awaited) == is_awaited
 

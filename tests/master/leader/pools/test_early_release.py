@@ -5,7 +5,6 @@ from typing import Any
 
 from tests.harness.leader.led_cluster import SETTINGS
 from tests.harness.leader.machine_cluster import MachineCluster
-from trimast.master.leader.agents import brake
 from trimast.master.leader.pools.machines import SETTLE_MS
 from trimast.model.agent_link import StopAnnounced
 from trimast.model.task_lifecycle import TaskState
@@ -43,7 +42,7 @@ def test_the_only_machine_of_a_pool_is_replaced_soon_after_it_dies() -> None:
     [machine_id] = cluster.running
     cluster.disconnect(machine_id)
     assert run_hooks(cluster, 10) == []
-    assert not brake.is_engaged(cluster.leader.state)
+    assert not cluster.leader.state.brake.is_engaged
     assert sorted(run_hooks(cluster, 10)) == ["create", "delete"]
 
 

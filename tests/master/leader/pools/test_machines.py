@@ -11,6 +11,7 @@ from tests.harness.leader.led_cluster import AGENT, SETTINGS
 from tests.harness.leader.machine_cluster import MachineCluster
 from trimast.master.leader.effects import LeaderEffect, Propose, RunHook
 from trimast.master.leader.events import HookFinished
+from trimast.master.leader.liveness.states import Outage, OutageCause
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import (
     COST_MAX,
@@ -196,11 +197,9 @@ def test_a_failed_release_is_repeated_after_its_backoff() -> None:
 def test_a_forgotten_machine_leaves_nothing_in_memory() -> None:
     cluster = prepare(Situation(Stage.RELEASED, age_ms=BOOT_MS))
     state = cluster.leader.state
-    state.jobs.lost.since_ms[AGENT] = 0
     assert examine(cluster) == "delete"
     cluster.feed(HookFinished(cluster.registry.pool_machines[AGENT], ""))
     assert not state.pools.idle_since_ms
-    assert not state.jobs.lost.since_ms
     assert examine(cluster) is None
 
 
@@ -271,7 +270,8 @@ def test_a_new_leader_waits_a_while_for_missing_agents_before_it_requests_machin
     cluster = MachineCluster()
     cluster.submit()
     cluster.set_pool()
-    cluster.leader.state.agents.awaited.add(AGENT)
+    outage = Outage(cluster.now_ms, OutageCause.TAKEOVER, unreachable_at_ms=1 << 40)
+    cluster.leader.state.agents.resume([AGENT], outage, {})
     assert step(cluster) == []
     cluster.now_ms += SETTLE_MS - 1
     assert step(cluster) == []

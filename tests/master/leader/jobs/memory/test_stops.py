@@ -12,14 +12,14 @@ def test_a_job_whose_instances_were_listed_is_covered() -> None:
 
 
 def test_a_lost_agent_is_checked_when_due_until_it_is_given_up() -> None:
-    lost = LostAgents(since_ms={AGENT: 0}, check_at_ms={AGENT: 10})
+    lost = LostAgents(check_at_ms={AGENT: 10})
     assert not lost.is_check_due(AGENT, 9)
     assert lost.is_check_due(AGENT, 10)
     lost.given_up.add(AGENT)
     assert not lost.is_check_due(AGENT, 10)
 
 
-def test_a_forgotten_agent_leaves_nothing() -> None:
-    lost = LostAgents(since_ms={AGENT: 0}, check_at_ms={AGENT: 10}, given_up={AGENT})
-    lost.forget(AGENT)
+def test_a_reexamined_agent_leaves_nothing() -> None:
+    lost = LostAgents(check_at_ms={AGENT: 10}, given_up={AGENT})
+    lost.reexamine(AGENT)
     assert lost == LostAgents()

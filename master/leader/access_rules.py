@@ -4,8 +4,8 @@ from itertools import islice
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.presence import LinkStage
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.auth import (
     AccessCommand,
@@ -34,7 +34,7 @@ def on_access_decided(
 def announce_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Begin to send changed rules to all agents."""
     # Those that still wait keep their places, or frequent changes would never reach the last.
-    state.agents.without_rules |= dict.fromkeys(state.agents.links)
+    state.traffic.without_rules |= dict.fromkeys(state.agents.links)
     return share_access_rules(state, now_ms)
 
 
@@ -49,26 +49,26 @@ def _concerns_agents(command: AccessCommand) -> bool:
 def share_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Send the rules to a batch of the agents that lack them."""
     effects: list[LeaderEffect] = []
-    for link_id in list(islice(state.agents.without_rules, SHARED_MAX)):
+    for link_id in list(islice(state.traffic.without_rules, SHARED_MAX)):
         effects += send_access_rules(state, link_id)
-    if state.agents.without_rules:
+    if state.traffic.without_rules:
         state.reschedule(PeriodicTask.SHARE_ACCESS_RULES, now_ms, is_more=True)
     return effects
 
 
 def send_access_rules(state: LeaderState, link_id: LinkId) -> list[LeaderEffect]:
     """Send the rules to one agent, unless its welcome is still to come and will bring them."""
-    state.agents.without_rules.pop(link_id, None)
+    state.traffic.without_rules.pop(link_id, None)
     access = state.registry.access
-    stage = state.agents.links[link_id].stage
-    if not access.has_authority or stage in (LinkStage.STANDBY, LinkStage.ADMITTING):
+    connection = state.agents.status(state.agents.links[link_id].agent_id).connection
+    if not access.has_authority or connection in (Connection.STANDBY, Connection.ADMITTING):
         return []
     return [SendOrder(link_id, access.rules)]
 
 
 def put_rules_first(state: LeaderState, effects: list[LeaderEffect]) -> list[LeaderEffect]:
     """Let no order overtake the rules. A launch may need the account of a new user."""
-    without_rules = state.agents.without_rules
+    without_rules = state.traffic.without_rules
     if not without_rules:
         return effects
     ordered: list[LeaderEffect] = []

@@ -1,11 +1,14 @@
-"""Withholds the resources of broken GPUs, and of agents that are stopping or short of space."""
+"""Handles an agent's reports of a stall, a stop, a full disk or broken GPUs."""
 
-from trimast.master.leader.effects import LeaderEffect, propose
-from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
-from trimast.master.leader.presence import AgentLink
+from trimast.master.leader.agent_changes import apply_agent_event
+from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, propose
+from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
+from trimast.master.leader.liveness.events import ConditionCleared, ConditionRaised
+from trimast.master.leader.liveness.links import AgentLink
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import RecordBrokenGpus, UpdateAgent
-from trimast.model.agent_link import BrokenGpus, DiskSpace, StopAnnounced
+from trimast.model.agent_link import BrokenGpus, DiskSpace, Stall, StopAnnounced
 
 
 def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[LeaderEffect]:
@@ -43,12 +46,29 @@ def on_disk_pressure_changed(
     if link is None:
         return []
     link.last_message_ms = now_ms
-    link.is_short_of_space = event.is_short
-    if event.is_short:
-        state.allocator.remove_agent(link.agent_id)
-        return withdraw_offers_of_agent(state, link.agent_id)
-    offer_resources_of(state, link.agent_id, now_ms)
-    return []
+    condition = Condition.SHORT_OF_SPACE
+    change = ConditionRaised(condition) if event.is_short else ConditionCleared(condition)
+    return apply_agent_event(state, link.agent_id, change, now_ms)
+
+
+def on_stall_reported(state: LeaderState, event: Stall, now_ms: int) -> list[LeaderEffect]:
+    """Begin or end the outage of an agent that answers pings, but cannot start tasks.
+
+    Its link stays open, so that it learns which tasks were replaced before it could start them
+    late. See docs/decisions/0072-stalled-agents.md.
+    """
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return []
+    link.last_message_ms = now_ms
+    agent_id = link.agent_id
+    if event.reason:
+        stall = ConditionRaised(Condition.STALLED, event.reason)
+        return apply_agent_event(state, agent_id, stall, now_ms)
+    if agent_id in state.agents.stalled and state.is_marked_unreachable(agent_id):
+        # Only a registration makes an unreachable agent and its tasks active again.
+        return [CloseAgentLink(link.link_id, f"{agent_id} has recovered from a stall")]
+    return apply_agent_event(state, agent_id, ConditionCleared(Condition.STALLED), now_ms)
 
 
 def on_stop_announced(state: LeaderState, event: StopAnnounced, now_ms: int) -> list[LeaderEffect]:
@@ -57,9 +77,8 @@ def on_stop_announced(state: LeaderState, event: StopAnnounced, now_ms: int) -> 
     if link is None:
         return []
     link.last_message_ms = now_ms
-    link.is_stopping = True
-    state.allocator.remove_agent(link.agent_id)
-    return withdraw_offers_of_agent(state, link.agent_id) + record_link(state, link, now_ms)
+    effects = apply_agent_event(state, link.agent_id, ConditionRaised(Condition.STOPPING), now_ms)
+    return effects + record_link(state, link, now_ms)
 
 
 def record_link(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
@@ -67,7 +86,8 @@ def record_link(state: LeaderState, link: AgentLink, now_ms: int) -> list[Leader
     record = state.registry.agents.get(link.agent_id)
     if record is None or not state.registry.has_rules_of_1_1:
         return []
-    if record.incarnation == link.incarnation and record.has_announced_stop == link.is_stopping:
+    is_stopping = Condition.STOPPING in state.agents.status(link.agent_id).conditions
+    if record.incarnation == link.incarnation and record.has_announced_stop == is_stopping:
         return []
-    update = UpdateAgent(link.agent_id, link.info, link.incarnation, link.is_stopping)
+    update = UpdateAgent(link.agent_id, link.info, link.incarnation, is_stopping)
     return [propose(state, update, now_ms)]

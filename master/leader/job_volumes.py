@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
-from trimast.master.leader.presence import AgentLink, LinkStage
+from trimast.master.leader.liveness.links import AgentLink
+from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.volume_commands import ADOPTED_MAX, AdoptVolumes
 from trimast.master.registry.jobs.volumes import volumes_of_task, volumes_to_reconcile
@@ -17,7 +18,9 @@ def send_volumes(state: LeaderState, agent_id: AgentId) -> list[LeaderEffect]:
     """Tell an agent what to create and destroy. One that is not welcomed yet is told then."""
     link = state.agents.link_of.get(agent_id)
     records = volumes_to_reconcile(state.registry, agent_id)
-    if link is None or link.stage is LinkStage.ADMITTING or not records:
+    if link is None or not records:
+        return []
+    if state.agents.status(agent_id).connection is Connection.ADMITTING:
         return []
     return [SendOrder(link.link_id, KeepVolumes(records))]
 

@@ -5,8 +5,6 @@ recover.
 """
 
 from trimast.master.leader.interfaces import AgentResources
-from trimast.master.leader.jobs.volume_pins import keep_room_on
-from trimast.master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import kind_of
 from trimast.model.resources import Resources
@@ -22,17 +20,6 @@ def usable_free(state: AgentResources, agent_id: AgentId) -> Resources:
     taken = {gpu for task in tasks for gpu in task.gpus.split(",")}
     unused_broken = [broken for broken in link.broken_gpus if broken.gpu not in taken]
     return _subtract_gpus(free, len(unused_broken))
-
-
-def offerable(state: LeaderState, agent_id: AgentId) -> Resources:
-    """Return the usable free resources that are not reserved for a job."""
-    free = usable_free(state, agent_id)
-    if agent_id in state.registry.volumes:
-        free -= free.common(keep_room_on(state, agent_id))
-    reservations = state.jobs.reservations
-    if agent_id not in reservations.by_agent:
-        return free
-    return free - free.common(reservations.on(agent_id))
 
 
 def usable_total(state: AgentResources, agent_id: AgentId) -> Resources:

@@ -1,0 +1,106 @@
+"""Applies the changes of an agent's status to the rest of the leader."""
+
+from typing import Final
+
+from trimast.master.leader.effects import LeaderEffect, LogAgentStall, propose
+from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
+from trimast.master.leader.liveness.events import AdmissionCommitted, AgentEvent
+from trimast.master.leader.liveness.states import UNKNOWN_AGENT, Condition
+from trimast.master.leader.liveness.tracker import StatusChange
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import RecordAgentStall
+from trimast.model.ids import AgentId
+
+RECORD_AFTER_MS: Final = 1_000
+"""The registry follows outages with this delay, so a mere reconnection causes no write."""
+
+
+def apply_agent_event(
+    state: LeaderState, agent_id: AgentId, event: AgentEvent, now_ms: int
+) -> list[LeaderEffect]:
+    """Give an event to the tracker, and update all that depends on the agent's status."""
+    change = state.agents.handle(agent_id, event, state.listening_ms(now_ms))
+    before = change.before
+    after = change.after
+    effects: list[LeaderEffect] = []
+    if change.closed_link is not None:
+        state.traffic.forget(change.closed_link.link_id)
+        record_outage_soon(state, agent_id, now_ms)  # A new agent had no record at its hello.
+    if isinstance(event, AdmissionCommitted):
+        state.outage_backlog.to_exclude.pop(agent_id, None)
+        state.ledger.mark_reachable(agent_id)
+    if after.outage is not before.outage:
+        _on_outage_changed(state, agent_id, change, now_ms)
+    if after.last_stall != before.last_stall and after.is_connected:
+        effects += _announce_stall(state, agent_id, after.last_stall, now_ms)
+    if after.accepts_tasks != before.accepts_tasks:
+        effects += update_allocator(state, agent_id, now_ms)
+    return effects
+
+
+def update_allocator(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[LeaderEffect]:
+    """Offer an agent's resources exactly if both its status and its phase allow new tasks."""
+    record = state.registry.agents.get(agent_id)
+    is_in_service = record is not None and record.rules.accepts_tasks
+    if is_in_service and state.agents.status(agent_id).accepts_tasks:
+        state.allocator.add_agent(agent_id, state.registry.total_on(agent_id))
+        state.offer_soon((), now_ms)
+        return []
+    state.allocator.remove_agent(agent_id)
+    return withdraw_offers_of_agent(state, agent_id)
+
+
+def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
+    """Exclude the tasks of a lost agent from their roles' shares and quotas.
+
+    Otherwise a role at its limit could not start replacements. Jobs may need those before the
+    agent is marked unreachable.
+    """
+    state.outage_backlog.to_exclude.pop(agent_id, None)
+    agent = state.registry.agents.get(agent_id)
+    if agent is None or state.ledger.accounts[agent_id].lost is not None:
+        return
+    status = state.agents.status(agent_id)
+    is_absent = not status.is_connected or Condition.STALLED in status.conditions
+    if is_absent or not agent.is_reachable:
+        state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
+
+
+def record_outage_soon(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
+    """Have the registry learn that an agent has stopped working, or works again."""
+    unrecorded = state.outage_backlog.unrecorded
+    if agent_id in unrecorded:
+        return
+    due_ms = now_ms + RECORD_AFTER_MS + state.agents.reconnect_allowance_ms
+    unrecorded[agent_id] = state.listening_ms(due_ms)
+    state.schedule_by(PeriodicTask.RECORD_ABSENCES, due_ms, now_ms)
+
+
+def _on_outage_changed(
+    state: LeaderState, agent_id: AgentId, change: StatusChange, now_ms: int
+) -> None:
+    record = state.registry.agents.get(agent_id)
+    if record is not None and (change.after.outage or record.absence):
+        record_outage_soon(state, agent_id, now_ms)
+    state.jobs.lost.reexamine(agent_id)
+    if change.after.outage is not None:
+        if change.before is UNKNOWN_AGENT:  # Many new agents at once must not engage the brake.
+            state.brake.assess(agent_id)
+        return
+    state.brake.on_outage_ended(agent_id)
+    account = state.ledger.accounts.get(agent_id)
+    if account is not None and account.lost is not None and change.after.is_working:
+        state.ledger.mark_reachable(agent_id)
+
+
+def _announce_stall(
+    state: LeaderState, agent_id: AgentId, stall: str | None, now_ms: int
+) -> list[LeaderEffect]:
+    """Tell operators of a change. No decision waits for the command, which may be refused."""
+    hostname = state.agents.link_of[agent_id].info.hostname
+    reason = stall or ""  # The stored format of a recovery.
+    return [
+        LogAgentStall(agent_id, hostname, reason),
+        propose(state, RecordAgentStall(agent_id, reason), now_ms),
+    ]

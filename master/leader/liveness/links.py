@@ -1,0 +1,112 @@
+"""The facts that the leader learns over the connection of an agent."""
+
+from dataclasses import dataclass, field
+from typing import Final, Self
+
+from msgspec.structs import replace
+
+from trimast.master.registry.records import TaskRecord
+from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation, ServiceTask
+from trimast.model.agent_link import (
+    DEFAULT_GRACE_MS,
+    NO_MACHINE_REPORT,
+    Hello,
+    KillTask,
+    LinkId,
+    MachineReport,
+    TaskSample,
+)
+from trimast.model.ids import AgentId, TaskId, TaskKey
+
+MS_PER_AGENT: Final = 5
+"""Pings are at least this far apart, and deadlines grow by this much with each absent agent."""
+
+
+@dataclass(slots=True)
+class AgentLink:
+    """One connection of an agent. Whether the agent works is in its `AgentStatus`.
+
+    Attributes:
+        last_message_ms: When the last message of any kind arrived.
+        ping_at_ms: The time of the next ping, which has been announced to the agent.
+        was_unreachable: Whether frameworks were told that its tasks are unreachable, in which case
+            they must also be told that the tasks are back.
+        ip_address: The address that it connected from, or "" if unknown.
+        is_new: Whether it has just been assigned its id.
+        can_bridge: Whether tasks without an image can have their own IP address there.
+        volume_roots: The directories that images may mount there.
+        keeps_job_volumes, job_volumes: See `Hello`.
+        broken_gpus: The broken GPUs that it last reported.
+        samples: The figures of its tasks from its last pong.
+        unknown_services: The tasks of services among `unknown_tasks`.
+        unknown_tasks, missing_tasks: The fences of the tasks that only the agent has, and of those
+            that only the registry has, while the hold after a restore leaves them alone.
+        incarnation: That of its hello, with only the oldest ancestor, for `judge_claim`.
+        displaced_ms: When this link has replaced another open one, or None.
+        grace_max_ms: The limit that its drain puts on grace periods, or None.
+        machine: Its latest report about its machine.
+    """
+
+    link_id: LinkId
+    agent_id: AgentId
+    info: AgentInfo
+    digest: bytes
+    last_message_ms: int
+    ping_at_ms: int
+    was_unreachable: bool = False
+    ip_address: str = ""
+    is_new: bool = False
+    can_bridge: bool = False
+    volume_roots: tuple[str, ...] = ()
+    keeps_job_volumes: bool = False
+    job_volumes: tuple[str, ...] = ()
+    broken_gpus: tuple[BrokenGpu, ...] = ()
+    samples: dict[TaskId, TaskSample] = field(default_factory=dict)
+    unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)
+    unknown_services: dict[TaskId, ServiceTask] = field(default_factory=dict)
+    missing_tasks: dict[TaskKey, int] = field(default_factory=dict)
+    incarnation: Incarnation = NO_INCARNATION
+    displaced_ms: int | None = None
+    grace_max_ms: int | None = None
+    machine: MachineReport = NO_MACHINE_REPORT
+
+    @classmethod
+    def from_hello(cls, hello: Hello, agent_id: AgentId, now_ms: int) -> Self:
+        return cls(
+            link_id=hello.link_id,
+            agent_id=agent_id,
+            info=hello.info,
+            digest=hello.digest,
+            last_message_ms=now_ms,
+            ping_at_ms=now_ms,
+            ip_address=hello.ip_address,
+            is_new=not hello.agent_id,
+            can_bridge=hello.can_bridge,
+            volume_roots=hello.volume_roots,
+            keeps_job_volumes=hello.keeps_job_volumes,
+            job_volumes=hello.job_volumes,
+            broken_gpus=hello.broken_gpus,
+            incarnation=replace(hello.incarnation, ancestors=hello.incarnation.ancestors[-1:]),
+        )
+
+    @property
+    def runs_release_1_0(self) -> bool:
+        """Whether its hello lacks what every later release announces."""
+        return not (self.incarnation.id or self.keeps_job_volumes)
+
+    @property
+    def predates_release_1_2(self) -> bool:
+        """Whether it is known to be older. For release 1.1, that takes its first machine report."""
+        has_reported = self.machine != NO_MACHINE_REPORT
+        return self.runs_release_1_0 or (has_reported and self.machine.disk is None)
+
+    def order_kill(self, task: TaskRecord) -> KillTask:
+        """Return the order to kill a task of this agent."""
+        grace_ms = None if task.kill is None else task.kill.grace_ms
+        if self.grace_max_ms is not None:
+            if grace_ms is None:
+                grace_ms = task.info.kill_grace_ms
+            if grace_ms is None:
+                grace_ms = DEFAULT_GRACE_MS  # The leader does not know the agent's setting.
+            grace_ms = min(grace_ms, self.grace_max_ms)
+        return KillTask(task.framework_id, task.info.task_id, grace_ms)
