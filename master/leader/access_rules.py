@@ -60,8 +60,10 @@ def send_access_rules(state: LeaderState, link_id: LinkId) -> list[LeaderEffect]
     """Send the rules to one agent, unless its welcome is still to come and will bring them."""
     state.traffic.without_rules.pop(link_id, None)
     access = state.registry.access
+    if not access.has_authority:
+        return []
     connection = state.agents.status(state.agents.links[link_id].agent_id).connection
-    if not access.has_authority or connection in (Connection.STANDBY, Connection.ADMITTING):
+    if connection in (Connection.STANDBY, Connection.ADMITTING):
         return []
     return [SendOrder(link_id, access.rules)]
 

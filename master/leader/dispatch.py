@@ -98,6 +98,10 @@ class Leader:
                 return hold + on_command_decided(state, event, now_ms)
             case agent_link.StatusReports():
                 return on_agent_reported(state, event, now_ms)
+            case agent_link.Hello():  # Cases are tried in order, and a takeover has thousands.
+                if link := find_standby_link(state, event.link_id):
+                    return on_standby_hello(state, link, event, now_ms)
+                return on_hello(state, event, now_ms)
             case ev.ReportAcknowledged():
                 return on_report_acknowledged(state, event, now_ms)
             case ev.DeadlinePassed():
@@ -134,10 +138,6 @@ class Leader:
                 return on_agent_key_refused(state, event.agent_id, now_ms)
             case ev.AgentsStandingBy():
                 return on_agents_standing_by(state, event, now_ms)
-            case agent_link.Hello():
-                if link := find_standby_link(state, event.link_id):
-                    return on_standby_hello(state, link, event, now_ms)
-                return on_hello(state, event, now_ms)
             case agent_link.StopAnnounced():
                 return on_stop_announced(state, event, now_ms)
             case agent_link.ResultsVerified():

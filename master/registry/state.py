@@ -148,7 +148,7 @@ class RegistryState:
     # Queries
 
     def tasks_of_agent(self, agent_id: AgentId) -> Iterator[TaskRecord]:
-        return (self.tasks[key] for key in self._keys_of_agent.get(agent_id, ()))
+        return map(self.tasks.__getitem__, self._keys_of_agent.get(agent_id, ()))
 
     def tasks_of_framework(self, framework_id: FrameworkId) -> Iterator[TaskRecord]:
         return (self.tasks[key] for key in self._keys_of_framework.get(framework_id, ()))

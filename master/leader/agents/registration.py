@@ -205,12 +205,11 @@ def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffe
     """Accept an agent's hello, send the orders that have waited for it, and compare the tasks."""
     tasks = _expected_tasks(state, link.agent_id)
     held_orders = state.traffic.held_orders.pop(link.link_id, [])
-    unsent = {
-        HeldTask(order.framework_id, order.task.task_id, order.fence)
-        for order in held_orders
-        if isinstance(order, RunTask)
-    }
-    expected = inventory_digest(set(map(_held_task, tasks)) - unsent)
+    sent_tasks = set(map(_held_task, tasks))
+    for order in held_orders:
+        if isinstance(order, RunTask):
+            sent_tasks.discard(HeldTask(order.framework_id, order.task.task_id, order.fence))
+    expected = inventory_digest(sent_tasks)
     # A new agent sends its inventory once its id is on disk. Until then it could crash and return
     # with another id, and tasks that were sent to it would be lost.
     differs = link.is_new or link.digest != expected
@@ -243,7 +242,8 @@ def welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffe
 
 def _is_overdue(state: LeaderState, agent_id: AgentId) -> bool:
     """Return whether the agent was marked during its handshake. A stalled one stays marked."""
-    return state.is_marked_unreachable(agent_id) and agent_id not in state.agents.stalled
+    is_registering = agent_id in state.agents.outages and agent_id not in state.agents.stalled
+    return is_registering and state.is_marked_unreachable(agent_id)
 
 
 def _restart_registration(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:

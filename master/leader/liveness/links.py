@@ -1,8 +1,8 @@
 """The facts that the leader learns over the connection of an agent."""
 
-from dataclasses import dataclass, field
 from typing import Final, Self
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.registry.records import TaskRecord
@@ -22,8 +22,7 @@ MS_PER_AGENT: Final = 5
 """Pings are at least this far apart, and deadlines grow by this much with each absent agent."""
 
 
-@dataclass(slots=True)
-class AgentLink:
+class AgentLink(Struct):
     """One connection of an agent. Whether the agent works is in its `AgentStatus`.
 
     Attributes:
@@ -72,6 +71,9 @@ class AgentLink:
 
     @classmethod
     def from_hello(cls, hello: Hello, agent_id: AgentId, now_ms: int) -> Self:
+        incarnation = hello.incarnation
+        if len(incarnation.ancestors) > 1:
+            incarnation = replace(incarnation, ancestors=incarnation.ancestors[-1:])
         return cls(
             link_id=hello.link_id,
             agent_id=agent_id,
@@ -86,7 +88,7 @@ class AgentLink:
             keeps_job_volumes=hello.keeps_job_volumes,
             job_volumes=hello.job_volumes,
             broken_gpus=hello.broken_gpus,
-            incarnation=replace(hello.incarnation, ancestors=hello.incarnation.ancestors[-1:]),
+            incarnation=incarnation,
         )
 
     @property

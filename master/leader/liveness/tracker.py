@@ -51,8 +51,6 @@ class AgentTracker:
 
     Attributes:
         links, link_of: The open links, by their id and by their agent.
-        outages: The outage of every agent that does not work, oldest entry first.
-        unreachable_at_ms: The deadlines of those that are still to be marked unreachable.
         awaited: The agents that have not connected since the takeover.
         stalled: The connected agents that are stalled.
     """
@@ -69,8 +67,6 @@ class AgentTracker:
         self._stalled: set[AgentId] = set()
         self.link_of: Final[Mapping[AgentId, AgentLink]] = self._link_of
         self.links: Final[Mapping[LinkId, AgentLink]] = self._links
-        self.outages: Final[Mapping[AgentId, Outage]] = self._outages
-        self.unreachable_at_ms: Final[Mapping[AgentId, int]] = self._unreachable_at_ms
         self.awaited: Final[AbstractSet[AgentId]] = self._awaited
         self.stalled: Final[AbstractSet[AgentId]] = self._stalled
 
@@ -86,13 +82,13 @@ class AgentTracker:
         assert assumed.unreachable_at_ms is not None
         statuses = dict.fromkeys(agent_ids, AgentStatus(Connection.AWAITED, outage=assumed))
         self._statuses = statuses
-        self._outages.update(dict.fromkeys(statuses, assumed))
-        self._unreachable_at_ms.update(dict.fromkeys(statuses, assumed.unreachable_at_ms))
+        self._outages = dict.fromkeys(statuses, assumed)
+        self._unreachable_at_ms = dict.fromkeys(statuses, assumed.unreachable_at_ms)
         self._awaited.update(statuses)
         for agent_id, outage in known.items():
             is_unreachable = outage.unreachable_at_ms is None
             connection = Connection.DISCONNECTED if is_unreachable else Connection.AWAITED
-            self._store(agent_id, AgentStatus(connection, outage=outage))
+            self._store(agent_id, statuses[agent_id], AgentStatus(connection, outage=outage))
 
     def status(self, agent_id: AgentId) -> AgentStatus:
         """Return the status of an agent in constant time, or `UNKNOWN_AGENT`."""
@@ -103,6 +99,16 @@ class AgentTracker:
         if self._statuses.get(agent_id, UNKNOWN_AGENT).takes_orders:
             return self._link_of[agent_id]
         return None
+
+    @property
+    def outages(self) -> Mapping[AgentId, Outage]:
+        """The outage of every agent that does not work, oldest entry first."""
+        return self._outages
+
+    @property
+    def unreachable_at_ms(self) -> Mapping[AgentId, int]:
+        """The deadlines of the agents that are still to be marked unreachable."""
+        return self._unreachable_at_ms
 
     @property
     def working_count(self) -> int:
@@ -126,7 +132,7 @@ class AgentTracker:
         """
         before = self._statuses.get(agent_id, UNKNOWN_AGENT)
         after = self._next_status(before, event, listening_ms)
-        self._store(agent_id, after)
+        self._store(agent_id, before, after)
         closed_link = None
         if isinstance(event, (ev.FoundWaiting, ev.HelloReceived)):
             closed_link = self._remove_link(agent_id)
@@ -170,10 +176,10 @@ class AgentTracker:
                 return AgentStatus(next_connection(status.connection, Trigger.FOUND_WAITING))
             case ev.TasksSynced():
                 return self._on_welcomed(status, Trigger.TASKS_SYNCED, now_ms)
-            case ev.InventoryRequested():
-                return self._on_welcomed(status, Trigger.INVENTORY_REQUESTED, now_ms)
             case ev.HelloReceived():
                 return self._on_hello(status, event, now_ms)
+            case ev.InventoryRequested():
+                return self._on_welcomed(status, Trigger.INVENTORY_REQUESTED, now_ms)
             case ev.LinkClosed():
                 return self._on_link_closed(status, event, now_ms)
             case ev.AdmissionCommitted():
@@ -247,9 +253,12 @@ class AgentTracker:
 
     def _update_outage(self, status: AgentStatus, cause: OutageCause, now_ms: int) -> AgentStatus:
         """Give a status an outage exactly if the agent does not work."""
-        if status.is_working:
-            return replace(status, outage=None)
-        return replace(status, outage=self._continue_outage(status.outage, cause, now_ms))
+        outage = None
+        if not status.is_working:
+            outage = self._continue_outage(status.outage, cause, now_ms)
+        if outage is status.outage:
+            return status
+        return replace(status, outage=outage)
 
     def _continue_outage(self, outage: Outage | None, cause: OutageCause, since_ms: int) -> Outage:
         """Return the outage that is in progress, or else begin one."""
@@ -265,13 +274,15 @@ class AgentTracker:
             outage = replace(outage, unreachable_at_ms=deadline_ms)
         return outage
 
-    def _store(self, agent_id: AgentId, status: AgentStatus) -> None:
+    def _store(self, agent_id: AgentId, before: AgentStatus, status: AgentStatus) -> None:
         """Replace a record, and update the indexes."""
         if status is UNKNOWN_AGENT:
             self._statuses.pop(agent_id, None)
         else:
             self._statuses[agent_id] = status
         outage = status.outage
+        if outage is None and before.outage is None:
+            return  # No index lists an agent that works.
         if outage is None:
             self._outages.pop(agent_id, None)
         else:

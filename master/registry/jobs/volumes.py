@@ -175,8 +175,10 @@ def volumes_to_reconcile(state: RegistryState, agent_id: AgentId) -> tuple[Volum
 
     Volumes with data are left out. An agent that has lost them would create empty ones.
     """
+    records = state.volumes.get(agent_id)
+    if not records:
+        return ()
     written = {volume.held for volume in state.job_volumes_on(agent_id) if volume.has_data}
-    records = state.volumes.get(agent_id, ())
     return tuple(record for record in records if record.volume not in written)
 
 
