@@ -28,8 +28,10 @@ from trimast.jobs.engines.shared_directory import describe_shared_directories, i
 from trimast.jobs.environment import escape_placeholders, resolve_cwd
 from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.environments.workers import prepare_workers
+from trimast.jobs.failure_causes import FailureCause
+from trimast.jobs.job import classify_attempt
 from trimast.jobs.project_files import warn_once
-from trimast.model.jobs.choices import BUILD_FAILED, SLURM_IDS
+from trimast.model.jobs.choices import SLURM_IDS
 from trimast.model.units import duration_ms
 from trimast.slurm.engines import translate_submitit, with_setup
 from trimast.slurm.request import Request, format_warning
@@ -119,7 +121,7 @@ class TrimastJob(core.Job):  # type: ignore[misc]
                 return "it was cancelled before it started"
             if not attempts:
                 instance.job.wait(timeout=0)  # The job may know why it never started.
-            elif BUILD_FAILED in attempts[-1].message:
+            elif classify_attempt(attempts[-1]) is FailureCause.BUILD:
                 return f"{attempts[-1].message}\n{read_build_log(connect(()), instance.job.name)}"
         except (jobs.JobFailed, jobs.ClusterError) as error:
             return str(error)

@@ -1,19 +1,12 @@
 """Classifies the errors of uv as permanent or transient."""
 
-import errno
-import os
 from typing import Final
 
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.model.jobs.choices import BUILD_FAILED
+from trimast.process import uv_messages
 
 _SUMMARY_CHARS_MAX: Final = 600
-_NETWORK_ERRORS: Final = (
-    *("error sending request", "error decoding response body", "error reading a body"),
-    *("network timeout", "operation timed out", "connection reset"),
-    *("status server error", "429 too many requests", "408 request timeout"),
-    *("could not resolve host", "failed to connect to"),  # These are from git.
-)
 
 
 class BuildFailed(FetchFailed):
@@ -39,27 +32,20 @@ class NoSpace(Unavailable):
 
 def check_space(message: str) -> None:
     """Raise NoSpace if an error message says that the disk is full."""
-    if os.strerror(errno.ENOSPC) in message:
+    if uv_messages.is_disk_full(message):
         raise NoSpace("the disk of the agent has no room for its environment")
 
 
 def check_index(output: str) -> None:
     """Raise Unavailable if uv has failed because a server is unreachable or overloaded."""
-    error = _find_error(output).lower()
-    if "peer certificate" in error or not any(phrase in error for phrase in _NETWORK_ERRORS):
+    if not uv_messages.is_network_error(output):
         return
-    if "://" not in error:
+    host = uv_messages.find_host(output)
+    if host is None:
         raise Unavailable("the package index cannot be reached")
-    authority = error.partition("://")[2].partition("/")[0]
-    raise Unavailable(f"the package index {authority.rpartition('@')[2]} cannot be reached")
+    raise Unavailable(f"the package index {host} cannot be reached")
 
 
 def summarize(output: str) -> str:
     """Return the error of uv and its causes in one line, or "" if it has printed none."""
-    return _find_error(output)[:_SUMMARY_CHARS_MAX]
-
-
-def _find_error(output: str) -> str:
-    """Return uv's own message. The output of a package's build follows after a blank line."""
-    error = f"\n{output}".partition("\nerror: ")[2].partition("\n\n")[0]
-    return " ".join(error.split()).replace(" cause: ", ": ")
+    return uv_messages.find_error(output)[:_SUMMARY_CHARS_MAX]

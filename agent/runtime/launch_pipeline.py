@@ -20,6 +20,7 @@ from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.command_line import CannotStart, user_of_sandbox
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
+from trimast.agent.runtime.old_launcher import infer_errno
 from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.sandbox.call_counts import read_call_counts
@@ -378,10 +379,7 @@ def _lacks_descriptors(report: TaskReport) -> bool:
     """Return whether a start has failed because the launcher had too many open files."""
     if report.errno is not None:
         return report.errno == errno.EMFILE
-    # A launcher of 1.0.0 reports errors only as text. Only the first number counts, because the
-    # name of the user's program may follow it.
-    error = report.reason.removeprefix("its cgroup cannot be created: ")
-    return error.startswith(f"[Errno {errno.EMFILE}]")
+    return infer_errno(report.reason) == errno.EMFILE
 
 
 def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[RunSummary, str]:

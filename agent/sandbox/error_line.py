@@ -66,3 +66,9 @@ def _find_exceptions(lines: Sequence[str]) -> Iterator[int]:
         elif line.startswith("panic: ") or (is_in_traceback and not line.startswith(" ")):
             is_in_traceback = False
             yield position
+
+
+def is_permission_error(line: str) -> bool:
+    """Return whether the error line of a task quotes EACCES or EPERM."""
+    lowered = line.lower()
+    return "permission denied" in lowered or "not permitted" in lowered

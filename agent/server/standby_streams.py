@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple
 
 import grpc.aio
 import structlog
@@ -55,6 +55,11 @@ class Invitation:
     messages: AsyncIterator[agent_link_pb2.MasterMessage | None]
 
 
+class _Refusal(NamedTuple):
+    reason: str
+    code: grpc.StatusCode | None
+
+
 class StandbyStreams:
     """One stream to each master that the finder knows.
 
@@ -86,13 +91,13 @@ class StandbyStreams:
         self._cancelled: set[asyncio.Task[None]] = set()
         self._waiting_at: dict[str, str] = {}
         self._changed = asyncio.Event()
-        self._refusals: dict[str, str] = {}
+        self._refusals: dict[str, _Refusal] = {}
 
     @property
     def is_turned_away(self) -> bool:
         """Whether a master has had no room for this agent at the last attempt."""
-        exhausted = grpc.StatusCode.RESOURCE_EXHAUSTED.name
-        return any(reason.startswith(exhausted) for reason in self._refusals.values())
+        exhausted = grpc.StatusCode.RESOURCE_EXHAUSTED
+        return any(refusal.code is exhausted for refusal in self._refusals.values())
 
     @property
     def waits_at_majority(self) -> bool:
@@ -203,7 +208,8 @@ class StandbyStreams:
         except grpc.aio.AioRpcError as error:
             # A master that is stopping cancels the calls that it has not yet begun to serve.
             if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED):
-                self._log_refusal(address, f"{error.code().name}: {error.details()}")
+                reason = f"{error.code().name}: {error.details()}"
+                self._log_refusal(address, reason, error.code())
         finally:
             self._notice.remove(call)
             call.cancel()
@@ -247,7 +253,8 @@ class StandbyStreams:
         self._changed.set()
         self._changed.clear()
 
-    def _log_refusal(self, address: str, reason: str) -> None:
-        if self._refusals.get(address) != reason:
-            self._refusals[address] = reason
+    def _log_refusal(self, address: str, reason: str, code: grpc.StatusCode | None = None) -> None:
+        refusal = _Refusal(reason, code)
+        if self._refusals.get(address) != refusal:
+            self._refusals[address] = refusal
             log.warning("master_unusable", grpc=address, reason=reason)

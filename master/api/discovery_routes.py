@@ -19,6 +19,7 @@ from trimast.master.views.service_addresses import InstanceAddress, services_of
 from trimast.model.access import Verb
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import PORTS_MAX
+from trimast.net.errors import ErrorReason
 from trimast.net.http_server import json_error
 from trimast.process.clock import monotonic_ms
 
@@ -99,7 +100,7 @@ class ServiceRoutes:
         except StaleRegistry as error:
             raise ApiError(503, str(error)) from None
         if name not in call.registry.jobs.records:
-            raise ApiError(404, f"there is no job {name}")
+            raise ApiError(404, f"there is no job {name}", reason=ErrorReason.JOB_UNKNOWN)
         if format == "prometheus":
             return prometheus_targets(JobName(name), found)
         return Addresses(found.version, [Address(address.first, *address) for address in found])

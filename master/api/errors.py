@@ -4,7 +4,7 @@ from typing import Final
 
 from trimast.master.server.grpc_status import http_status_of
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.net.errors import ErrorCode, MasterOutdated
+from trimast.net.errors import ErrorCode, ErrorReason
 
 _CODES: Final = {
     RefusalReason.OVERLOADED: ErrorCode.OVERLOADED,
@@ -12,37 +12,42 @@ _CODES: Final = {
     RefusalReason.REQUEST_WITHDRAWN: ErrorCode.REQUEST_WITHDRAWN,
 }
 """The codes that do not follow from the status."""
+_REASONS: Final = {
+    RefusalReason.JOB_UNKNOWN: ErrorReason.JOB_UNKNOWN,
+    RefusalReason.MASTER_OUTDATED: ErrorReason.MASTER_OUTDATED,
+}
 
 
 class ApiError(Exception):
     """A request is refused. The message names the problem and the remedy."""
 
     def __init__(
-        self, status: int, message: str, code: ErrorCode | None = None, *, retry_after_s: int = 0
+        self,
+        status: int,
+        message: str,
+        code: ErrorCode | None = None,
+        *,
+        retry_after_s: int = 0,
+        reason: ErrorReason | None = None,
     ) -> None:
         super().__init__(message)
         self.retry_after_s = retry_after_s
         self.status = status
         self.code = code
+        self.reason = reason
         self.refusal: Refused | None = None
 
     @classmethod
     def from_refusal(cls, refusal: Refused) -> "ApiError":
         error = cls(http_status_of(refusal.reason), refusal.detail, _CODES.get(refusal.reason))
         error.refusal = refusal
+        error.reason = _REASONS.get(refusal.reason)
         return error
 
     @property
     def is_final(self) -> bool:
         """Whether the client takes the error for the outcome, instead of trying again later."""
         return self.status < 500 and self.status != 429
-
-    @property
-    def reason(self) -> str:
-        """The `reason` of the error response, or "" if it has none."""
-        if self.refusal is not None and self.refusal.reason is RefusalReason.MASTER_OUTDATED:
-            return MasterOutdated.reason
-        return ""
 
 
 class NotLeader(Exception):

@@ -140,6 +140,7 @@ class StatusRoutes:
             applied_index=status.applied_index,
             is_voter=membership.is_voter,
             error=self._health.validate_ready() or "",
+            own_error=self._health.find_own_error() or "",
             is_short_of_space=status.is_short_of_space,
             clock_ms=wall_ms(),
             certificates={n: round(1000 * at_s) for n, at_s in self._certificates().items()},

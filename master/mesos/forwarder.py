@@ -22,7 +22,8 @@ from trimast.master.mesos.redirects import leader_address
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
-from trimast.mesos.facts import STALE_STREAM_ERRORS, STREAM_ID
+from trimast.mesos.facts import STREAM_ID
+from trimast.mesos.protocol_messages import is_stale_stream
 from trimast.net.http_guard import on_behalf_of
 from trimast.net.http_server import abort_connection, is_client_connected
 from trimast.net.large_input import read_input
@@ -205,7 +206,7 @@ class CallForwarder:
                 return hang_up(request)
             raise
         text = (isinstance(response, web.Response) and response.text) or ""
-        is_of_lost_stream = any(known in text for known in STALE_STREAM_ERRORS)
+        is_of_lost_stream = is_stale_stream(text)
         if is_of_lost_stream and await self._is_routine(request, body):
             return hang_up(request)
         return response

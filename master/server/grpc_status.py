@@ -7,6 +7,7 @@ import grpc.aio
 from grpc import StatusCode
 
 from trimast.model.refusal import RefusalReason
+from trimast.net.errors import ANSWERED_TRAILER
 
 _STATUS: Final = {
     RefusalReason.AGENT_GONE: StatusCode.NOT_FOUND,
@@ -86,4 +87,6 @@ async def abort(
     if len(text) > TEXT_CHARS_MAX:
         text = f"{text[:TEXT_CHARS_MAX]}…"
     text = text.encode("utf-8", "backslashreplace").decode("utf-8")
+    if code is StatusCode.INTERNAL:
+        trailing_metadata = (*trailing_metadata, (ANSWERED_TRAILER, "1"))
     await context.abort(code, text, trailing_metadata)

@@ -53,6 +53,14 @@ class MasterHealth:
             )
         return error or validate_links(status.leader_id, peers)
 
+    def find_own_error(self) -> str | None:
+        """Return the result of `validate_ready`, unless that is the lack of a writing majority."""
+        replicated_log = self.leader_check.replicated_log
+        status = replicated_log.status()
+        if status.can_commit:
+            return self.validate_ready()
+        return _validate_own_state(status, is_voter=replicated_log.membership().is_voter)
+
     def members(self) -> list[MemberHealth]:
         """Return the members of the quorum. Only a leader knows their health."""
         directory = self.leader_check.directory
@@ -169,6 +177,14 @@ def add_health_routes(
 
 
 def validate_ready(status: LogStatus, *, is_voter: bool) -> str | None:
+    error = _validate_own_state(status, is_voter=is_voter)
+    if error is None and not status.can_commit:
+        return CANNOT_COMMIT
+    return error
+
+
+def _validate_own_state(status: LogStatus, *, is_voter: bool) -> str | None:
+    """Return why this master would not be ready even if a majority could write, or None."""
     if status.health.impairment is not None:
         return status.health.describe_impairment()
     if not is_voter:
@@ -180,6 +196,4 @@ def validate_ready(status: LogStatus, *, is_voter: bool) -> str | None:
     behind = status.leader_commit_index - status.applied_index
     if behind > ENTRIES_BEHIND_MAX:
         return f"this master is {describe_lag(behind)}"
-    if not status.can_commit:
-        return CANNOT_COMMIT
     return None

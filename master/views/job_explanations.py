@@ -1,6 +1,7 @@
 """Why a job waits or fails, and the warnings about a job that can never run."""
 
 from collections.abc import Generator, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from itertools import filterfalse, islice
 from typing import Final
@@ -11,6 +12,7 @@ from trimast.master.leader.jobs.agent_survey import AgentSurvey
 from trimast.master.leader.jobs.deadlines import UNAVAILABLE, fails_at_ms
 from trimast.master.leader.jobs.explanations import (
     Queue,
+    describe_needs,
     explain,
     explain_cron_job,
     explain_too_few_agents,
@@ -50,6 +52,21 @@ EXAMINED_MAX: Final = 200
 _MINUTE_MS: Final = 60_000
 
 
+@dataclass(frozen=True, slots=True)
+class JobExplanation:
+    """Why a job is waiting.
+
+    Attributes:
+        lines: Sentences for people. The first one is a summary.
+        is_waiting: Whether an instance waits to start, an update lacks room, or the job is held.
+        needs: What each instance needs, for people. It is null for a cron job.
+    """
+
+    lines: list[str]
+    is_waiting: bool
+    needs: str | None
+
+
 def survey_agents(state: LeaderState, job: JobRecord) -> Generator[None, None, list[AgentSurvey]]:
     """Compare all agents with the versions of a job that may wait, and yield after each batch."""
     if job.schedule is not None or job.ended_at_ms is not None:
@@ -67,6 +84,33 @@ def survey_agents(state: LeaderState, job: JobRecord) -> Generator[None, None, l
                 survey.add(room)
             yield
     return surveys
+
+
+def explain_job(
+    state: LeaderState, job: JobRecord, surveys: Sequence[AgentSurvey], *, with_messages: bool
+) -> JobExplanation:
+    """Return the lines of `explanation`, and the facts that clients would have to parse."""
+    lines = explanation(state, job, surveys, with_messages=with_messages)
+    if job.schedule is not None:
+        return JobExplanation(lines, is_waiting=bool(job.held), needs=None)
+    needs = describe_needs(_find_neediest_version(state, job).info)
+    return JobExplanation(lines, _is_waiting(state, job), needs)
+
+
+def _is_waiting(state: LeaderState, job: JobRecord) -> bool:
+    if job.ended_at_ms is not None or job.cancelled:
+        return False
+    name = job.info.name
+    if job.unstarted or job.held or name in state.jobs.rollouts.without_room:
+        return True
+    jobs = state.registry.jobs
+    return bool(jobs.waiting.get(name) or jobs.prefetched.get(name) or name in jobs.postponed)
+
+
+def _find_neediest_version(state: LeaderState, job: JobRecord) -> JobRecord:
+    if job.info.name in state.jobs.rollouts.without_room:
+        return job
+    return split_by_version(state.registry.jobs, job)[0]
 
 
 def explanation(
@@ -125,7 +169,7 @@ def _explain_versions(
     name = job.info.name
     versions = split_by_version(jobs, job)
     is_blocked = name in state.jobs.rollouts.without_room
-    first = job if is_blocked else versions[0]
+    first = _find_neediest_version(state, job)
     yield from explain(
         job=replace(job, info=first.info),
         running=jobs.number_running(name),

@@ -7,7 +7,7 @@ from typing import Final
 
 from trimast.master.leader.jobs.samples import samples_of
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.attempts import Attempt
+from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.input_changes import find_mixed_inputs
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.records import TaskRecord
@@ -145,6 +145,7 @@ class InstanceRow:
         address: Its `host:port` while it is running and healthy, or "".
         version: The version of the job that it runs, or null if it is not running.
         failures: How many of its attempts have failed, while it is unfinished.
+        reason: Why its deciding attempt ended, or null.
     """
 
     number: int
@@ -169,6 +170,7 @@ class InstanceRow:
     version: int | None = None
     failures: int = 0
     agent_key: str | None = None
+    reason: EndReason | None = None
 
 
 def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None = None) -> JobRow:
@@ -303,6 +305,7 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
         agent_id=attempt.agent_id,
         message="" if attempt.is_success else attempt.message,
         exit_code=attempt.shell_status,
+        reason=attempt.reason,
         agent_http=_http_of(registry, attempt.agent_id),
         agent_key=registry.access.key_of_agent(attempt.agent_id),
         last_error_line=attempt.last_error_line,

@@ -144,10 +144,12 @@ def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
     found = map(registry.pool_machines.get, memory.demand.awaited.get(job.name, ()))
     awaited = [machine for machine in found if machine is not None and machine.stage.is_pending]
     if awaited:
-        ago_s = max(0, clock_ms - min(machine.requested_at_ms for machine in awaited)) // 1000
+        # An age would change every second, and waiting clients print each change.
+        requested_at_ms = min(machine.requested_at_ms for machine in awaited)
+        requested_at = format_clock(state.to_wall(requested_at_ms))
         names = ", ".join(sorted({machine.pool for machine in awaited}))
         machines = pluralize(len(awaited), "machine")
-        yield f"waiting for {machines}, requested {ago_s} s ago from pool {names}"
+        yield f"waiting for {machines}, requested at {requested_at} from pool {names}"
     sizes = Counter(
         machine.pool
         for machine in registry.pool_machines.values()

@@ -132,7 +132,9 @@ def find_error(job: jobs.Job) -> str:
         job.wait(timeout=1)
     except jobs.JobFailed as error:
         lines = [attempt.last_error_line for attempt in job.attempts[-1:] if attempt.exit_code]
-        return "; ".join([str(error), *(line for line in lines if line not in str(error))])
+        summary = str(error)
+        unmentioned = [line for line in lines if line not in summary]
+        return "; ".join([summary, *unmentioned])
     except (TimeoutError, jobs.NotFound):
         pass
     return ""

@@ -25,6 +25,7 @@ from trimast.net.api_client import (
     Document,
     quote_name,
 )
+from trimast.net.compat import old_messages
 from trimast.net.errors import InvalidRequest, MasterOutdated, NoLeader, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import (
@@ -33,10 +34,10 @@ from trimast.net.responses import (
     AgentRow,
     AttemptFilePart,
     AttemptRow,
-    Explanation,
     InstanceRow,
     JobActionResult,
     JobDetails,
+    JobExplanation,
     JobReport,
     JobRow,
     JobStates,
@@ -123,8 +124,7 @@ class JobApi:
                 owner=owner,
             )
         except InvalidRequest as error:
-            # A leader of release 1.0 reports this only in its message.
-            if body.get("environment") and "unknown field 'environment'" in str(error):
+            if body.get("environment") and old_messages.is_environment_unknown(str(error)):
                 raise MasterOutdated("environments need release 1.1 on all masters") from None
             raise
         return submission
@@ -164,8 +164,17 @@ class JobApi:
         return page
 
     def explain(self, name: str) -> list[str]:
-        explanation: Explanation = self.api.get(f"{_path(name)}/explanation")
+        explanation: JobExplanation = self.api.get(f"{_path(name)}/explanation")
         return explanation["lines"]
+
+    def list_obstacles(self, name: str) -> list[str]:
+        """Return the explanation without its summary, or [] if nothing of the job is waiting."""
+        explanation: JobExplanation = self.api.get(f"{_path(name)}/explanation")
+        lines = explanation["lines"]
+        is_waiting = explanation.get("is_waiting")
+        if is_waiting is None:
+            is_waiting = old_messages.infer_is_waiting(lines)
+        return lines[1:] if is_waiting else []
 
     def control(
         self, name: str, action: str, reason: str = "", *, number: int | None = None, **details: Any

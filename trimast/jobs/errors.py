@@ -2,17 +2,18 @@
 
 import warnings
 from collections.abc import Mapping
-from typing import Final
 
-from trimast.model.jobs.choices import BUILD_FAILED
 from trimast.net.responses import JobRow, Submission
-
-COMMAND_NOT_FOUND: Final = 127
-"""The exit code of a shell that cannot find a command."""
 
 
 class JobFailed(Exception):
-    """The job finished unsuccessfully. The message contains the reason."""
+    """The job finished unsuccessfully. The message contains the reason.
+
+    Attributes:
+        outcome: The message of `Job.wait` without the names of the job and its instances, or None.
+    """
+
+    outcome: str | None = None
 
 
 class CallFailed(JobFailed):
@@ -72,18 +73,3 @@ def warn_about_inputs(job: JobRow, stacklevel: int = 2) -> None:
     """Warn with MixedInputs if that applies. `stacklevel` counts from the calling function."""
     if message := validate_same_inputs(job):
         warnings.warn(message, MixedInputs, stacklevel=stacklevel + 1)
-
-
-def find_remedy(message: str, exit_code: int) -> str | None:
-    """Return the remedy for a failed task, unless its message has one or none is known."""
-    if BUILD_FAILED in message:
-        return None
-    if message.startswith("its health check has failed"):
-        return "check the path in --health, or allow more time with the job's field `health`"
-    if "output file" in message:
-        return "the task's user must be allowed to write the file on the agent"
-    if exit_code != COMMAND_NOT_FOUND and "No such file or directory" not in message:
-        return None
-    return (
-        "the program must be installed on the agents; upload it with --file, or `files` in Python"
-    )

@@ -14,15 +14,15 @@ from trimast.jobs import outputs
 from trimast.jobs.api import JobApi
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
-from trimast.jobs.environments.build_log import append_build_log
+from trimast.jobs.environments.build_log import append_build_log, read_build_log
 from trimast.jobs.errors import (
     FailedInstances,
     JobFailed,
     PartialResults,
-    find_remedy,
     warn_about,
     warn_about_inputs,
 )
+from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_failure, classify_row
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report
 from trimast.jobs.store_locations import locate_in_store
@@ -134,15 +134,25 @@ class Job:
         [row] = self._checked.wait([self.name], timeout_s=timeout)
         self.check_row(row)
         if row["state"] != "done":
-            failed = Job(row["name"], self.masters).failures
-            others = [attempt for attempt in failed[-3:] if attempt.message != row["reason"]]
-            messages = [f"{row['name']}.{attempt.number}: {attempt.message}" for attempt in others]
-            remedies = {find_remedy(attempt.message, attempt.exit_code or 0) for attempt in failed}
+            raise self._explain_failure(row)
+        warn_about_inputs(row)
+
+    def _explain_failure(self, row: JobRow) -> JobFailed:
+        name = row["name"]
+        failed = self._client.show(name)["failures"]
+        others = [failure for failure in failed[-3:] if failure["message"] != row["reason"]]
+        remedies = {REMEDIES.get(classify_row(failure)) for failure in failed}
+        build_log = read_build_log(self._client, name)
+
+        def describe(messages: Iterable[str]) -> str:
             reason = "; ".join(filter(None, (row["reason"], *messages, *remedies)))
             reason = reason or f"{row['cancelled']} of its instances did not run to the end"
-            message = f"{row['name']} {row['state']}: {reason}"
-            raise JobFailed(append_build_log(self._client, row["name"], message))
-        warn_about_inputs(row)
+            return f"{row['state']}: {reason}\n{build_log}".rstrip()
+
+        named = describe(f"{name}.{failure['number']}: {failure['message']}" for failure in others)
+        error = JobFailed(f"{name} {named}")
+        error.outcome = describe(failure["message"] for failure in others)
+        return error
 
     @property
     def state(self) -> str:
@@ -434,6 +444,11 @@ def _warn_about_results(found: JobLocations, stacklevel: int) -> None:
     if failed := found.numbers_in("failed"):
         message = f"{format_instances(failed)} of {found.job['name']} failed; see its `attempts`"
         warnings.warn(message, FailedInstances, stacklevel=stacklevel)
+
+
+def classify_attempt(attempt: Attempt) -> FailureCause:
+    """Return the cause of an attempt's failure."""
+    return classify_failure(attempt.reason, attempt.exit_code, attempt.message)
 
 
 def _to_attempts(rows: Iterable[AttemptRow]) -> list[Attempt]:

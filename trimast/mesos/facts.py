@@ -12,8 +12,6 @@ AGENT: Final = "slave(1)"
 """The process names of Mesos, which are the first part of paths and pids."""
 SCHEDULER_PATH: Final = "/api/v1/scheduler"
 STREAM_ID: Final = "Mesos-Stream-Id"
-STALE_STREAM_ERRORS: Final = ("Framework is not subscribed", "didn't match the stream ID")
-"""Parts of the responses to calls on a stream whose leader has been replaced."""
 MASTER_CAPABILITIES: Final = ("AGENT_UPDATE", "AGENT_DRAINING")
 """The capabilities in MasterInfo. `/state` also lists QUOTA_V2."""
 AGENT_CAPABILITIES: Final = (

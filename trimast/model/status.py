@@ -59,6 +59,7 @@ class MasterStatus:
         impairment: Why the quorum cannot rely on it, such as `disk_stalled`; or null.
         can_commit: Whether it knows a leader, and a majority that can write follows that leader.
         files_error: Which files of jobs it still has to copy, or "". It can be ready meanwhile.
+        own_error: Like `error`, but "" if it only lacks a majority that can write.
     """
 
     id: str
@@ -80,6 +81,7 @@ class MasterStatus:
     impairment: str | None = None
     can_commit: bool = True
     files_error: str = ""
+    own_error: str | None = None
 
 
 class FailureKind(StrEnum):

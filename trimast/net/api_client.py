@@ -101,7 +101,7 @@ class _Write:
             raise error
         if self.is_withdrawn:
             problem = f"a response was lost, and its retry was refused ({error})"
-            raise OutcomeUnknown(f"{problem}; {UNKNOWN_EFFECT}") from None
+            raise OutcomeUnknown(problem, UNKNOWN_EFFECT) from None
         self.is_withdrawn = True
         self.refusal = error
 
@@ -362,7 +362,7 @@ class ApiClient:
                 try:
                     return self._exchange(method, path, query, body, send_by_s)
                 except OutcomeUnknown as error:  # A read has no effect to be unsure about.
-                    raise NoLeader(f"{str(error).partition(';')[0]}; try again") from None
+                    raise NoLeader(f"{error.problem}; try again") from None
                 except _Lost as lost:
                     if time.monotonic() > deadline_s:
                         raise NoLeader(f"{lost} failed during this request; try again") from None
@@ -496,8 +496,8 @@ class ApiClient:
                     raise ConnectionError
                 if time.monotonic() > deadline_s:
                     raise OutcomeUnknown(
-                        f"{link.health['id']} has not responded for {self._timeout_s:g} s; "
-                        f"{UNKNOWN_EFFECT}"
+                        f"{link.health['id']} has not responded for {self._timeout_s:g} s",
+                        UNKNOWN_EFFECT,
                     )
                 patience_s = OVERDUE_S
             return link.connection.receive()
@@ -554,4 +554,4 @@ def _leaders_failed(leaders: list[str], *, is_known: bool) -> ClusterError:
     remedy = "check the logs for the cause before you retry"
     if is_known:
         return NoLeader(f"{failure}, and nothing was done; {remedy}")
-    return OutcomeUnknown(f"{failure}, and it is unknown whether it was carried out; {remedy}")
+    return OutcomeUnknown(f"{failure}, and it is unknown whether it was carried out", remedy)

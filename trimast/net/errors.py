@@ -4,10 +4,12 @@ import errno
 import json
 import os
 import socket
+from contextlib import suppress
 from enum import StrEnum
 from typing import Final
 
 from trimast.model.addresses import join_host_port
+from trimast.net.compat import old_messages
 
 _REMEDIES: Final = {
     errno.EADDRINUSE: "address already in use; stop the process that uses it (see `ss -ltnp`)",
@@ -52,6 +54,8 @@ REQUEST_HEADERS: Final = (REQUEST_ID_HEADER, REQUEST_SINCE_HEADER, REQUEST_WITHD
 FORWARD_HEADER: Final = "Trimast-Forward"
 DO_NOT_FORWARD: Final = {FORWARD_HEADER: "no"}
 """The request header with which a follower redirects to the leader, instead of forwarding."""
+ANSWERED_TRAILER: Final = "trimast-answered"
+"""The gRPC trailer that tells a master's status INTERNAL from one that gRPC has generated."""
 ADDRESSEE_HEADER: Final = "Trimast-Master"
 """The request header with the id of the master whose own state is wanted, whichever receives it."""
 
@@ -96,14 +100,26 @@ class ErrorCode(StrEnum):
         return cls.INTERNAL
 
 
+class ErrorReason(StrEnum):
+    """The optional `reason` of an error response, which refines its `code`.
+
+    These are not codes, because clients of release 1.0 print raw JSON for an unknown code.
+    """
+
+    JOB_UNKNOWN = "job_unknown"
+    MASTER_OUTDATED = "master_outdated"
+
+
 class ClusterError(Exception):
     """The cluster is unreachable or has refused a request. The message gives the remedy.
 
     Attributes:
         code: The kind of error.
+        subcode: The `reason` of the error response, which refines the code, or None.
     """
 
     code = ErrorCode.UNAVAILABLE
+    subcode: ErrorReason | None = None
 
 
 class InvalidRequest(ClusterError, ValueError):
@@ -141,12 +157,16 @@ class OutcomeUnknown(ClusterError):
 
     code = ErrorCode.OUTCOME_UNKNOWN
 
+    def __init__(self, problem: str = "", remedy: str | None = None) -> None:
+        message = problem if remedy is None else f"{problem}; {remedy}"
+        super().__init__(message)
+        self.problem = problem
+
 
 class MasterOutdated(ClusterError):
     """A master does not support the request, or is unreachable and has not said that it does."""
 
-    reason: Final = "master_outdated"
-    """Not an `ErrorCode`, because clients of release 1.0 print raw JSON for an unknown code."""
+    subcode = ErrorReason.MASTER_OUTDATED
 
 
 def error_from_response(status: int, body: bytes) -> ClusterError:
@@ -155,11 +175,15 @@ def error_from_response(status: int, body: bytes) -> ClusterError:
         document = json.loads(body)
         message = str(document["error"])
         code = ErrorCode(document["code"])
-        if document.get("reason") == MasterOutdated.reason:
-            return MasterOutdated(message)
+        reason = document.get("reason")
     except (ValueError, KeyError, TypeError):
         message = body.decode(errors="replace").strip()[:1_000] or f"HTTP status {status}"
         code = ErrorCode.for_status(status)
+        reason = None
+    if reason == ErrorReason.MASTER_OUTDATED:
+        return MasterOutdated(message)
+    if reason is None and code is ErrorCode.NOT_FOUND and old_messages.is_unknown_job(message):
+        reason = ErrorReason.JOB_UNKNOWN
     classes = (InvalidRequest, NotFound, Denied, Conflict, NoLeader, OutcomeUnknown)
     kinds = {kind.code: kind for kind in classes}
     kinds[ErrorCode.UNAUTHENTICATED] = Denied
@@ -167,4 +191,6 @@ def error_from_response(status: int, body: bytes) -> ClusterError:
     kinds[ErrorCode.REQUEST_EXPIRED] = OutcomeUnknown
     error = kinds.get(code, ClusterError)(message)
     error.code = code
+    with suppress(ValueError):  # There is no reason, or it is that of a later release.
+        error.subcode = ErrorReason(reason)
     return error

@@ -12,7 +12,8 @@ import grpc
 import grpc.aio
 
 from trimast.model.backoff import retry_delay_ms
-from trimast.net.errors import UNKNOWN_EFFECT
+from trimast.net.compat import old_messages
+from trimast.net.errors import ANSWERED_TRAILER, UNKNOWN_EFFECT
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.protos.trimast.v1 import cluster_pb2
 
@@ -44,11 +45,18 @@ def failure_of(error: grpc.aio.AioRpcError) -> Failure:
             return Failure.NOT_LEADING
         case grpc.StatusCode.UNAVAILABLE:
             return Failure.LOST
-        case grpc.StatusCode.INTERNAL if "caused an internal error" not in (error.details() or ""):
+        case grpc.StatusCode.INTERNAL if not _is_from_master(error):
             # This is not a response: gRPC reports it if a connection closes in mid-message.
             return Failure.LOST
         case _:
             return Failure.ANSWERED
+
+
+def _is_from_master(error: grpc.aio.AioRpcError) -> bool:
+    trailers = error.trailing_metadata() or ()
+    if any(key == ANSWERED_TRAILER for key, _ in trailers):
+        return True
+    return old_messages.is_internal_error(error.details() or "")
 
 
 class NoResponse(Exception):

@@ -14,7 +14,7 @@ from aiohttp.typedefs import Handler
 
 from trimast.model.addresses import join_host_port
 from trimast.model.status import RECENT_LOG_PATH
-from trimast.net.errors import CannotListen, ErrorCode
+from trimast.net.errors import CannotListen, ErrorCode, ErrorReason
 from trimast.net.listen_policy import REFUSED_BY_BROWSERS
 from trimast.net.listener import open_listener
 from trimast.net.tls_listener import TlsListener
@@ -195,7 +195,7 @@ def abort_connection(request: web.Request) -> None:
 
 
 def json_error(
-    status: int, message: str, code: ErrorCode | None = None, *, reason: str = ""
+    status: int, message: str, code: ErrorCode | None = None, *, reason: ErrorReason | None = None
 ) -> web.Response:
     document = {"error": message, "code": code or ErrorCode.for_status(status)}
     if reason:

@@ -353,6 +353,7 @@ class InstanceRow(TypedDict):
     version: int | None
     failures: int
     agent_key: NotRequired[str | None]
+    reason: NotRequired[str | None]
 
 # trimast.master.api.sandbox_routes.Isolation
 class Isolation(TypedDict):
@@ -383,6 +384,12 @@ class JobDetails(TypedDict):
     request_id: str
     schedule: Schedule | None
     rollout: Rollout | None
+
+# trimast.master.views.job_explanations.JobExplanation
+class JobExplanation(TypedDict):
+    lines: list[str]
+    is_waiting: NotRequired[bool]
+    needs: NotRequired[str | None]
 
 # trimast.master.api.log_routes.JobLogs
 class JobLogs(TypedDict):
@@ -597,6 +604,7 @@ class MasterStatus(TypedDict):
     impairment: NotRequired[str | None]
     can_commit: NotRequired[bool]
     files_error: NotRequired[str]
+    own_error: NotRequired[str | None]
 
 # trimast.model.status.MasterToken
 class MasterToken(TypedDict):

@@ -227,7 +227,7 @@ def _describe_failure(name: str, state: str) -> str:
         try:
             job.wait()
         except jobs.JobFailed as error:
-            reason = str(error).removeprefix(f"{name} ").replace(f"{name}.0: ", "")
+            reason = error.outcome or str(error)
         remedies = {"out_of_memory": "mem_mb", "time_limit": "runtime"}
         for attempt in job.attempts[-1:]:
             if attempt.reason in remedies:

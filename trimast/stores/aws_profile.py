@@ -11,7 +11,7 @@ from botocore import exceptions
 from botocore.config import Config
 from botocore.session import Session
 
-from trimast.stores.errors import StoreError, is_transient_response, redact
+from trimast.stores.errors import StoreError, is_certificate_error, is_transient_response, redact
 
 
 class AwsProfile:
@@ -84,7 +84,7 @@ def _is_transient(error: Exception) -> bool:
     if isinstance(error, exceptions.ClientError):
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
         return is_transient_response(status, error.response.get("Error", {}).get("Code", ""))
-    if "CERTIFICATE_VERIFY_FAILED" in str(error):
+    if is_certificate_error(error):
         return False
     # A `credential_process` that exits with an error has usually failed to reach its own server.
     outages = (

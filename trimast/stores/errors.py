@@ -81,3 +81,11 @@ def _reduce_url(word: str) -> str:
         return word
     authority = rest.partition("/")[0].partition("?")[0]
     return f"{scheme}://{authority.rpartition('@')[2]}"
+
+
+def is_certificate_error(error: Exception) -> bool:
+    """Return whether OpenSSL has rejected a server's certificate.
+
+    Each HTTP library wraps the `ssl.SSLError` in its own way, but all of them quote its code.
+    """
+    return "CERTIFICATE_VERIFY_FAILED" in str(error)

@@ -14,7 +14,7 @@ from google.auth import exceptions, load_credentials_from_dict
 from google.auth.credentials import with_scopes_if_required
 from google.auth.transport.requests import Request
 
-from trimast.stores.errors import StoreError, is_transient_response, redact
+from trimast.stores.errors import StoreError, is_certificate_error, is_transient_response, redact
 
 _SCOPES: Final = ["https://www.googleapis.com/auth/cloud-platform"]
 _TIMEOUT_S: Final = 30
@@ -66,7 +66,7 @@ class GoogleAccount:
             yield
         except Exception as error:  # google-auth also passes on the errors of files and parsers.
             if isinstance(error, exceptions.TransportError):
-                is_permanent = "CERTIFICATE_VERIFY_FAILED" in str(error)
+                is_permanent = is_certificate_error(error)
             else:
                 is_permanent = not is_transient_response(self._last_status)
             reason = str(error)

@@ -16,7 +16,9 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from trimast.agent.runtime.command_line import PATH
+from trimast.agent.runtime.podman import error_messages
 from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
+from trimast.agent.runtime.podman.error_messages import summarize
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.jobs.image_reference import is_local
 
@@ -29,19 +31,8 @@ ERROR_BYTES_MAX: Final = 64 * 1024
 _CHUNK_BYTES: Final = 64 * 1024
 _STORAGE_COMMANDS: Final = ("pull", "rm", "rmi")
 """Commands that lock podman's storage for a time that depends on the image or the task."""
-_NOT_AN_INDEX: Final = "single images as manifest lists"
-"""Part of the error with which podman declines to show the manifest of one architecture."""
 _ANONYMOUS_NAME_CHARS: Final = 64
 _DIGESTS: Final = "{{.Digest}}{{range .RepoDigests}} {{.}}{{end}}"
-_WRITE_ERRORS: Final = ("no space left on device", "disk quota exceeded", "read-only file system")
-_TRANSIENT_REGISTRY_ERRORS: Final = (
-    *("connection refused", "connection reset", "connection timed out", "no route to host"),
-    *("is unreachable", "i/o timeout", "handshake timeout", "unexpected eof", ": eof"),
-    *("server misbehaving", "temporary failure in name resolution"),
-    *("request timeout", "too many requests", " toomanyrequests", "internal server error"),
-    *("bad gateway", "service unavailable", "gateway timeout", "gateway time-out"),
-)
-"""podman has one exit code for all errors. Each phrase has a space, which no image name has."""
 _ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
 _ALL_NAMES: Final = "{{range .RepoTags}} {{.}}{{end}}{{range .NamesHistory}} {{.}}{{end}}"
 _INHERITED_VARIABLES: Final = (
@@ -164,7 +155,7 @@ class Podman:
         )
         if code != 0:
             raise classify_registry_error("pull", name, errors.strip() or f"exit {code}")
-        return _last_line(output)
+        return summarize(output)
 
     async def find_store(self) -> str:
         """Return the directory of all images. Raises PodmanFailed."""
@@ -176,16 +167,16 @@ class Podman:
         timeout_s = self._rules.pull_timeout_ms / 1000
         code, _, errors = await _run(["sync", "-f", store], "sync", timeout_s)
         if code != 0:
-            raise PodmanFailed(f"the image cannot be written to disk: {_last_line(errors)}")
+            raise PodmanFailed(f"the image cannot be written to disk: {summarize(errors)}")
 
     async def is_intact(self, image_id: str) -> bool:
         """Return whether the files of an image match their checksums. Raises PodmanFailed."""
         timeout_s = self._rules.pull_timeout_ms / 1000
         output = f"--output={os.devnull}"
         code, _, errors = await self._run("save", "--quiet", output, image_id, timeout_s=timeout_s)
-        reason = _last_line(errors)
+        reason = summarize(errors)
         # podman copies each layer to a temporary file. A failure there says nothing of the image.
-        if code != 0 and reason.endswith(_WRITE_ERRORS):
+        if code != 0 and error_messages.is_write_error(errors):
             raise PodmanFailed(f"the image {image_id} cannot be verified: {reason}")
         return code == 0
 
@@ -218,7 +209,7 @@ class Podman:
         with _credential_variables(credentials) as variables:
             code, output, errors = await self._run("manifest", "inspect", name, variables=variables)
         if code != 0:
-            if _NOT_AN_INDEX in errors:
+            if error_messages.is_single_image(errors):
                 return False
             raise classify_registry_error("manifest inspect", name, errors)
         try:
@@ -249,7 +240,7 @@ class Podman:
             exists, _, _ = await self._run("container", "exists", name)
             if exists == 1:
                 return None
-            raise PodmanFailed(f"podman container inspect: {_last_line(errors)}")
+            raise PodmanFailed(f"podman container inspect: {summarize(errors)}")
         try:
             [container] = json.loads(output)
             return _parse_state(container)
@@ -271,7 +262,7 @@ class Podman:
         command = [runtime, "delete", "--force", container_id]
         code, _, errors = await _run(command, f"{runtime} delete", COMMAND_TIMEOUT_S)
         if code != 0:
-            raise PodmanFailed(f"{runtime} delete: {_last_line(errors) or f'exit {code}'}")
+            raise PodmanFailed(f"{runtime} delete: {summarize(errors) or f'exit {code}'}")
 
     async def signal(self, name: str, signal_name: str) -> None:
         """Send a signal to a container. Raises PodmanFailed."""
@@ -297,7 +288,7 @@ class Podman:
         code, output, errors = await self._run(*args, timeout_s=timeout_s)
         if code != 0:
             raise PodmanFailed(
-                f"podman {_command_name(args)}: {_last_line(errors) or f'exit {code}'}"
+                f"podman {_command_name(args)}: {summarize(errors) or f'exit {code}'}"
             )
         return output
 
@@ -435,17 +426,8 @@ def _command_name(args: tuple[str, ...]) -> str:
 
 def classify_registry_error(command: str, name: str, errors: str) -> PodmanFailed:
     """Return the error of a command that has asked the registry of an image, from its stderr."""
-    message = f"podman {command} {name}: {_last_line(errors)}"
-    # The cause comes last, and so may be cut off in the message.
-    cause = errors.strip().rpartition("\n")[2].lower()
+    message = f"podman {command} {name}: {summarize(errors)}"
     # For a local image that is missing, podman tries a registry on localhost.
-    if not is_local(name) and any(phrase in cause for phrase in _TRANSIENT_REGISTRY_ERRORS):
+    if not is_local(name) and error_messages.is_registry_unavailable(errors):
         return RegistryUnavailable(message)
     return PodmanFailed(message)
-
-
-def _last_line(text: str) -> str:
-    lines = text.strip().splitlines()
-    if not lines:
-        return ""
-    return lines[-1].removeprefix("Error: ")[:500]

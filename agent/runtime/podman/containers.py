@@ -41,6 +41,7 @@ from trimast.agent.runtime.podman.records import (
     remove_empty_cgroups,
 )
 from trimast.agent.runtime.preparation import ContainerSpec
+from trimast.agent.sandbox.error_line import is_permission_error
 from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, LaunchId
@@ -541,8 +542,7 @@ def with_user_hint(event: ProcessExited, record: ContainerRecord) -> ProcessExit
     if not record.lacks_image_uids or event.exit_code not in _OWN_FAILURES:
         return event
     line = event.summary.last_error_line or event.last_output_line
-    is_denied = "permission denied" in line.lower() or "not permitted" in line.lower()
-    if not (is_denied or record.runs_entrypoint):
+    if not (is_permission_error(line) or record.runs_entrypoint):
         return event
     line = line[: ERROR_LINE_CHARS_MAX - len(_USER_HINT)] + _USER_HINT
     return replace(event, summary=replace(event.summary, last_error_line=line.lstrip()))

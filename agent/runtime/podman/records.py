@@ -13,6 +13,7 @@ from typing import Final
 
 from trimast.agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
+from trimast.agent.runtime.podman import error_messages
 from trimast.agent.runtime.podman.mounts import unpin_volumes
 from trimast.agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
@@ -155,7 +156,7 @@ class ContainerRecords:
 
 def read_last_error(path: str) -> str:
     """Return the last line of podman's output, or "" if there is none."""
-    return read_last_line(path).removeprefix("Error: ")[:500]
+    return error_messages.summarize(read_last_line(path))
 
 
 def remove_empty_cgroups(group: str, *, with_parents: bool = False) -> None:

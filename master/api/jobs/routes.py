@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
-from trimast.master.api.framework_routes import Explanation
 from trimast.master.api.jobs.parser import keep_grace_of_1_0, parse_job
 from trimast.master.api.jobs.responses import (
     JobActionResult,
@@ -46,7 +45,7 @@ from trimast.master.views.attempts import (
 )
 from trimast.master.views.failure_groups import item_of, select_like
 from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
-from trimast.master.views.job_explanations import explanation, survey_agents
+from trimast.master.views.job_explanations import JobExplanation, explain_job, survey_agents
 from trimast.master.views.job_rows import (
     InstanceRow,
     JobDetails,
@@ -67,6 +66,7 @@ from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.refusal import Refused
+from trimast.net.errors import ErrorReason
 from trimast.net.large_input import read_input
 from trimast.process.event_loop import Slice, rest, run_in_slices
 
@@ -350,7 +350,7 @@ class JobRoutes:
         )
 
     @route("GET", "/v1/jobs/{name}/explanation", Verb.VIEW)
-    async def explain_job(self, call: Call, name: str) -> Explanation:
+    async def explain_job(self, call: Call, name: str) -> JobExplanation:
         """Explain why a job is waiting.
 
         Args:
@@ -361,7 +361,7 @@ class JobRoutes:
         state = call.leader.state
         surveys = await run_in_slices(survey_agents(state, job))
         job = refresh_job(call, job)
-        return Explanation(explanation(state, job, surveys, with_messages=may_read))
+        return explain_job(state, job, surveys, with_messages=may_read)
 
     @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL, replay=replay_action)
     async def cancel_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
@@ -596,7 +596,7 @@ def find_job(call: Call, name: str) -> JobRecord:
     if name == LAST:
         raise ApiError(404, f"`{LAST}` is your newest job, but you have none; see: trimast jobs")
     advice = _suggest_name(call, name) or "see: trimast jobs --completed"
-    raise ApiError(404, f"there is no job {name:.250}; {advice}")
+    raise ApiError(404, f"there is no job {name:.250}; {advice}", reason=ErrorReason.JOB_UNKNOWN)
 
 
 def refresh_job(call: Call, job: JobRecord) -> JobRecord:

@@ -65,6 +65,12 @@ class Queue:
     fails_at_ms: int | None = None
 
 
+def describe_needs(job: JobInfo) -> str:
+    """Return the resources and ports that each instance needs."""
+    ports = f" and {pluralize(job.run.ports, 'port')}" if job.run.ports else ""
+    return f"{job.run.template.resources}{ports}"
+
+
 def explain(
     job: JobRecord,
     running: int,
@@ -81,12 +87,11 @@ def explain(
     name = job.info.name
     info = job.info
     waiting = 0 if job.cancelled else job.unstarted + retrying
-    ports = f" and {pluralize(info.run.ports, 'port')}" if info.run.ports else ""
     away = f"{queue.unreachable} unreachable, " if queue.unreachable else ""
     yield (
         f"{name}: {running - queue.unreachable} of {pluralize(info.count, 'instance')} "
         f"running, {away}{waiting + queue.prefetched} waiting; each needs "
-        f"{info.run.template.resources}{ports}"
+        f"{describe_needs(info)}"
     )
     if queue.is_braked:
         yield "  the brake holds the replacement of instances, because most agents are unresponsive"

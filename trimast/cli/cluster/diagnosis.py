@@ -24,6 +24,7 @@ from trimast.model.status import (
 from trimast.model.strings import pluralize
 from trimast.model.token_limits import validate_token_limits
 from trimast.model.units import DAY_MS, format_duration, format_mib
+from trimast.net.compat import old_messages
 
 # These limits are those of the alerts in alerts.yml.
 BACKUP_AGE_MAX_MS: Final = 2 * DAY_MS
@@ -79,6 +80,7 @@ class MasterRow:
 class CertificateExpiry:
     name: str
     expires_at_ms: int
+    is_authority: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,8 +200,10 @@ def _judge_master(member: MemberHealth, report: MasterStatus | None) -> MasterRo
     elif report.is_short_of_space:  # Release 1.0 reports only this flag.
         error = "its disk is nearly full"
         impairment = Impairment.DISK_FULL
-    elif not error and report.error != CANNOT_COMMIT:  # That error is not this master's fault.
-        error = report.error
+    elif not error:
+        error = report.own_error
+        if error is None:
+            error = old_messages.infer_own_error(report.error)
     return MasterRow(
         id=member.id,
         state=_state_of(report),
@@ -310,14 +314,15 @@ def _certificates(reports: Mapping[str, MasterStatus]) -> Iterator[CertificateEx
     for kind in ("authority", "own"):
         for name, report in reports.items():
             if kind in report.certificates:
-                owner = "the authority" if kind == "authority" else f"master {name}"
-                yield CertificateExpiry(owner, report.certificates[kind])
+                is_authority = kind == "authority"
+                owner = "the authority" if is_authority else f"master {name}"
+                yield CertificateExpiry(owner, report.certificates[kind], is_authority)
 
 
 def _certificate_problems(first: CertificateExpiry | None, now_ms: int) -> Iterator[Problem]:
     if first is None or first.expires_at_ms - now_ms >= CERTIFICATE_LEFT_MIN_MS:
         return
-    if first.name == "the authority":
+    if first.is_authority:
         remedy = "trimast tls rotate"
     else:
         remedy = "look for certificate_not_renewed in its log: trimast debug"

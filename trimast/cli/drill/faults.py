@@ -20,6 +20,7 @@ from trimast.local.lifecycle import cluster_in, kill_member, start_one
 from trimast.local.processes import launchers_under, send
 from trimast.local.startup import wait_until_serving
 from trimast.model.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
+from trimast.net.compat import old_messages
 from trimast.net.errors import UNKNOWN_EFFECT, NoLeader
 from trimast.net.http_peer import detail_in
 from trimast.net.responses import DrillState
@@ -155,7 +156,7 @@ class LeaderFault:
             raise _NoResponse(f"the leader at {leader} does not respond: {reason}") from error
         if response.status in {307, 503}:
             raise _NoResponse("the leader has changed, or is out of reach")
-        if response.status == 400 and "unknown query parameter" in detail_in(body):
+        if old_messages.is_unknown_parameter(response.status, detail_in(body)):
             raise Failed(
                 f"the leader at {leader} runs a release without this drill; upgrade all masters "
                 "to 1.1 or later"

@@ -21,6 +21,7 @@ from trimast.jobs.api import JobApi, has_finished
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
+from trimast.net.compat import old_messages
 from trimast.net.errors import reason_of
 from trimast.net.http_peer import HttpPeer, detail_in
 from trimast.net.responses import JobDetails
@@ -37,8 +38,6 @@ INSTANCE_WAIT_MAX_S: Final = 30.0
 """How long a connection waits for a healthy instance."""
 _PAUSE_S: Final = 0.5
 _FINAL_STATUSES: Final = frozenset({400, 401, 403})
-_NO_SUCH_ROUTE: Final = (404, "Not Found")
-"""The response of an agent of release 1.0. An unknown task has another message."""
 _NO_PORT: Final = "has no allocated port: name the port of its server, as in --to 8888"
 _READY_STATES: Final = frozenset({"running", "healthy"})
 
@@ -294,7 +293,7 @@ async def _open_tunnel(
             # The error lacks the body of the response, which has the reason.
             async with session.get(url, **agent.options) as response:
                 refusal = response.status, detail_in(await response.read())
-            if refusal == _NO_SUCH_ROUTE:
+            if old_messages.is_unknown_route(*refusal):
                 return None
             raise _NotConnected(*refusal) from None
         first_message = await tunnel.receive()

@@ -21,7 +21,7 @@ from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, form
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize
 from trimast.net.api_client import ABSENT_AGENT_STATES
-from trimast.net.errors import NotFound
+from trimast.net.errors import ErrorReason, NotFound
 from trimast.net.responses import AgentRow, JobDetails, JobRow
 from trimast.output.agent_client import ConnectionPool
 from trimast.output.errors import ReadError
@@ -69,7 +69,7 @@ class _Source:
         try:
             return locate(self.client, name, number)
         except NotFound as error:
-            if not str(error).startswith("there is no job"):
+            if error.subcode is not ErrorReason.JOB_UNKNOWN:
                 raise
             remedy = "to read an old job from its store, add --results URL"
             raise NotFound(f"{error}\n  {remedy}") from None

@@ -1,6 +1,5 @@
 """Waits for a job, and shows its output or its progress meanwhile."""
 
-import re
 import sys
 import time
 from dataclasses import replace
@@ -14,16 +13,11 @@ from trimast.cli.job.task_input import TaskInput
 from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
-from trimast.jobs.errors import (
-    COMMAND_NOT_FOUND,
-    JobFailed,
-    ResultsMissing,
-    find_remedy,
-    validate_same_inputs,
-)
+from trimast.jobs.errors import JobFailed, ResultsMissing, validate_same_inputs
+from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row, end_reason_of
 from trimast.jobs.report import describe_group, describe_time_left
-from trimast.model.jobs.choices import BUILD_FAILED
 from trimast.model.strings import printable
+from trimast.net.compat import old_messages
 from trimast.net.responses import Calls, JobDetails, JobRow
 
 EXPLAIN_AFTER_S: Final = 3.0
@@ -31,7 +25,6 @@ EXPLAIN_AFTER_S: Final = 3.0
 INTERVAL_S: Final = 0.5
 """How often the progress of an array is shown, and a closed output is noticed."""
 FAILURES_SHOWN: Final = 5
-_OWN_EXIT: Final = re.compile(r"Command exited with status [0-9]+")
 
 
 class JobWatch:
@@ -121,10 +114,10 @@ class JobWatch:
             for instance in shown["instances"]
         )
         if (job["waiting"] or job["outdated"]) and not is_busy:
-            lines = self._client.explain(self._name)[1:]
-            explanation = _without_ages(lines)
+            lines = self._client.list_obstacles(self._name)
+            explanation = old_messages.remove_ages(lines)
             has_changed = explanation != self._last_explanation
-            if has_changed and not any("no instances are" in line for line in lines):
+            if has_changed and lines:
                 self._last_explanation = explanation
                 click.echo("\n".join(map(printable, lines)), err=True)
 
@@ -264,14 +257,14 @@ class JobWatch:
         remedies: dict[str, None] = {}
         for failure in failures[:FAILURES_SHOWN]:
             message = failure["message"]
-            exit_code = failure["exit_code"] or 0
-            if job["count"] == 1 and message and not _OWN_EXIT.fullmatch(message):
+            if job["count"] == 1 and message and end_reason_of(failure) != "exited":
                 print_message(message)
-            is_missing = exit_code == COMMAND_NOT_FOUND or "No such file" in message
-            remedy = find_remedy(message, exit_code)
+            cause = classify_row(failure)
+            is_missing = cause is FailureCause.PROGRAM_MISSING
+            remedy = REMEDIES.get(cause)
             if remedy and not (is_missing and self._masters.is_local):
                 remedies[remedy] = None
-        if any(BUILD_FAILED in failure["message"] for failure in failures):
+        if any(classify_row(failure) is FailureCause.BUILD for failure in failures):
             self._print_build_log()
         for remedy in remedies:
             print_message(remedy)
@@ -323,16 +316,11 @@ class JobWatch:
         if not _is_waiting(job):
             return
         lines = list(self._client.explain(self._name))
-        if _without_ages(lines) != self._last_explanation and _is_waiting(
+        if old_messages.remove_ages(lines) != self._last_explanation and _is_waiting(
             self._client.show(self._name)["job"]
         ):
-            self._last_explanation = _without_ages(lines)
+            self._last_explanation = old_messages.remove_ages(lines)
             click.echo("\n".join(map(printable, lines)), err=True)
-
-
-def _without_ages(lines: list[str]) -> list[str]:
-    """Return an explanation without the parts that change every second."""
-    return [re.sub(r"\d+ s ago", "", line) for line in lines]
 
 
 def _is_waiting(job: JobRow) -> bool:

@@ -10,10 +10,10 @@ from trimast.jobs.calls.payload import unpack_outcomes
 from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, has_outcomes, indexes_of
 from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.errors import warn_about_inputs
+from trimast.jobs.failure_causes import FailureCause, classify_row
 from trimast.jobs.job import Job
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate
 from trimast.jobs.outputs import collect, read_files
-from trimast.model.jobs.choices import BUILD_FAILED
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
 from trimast.output.protocol import Entry
@@ -143,13 +143,14 @@ class Receiver:
         return [(index, CRASHED, b"", text, False) for index in self._missing.pop(number)]
 
     def _describe_failure(self, found: JobLocations, number: int) -> str:
-        reason = self._cluster.instance(self._job.name, number)["message"]
-        summary = f"its instance {self._job.name}.{number} failed: {reason}"
-        if BUILD_FAILED in reason and not self.build_error:
+        instance = self._cluster.instance(self._job.name, number)
+        has_build_failed = classify_row(instance) is FailureCause.BUILD
+        summary = f"its instance {self._job.name}.{number} failed: {instance['message']}"
+        if has_build_failed and not self.build_error:
             log = read_build_log(self._cluster, self._job.name)
             self.build_error = f"{summary}\n{log}".strip()
             return self.build_error
-        if BUILD_FAILED in reason:
+        if has_build_failed:
             return summary
         written = collect(found.only({number}), "stderr")[0].get(number, b"")
         end = written.decode(errors="replace")[-STDERR_CHARS:]

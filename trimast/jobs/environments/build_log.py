@@ -5,7 +5,8 @@ from contextlib import suppress
 from typing import Final
 
 from trimast.jobs.api import JobApi
-from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG
+from trimast.jobs.failure_causes import FailureCause, classify_row
+from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.strings import printable_lines
 from trimast.net.errors import ClusterError
 from trimast.net.responses import AttemptRow, InstanceRow
@@ -19,7 +20,7 @@ def read_build_log(cluster: JobApi, name: str) -> str:
         latest_by_agent = {
             failure["agent_id"]: failure
             for failure in _list_failures(cluster, name)
-            if BUILD_FAILED in failure["message"]
+            if classify_row(failure) is FailureCause.BUILD
         }
         for failure in list(latest_by_agent.values())[-AGENTS_ASKED_MAX:]:
             attempt = int(failure["task_id"].rpartition(".")[2])

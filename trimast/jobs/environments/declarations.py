@@ -16,6 +16,10 @@ CURRENT: Final = "current"
 class Unsatisfiable(BadDescription):
     """No versions satisfy the requirements. The message has the explanation of uv."""
 
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"requirements: {reason}")
+        self.reason = reason
+
 
 class PrivatePackage(BadDescription):
     """Agents could install a public package in the place of a private one."""
@@ -26,6 +30,10 @@ class CannotDescribe(BadDescription):
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"requirements: {reason}")
+
+
+class ConflictingUrls(CannotDescribe):
+    """The requirements name two sources for one package."""
 
 
 def read_text(path: Path) -> str:

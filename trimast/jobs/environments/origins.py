@@ -172,7 +172,7 @@ class PackageOrigins:
             output = self._uv.locate(map(str, pins.values()), options, directory)
         except Unsatisfiable as error:
             # The packages are installed, so this is no conflict of the user's requirements.
-            raise CannotDescribe(str(error).removeprefix("requirements: ")) from None
+            raise CannotDescribe(error.reason) from None
         self.add_annotations(output, directory)
         # uv may download a file to hash it, so it is asked only for the hashes that are needed.
         private = [str(pin) for name, pin in pins.items() if self.is_private(name)]

@@ -20,6 +20,7 @@ from trimast.jobs.environments.declarations import (
     LOCK,
     PYPROJECT,
     CannotDescribe,
+    ConflictingUrls,
     Unsatisfiable,
     find_lock,
     parse_toml,
@@ -197,9 +198,7 @@ class _Resolution:
                 arguments.append(str(lines))
             try:
                 output = self._compile_widest([*arguments, *_offer_trimast(Path(temporary))])
-            except BadDescription as error:
-                if "conflicting URLs" not in str(error):
-                    raise
+            except ConflictingUrls:
                 output = self._compile_widest(arguments)  # They say where Trimast is.
         # uv was not told the sources of locked packages, and may have found public namesakes.
         private = {

@@ -8,8 +8,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from trimast.jobs.environments.declarations import CannotDescribe, Unsatisfiable
+from trimast.jobs.environments.declarations import CannotDescribe, ConflictingUrls, Unsatisfiable
 from trimast.jobs.environments.wheels import Wheel, read_wheel
+from trimast.process import uv_messages
 from trimast.process.package_index import index_variables
 from trimast.process.uv import find_uv
 
@@ -110,7 +111,9 @@ class Uv:
         if result.returncode == 0:
             return result.stdout
         message = f"uv cannot {purpose}:\n{result.stderr[-_CHARS_SHOWN:].rstrip()}"
+        if uv_messages.has_conflicting_urls(result.stderr):
+            raise ConflictingUrls(message)
         # A build also reports this if its own tools are missing.
-        if "No solution found" in result.stderr and command[0] == "pip":
-            raise Unsatisfiable(f"requirements: {message}")
+        if uv_messages.is_unsatisfiable(result.stderr) and command[0] == "pip":
+            raise Unsatisfiable(message)
         raise CannotDescribe(message)

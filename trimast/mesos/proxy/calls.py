@@ -12,6 +12,7 @@ from typing import Final
 
 import structlog
 
+from trimast.mesos.protocol_messages import is_task_unknown
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost
 from trimast.protos.mesos.v1.mesos_pb2 import FrameworkID, Offer, TaskStatus
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
@@ -158,9 +159,6 @@ async def _wait(event: asyncio.Event, timeout_s: float) -> None:
         pass
 
 
-_UNKNOWN: Final = "Reconciliation: Task is unknown"
-
-
 class UnconfirmedLaunches:
     """Launches that may or may not have been committed.
 
@@ -204,7 +202,7 @@ class UnconfirmedLaunches:
         If so, its launch is added to `missing`, and the framework must not see the status.
         """
         launch = self._open.pop(status.task_id.value, None)
-        if launch is None or status.message != _UNKNOWN:
+        if launch is None or not is_task_unknown(status.message):
             return False
         if launch not in self.missing:  # The tasks of a group share one launch.
             self.missing.append(launch)

@@ -11,9 +11,9 @@ from typing import Final, Protocol
 import structlog
 
 from trimast.mesos.codecs.frameworks import framework_info_from_proto
+from trimast.mesos.protocol_messages import is_framework_removed
 from trimast.mesos.proxy.calls import CallQueue, CallResponse
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost
-from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE
 from trimast.protos.mesos.v1.mesos_pb2 import FrameworkInfo
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
@@ -141,7 +141,7 @@ class Framework:
         await self._send_event(event)
 
     async def _send_event(self, event: Event) -> None:
-        if event.type == Event.ERROR and FRAMEWORK_REMOVED_MESSAGE in event.error.message:
+        if event.type == Event.ERROR and is_framework_removed(event.error.message):
             self._is_removed = True
             if self._calls.is_tearing_down:
                 return  # It only confirms what the client has asked for.

@@ -8,7 +8,8 @@ import aiohttp
 from google.protobuf.message import DecodeError
 
 from trimast.mesos.calls import PROTOBUF
-from trimast.mesos.facts import SCHEDULER_PATH, STALE_STREAM_ERRORS, STREAM_ID
+from trimast.mesos.facts import SCHEDULER_PATH, STREAM_ID
+from trimast.mesos.protocol_messages import is_stale_stream
 from trimast.mesos.proxy.liveness import await_while_responsive
 from trimast.mesos.recordio import BadRecord, RecordReader
 from trimast.net.http_peer import HttpPeer
@@ -130,7 +131,7 @@ async def _post(
             text = await response.text()
     except (aiohttp.ClientError, TimeoutError) as error:
         raise StreamLost(str(error) or "no response") from error
-    if response.status == 503 or any(known in text for known in STALE_STREAM_ERRORS):
+    if response.status == 503 or is_stale_stream(text):
         raise StreamLost(text)
     if response.status >= 300:
         raise CallRefused(response.status, text)

@@ -21,6 +21,8 @@ const IMPAIRMENTS = {
   link_down: "cannot reach a master",
 };
 
+const ABSENT_STATES = ["no connection", "no leader"];
+
 /** @param {State} state @param {Actions} actions */
 export function cluster(state, actions) {
   const failover = state.failovers[0];
@@ -97,7 +99,7 @@ function card(master, newest, state, is_stream) {
         ["health", IMPAIRMENTS[master.impairment] ?? (master.short_of_space ? IMPAIRMENTS.disk_full : "ok")],
       ]
     : [];
-  return h("article", { class: `card ${state === "leading" ? "leads" : ""} ${state.startsWith("no ") ? "absent" : ""}`, key: master.id },
+  return h("article", { class: `card ${state === "leading" ? "leads" : ""} ${ABSENT_STATES.includes(state) ? "absent" : ""}`, key: master.id },
     h("h3", {}, master.id, badge(state)),
     h("p", { class: "quiet" }, master.advertised ?? master.http, is_stream && " · serves this page"),
     state === "not reachable" && h("p", {}, "Other masters are connected to it, this browser is not. If masters ask for credentials, open its page once."),

@@ -37,6 +37,7 @@ function summary(state, actions, details) {
   const status = row.is_held ? badge("held") : row.ended_at_ms !== null ? badge(row.state) : row.is_service ? serviceBadge(row) : badge(row.is_cron ? "active" : row.state);
   const figures = row.is_cron ? cronFigures(details, now) : row.is_service ? serviceFigures(row, responses.report?.data, now) : batchFigures(state, details);
   const lines = isExplained(row, route.query) ? responses.explanation?.data?.lines ?? [] : [];
+  const needs = responses.explanation?.data?.needs;
   const about = h("span", {}, `${kind}${row.owner && ` of ${row.owner}`}, submitted ${ago(row.submitted_at_ms, now)}`);
   return panel(row.name, { wide: true, key: "summary", aside: [status, about] }, h("div", { class: "job-summary" },
     errorMessage(responses.job.error),
@@ -47,7 +48,7 @@ function summary(state, actions, details) {
     row.is_service && rollout(details),
     row.reason && h("p", { class: "sum" }, row.is_cron && row.state !== "cancelled" && !row.is_held ? h("code", {}, row.reason) : `${row.is_held ? "held" : row.state}: ${row.reason}`),
     // The first line begins with the counts, which are shown already.
-    lines.length > 1 && h("ul", { class: "explanation", "aria-label": "why instances wait" }, [...lines.slice(1), lines[0].replace(/^.*?; /, "")].map((line) => h("li", {}, line.trim()))),
+    lines.length > 1 && h("ul", { class: "explanation", "aria-label": "why instances wait" }, [...lines.slice(1), needs ? `each needs ${needs}` : lines[0]].map((line) => h("li", {}, line.trim()))),
     row.results && h("p", { class: "sum" }, "Results are in ", h("code", {}, row.results)),
     may_control && serviceInputs(state, actions, row),
     may_control && buttons(state, [...serviceOperations(state, row), ...jobOperations(row)], actions)));

@@ -59,7 +59,7 @@ def test_the_hook_is_called_after_the_delay_and_the_commit(cluster: MachineClust
     cluster.release_log()
     assert len(cluster.calls) == 2
     cluster.wait(40_300)
-    assert "waiting for 2 machines, requested 41 s ago" in cluster.explain()
+    assert "waiting for 2 machines, requested at " in cluster.explain()
     assert "no agents" not in cluster.explain()
 
 

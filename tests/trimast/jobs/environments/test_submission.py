@@ -19,6 +19,7 @@ from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.model.ids import TaskId
 from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG, ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.launch_rules import check_launch
+from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import MasterOutdated
@@ -171,7 +172,9 @@ def test_a_failed_job_shows_the_log_of_its_build_once(served: ServedCluster) -> 
         served.write(task_id, **{BUILD_LOG: "gcc is missing\n"})
         agent_id = served.agent_of(task_id)
         report = served.core.ended(task_id, TaskState.FAILED, agent_id)
-        served.core.report_from(agent_id, replace(report, message=BUILD_FAILED))
+        message = f"Cannot start the task: {BUILD_FAILED}: uv has failed"
+        reason = StatusReason.CONTAINER_LAUNCH_FAILED
+        served.core.report_from(agent_id, replace(report, reason=reason, message=message))
     served.core.wait(30)
     with pytest.raises(jobs.JobFailed) as caught:
         jobs.Job("job").wait()
