@@ -15,8 +15,9 @@ from tests.harness.master.job_api import JobEdge
 from tests.harness.master.job_requests import Send, served
 from trimast.auth.principal import unrestricted
 from trimast.master.leader.effects import RespondToOperator
-from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.records import HoldCause, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.stored_sentences import HELD_BY_RESTORE, SET_ASIDE
 from trimast.model.ids import JobName
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
@@ -299,3 +300,14 @@ def test_an_update_names_the_owner_also_during_an_upgrade(tmp_path: Path) -> Non
         cluster.caller = unrestricted("ada")
         with pytest.raises(Conflict, match="belongs to mal"):
             cluster.client.submit(update)
+
+
+@served
+async def test_the_reason_of_a_hold_is_only_a_text(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs", JOB)
+    for rules_version in (2, 3):
+        edge.cluster.registry.rules_version = rules_version
+        for reason in (SET_ASIDE, HELD_BY_RESTORE):
+            await send("POST /v1/jobs/job/hold", {"reason": reason})
+            assert edge.cluster.job().hold_cause is HoldCause.USER
+            assert reason in (await send("GET /v1/jobs/job"))["job"]["reason"]
