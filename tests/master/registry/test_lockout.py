@@ -43,7 +43,7 @@ BEGIN = BeginLockout(
     recipient="age1new",
 )
 WITHOUT_CREDENTIALS = {
-    *("version", "_rules", "revoked_masters", "retired_masters", "retired_hosts", "handovers"),
+    *("version", "_rules", "revoked_masters", "retired_masters", "retired_hosts"),
     *("ca.pem", "masters.json", "former-masters", "balancer"),
 }
 
