@@ -21,6 +21,7 @@ from trimast.agent.server.tls_diagnosis import diagnose_tls
 from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
     AgentMessage,
+    AgentRejected,
     Goodbye,
     LinkId,
     MessageFromExecutor,
@@ -379,6 +380,8 @@ class MasterLink:
                 if isinstance(order, Welcome):
                     is_registered = True
                     self._is_welcomed = True
+                elif isinstance(order, AgentRejected):
+                    self._standby.on_rejected(invitation.address)
                 self._submit(OrderReceived(link_id, epoch, order))
         except BadMessage as error:
             return f"invalid message from the master: {error}", False

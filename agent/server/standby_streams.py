@@ -26,6 +26,8 @@ log = structlog.get_logger()
 BACKOFF_INITIAL_MS: Final = 50
 BACKOFF_MAX_MS: Final = 500
 REFUSED_BACKOFF_MAX_MS: Final = 2_000
+REJECTED_BACKOFF_MAX_MS: Final = 8_000
+"""Most rejections last until an operator acts, and each attempt may cost the leader a commit."""
 LINKED_PAUSE_S: Final = 1.0
 """The additional pause between the attempts of an agent that has a leader."""
 SPREAD_PER_AGENT_S: Final = 0.0005
@@ -92,6 +94,8 @@ class StandbyStreams:
         self._waiting_at: dict[str, str] = {}
         self._changed = asyncio.Event()
         self._refusals: dict[str, _Refusal] = {}
+        self._rejected_at: set[str] = set()
+        self._backing_off_from: set[str] = set()
 
     @property
     def is_turned_away(self) -> bool:
@@ -111,8 +115,14 @@ class StandbyStreams:
         if not self.is_linked:
             self._notify()
 
+    def on_rejected(self, address: str) -> None:
+        """Allow a longer pause before the next attempt at the master with this address."""
+        self._rejected_at.add(address)
+
     def restart(self, master_id: str, address: str) -> None:
         """Replace the stream to a master, whose connection may have died without a trace."""
+        if master_id in self._backing_off_from:
+            return  # That master has just responded, and a new stream would reset the backoff.
         address = self._waiting_at.get(master_id, address)
         if (task := self._tasks.pop(address, None)) is not None:
             task.cancel()
@@ -135,6 +145,7 @@ class StandbyStreams:
             while address in self._finder.addresses:
                 master_id = ""
                 was_registered = False
+                self._rejected_at.discard(address)
                 if self._finder.validate_port_owner(address, is_connected=False) is None:
                     channel = channel or self._finder.open_agent_channel(address)
                     master_id, was_registered = await self._stand_by(address, channel)
@@ -152,7 +163,7 @@ class StandbyStreams:
                     failures = 0
                 else:
                     failures += 1
-                await self._pause(failures, is_refused=bool(master_id) or address in self._refusals)
+                await self._pause(address, master_id, failures)
         finally:
             if channel is not None:
                 await channel.close()
@@ -227,14 +238,25 @@ class StandbyStreams:
         if self._finder.addresses != known:
             self.start()
 
-    async def _pause(self, failures: int, *, is_refused: bool) -> None:
-        max_ms = REFUSED_BACKOFF_MAX_MS if is_refused else BACKOFF_MAX_MS
+    async def _pause(self, address: str, master_id: str, failures: int) -> None:
+        """Wait before the next attempt. `master_id` is "" unless the master has responded."""
+        if address in self._rejected_at:
+            max_ms = REJECTED_BACKOFF_MAX_MS
+        elif master_id or address in self._refusals:
+            max_ms = REFUSED_BACKOFF_MAX_MS
+        else:
+            max_ms = BACKOFF_MAX_MS
         wait_ms: float = 0
         if failures:
             wait_ms = retry_delay_ms(
                 failures - 1, self._random, first_ms=BACKOFF_INITIAL_MS, max_ms=max_ms
             )
-        await asyncio.sleep(wait_ms / 1000 + self._spread_s())
+        if master_id and failures:
+            self._backing_off_from.add(master_id)
+        try:
+            await asyncio.sleep(wait_ms / 1000 + self._spread_s())
+        finally:
+            self._backing_off_from.discard(master_id)
         if self.is_linked:
             await self._pause_while_linked()
 

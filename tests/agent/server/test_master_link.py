@@ -17,7 +17,16 @@ from trimast.agent.core.events import LinkClosed, LinkOpened, OrderReceived, Unr
 from trimast.agent.server import master_link, standby_streams
 from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.agent.server.standby_notice import StandbyNotice
-from trimast.model.agent_link import Hello, LinkId, Ping, Pong, ReportsTaken, StatusReports, Welcome
+from trimast.model.agent_link import (
+    AgentRejected,
+    Hello,
+    LinkId,
+    Ping,
+    Pong,
+    ReportsTaken,
+    StatusReports,
+    Welcome,
+)
 from trimast.net.leader_finder import LeaderFinder
 from trimast.protos.trimast.v1 import agent_link_pb2
 
@@ -282,6 +291,37 @@ def test_an_agent_that_refuses_its_registration_reconnects_more_and_more_slowly(
         agent.is_refusing = True
         await agent.until(lambda event: isinstance(event, LinkOpened) and event.link_id == 4)
         assert attempts == [0, 1, 2]
+
+    tell(story)
+
+
+def test_finding_the_leader_does_not_end_the_backoff_of_a_rejected_agent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    limits_ms: list[int] = []
+    searches = asyncio.Semaphore(0)
+    restart = standby_streams.StandbyStreams.restart
+
+    def delay_for_an_hour(*_: object, max_ms: int, **__: object) -> int:
+        limits_ms.append(max_ms)
+        return 3_600_000
+
+    def count_search(streams: standby_streams.StandbyStreams, master_id: str, address: str) -> None:
+        if limits_ms:
+            restart(streams, master_id, address)
+            searches.release()
+
+    monkeypatch.setattr(standby_streams, "retry_delay_ms", delay_for_an_hour)
+    monkeypatch.setattr(standby_streams.StandbyStreams, "restart", count_search)
+    monkeypatch.setattr(master_link, "SEARCH_AFTER_MS", 20)
+
+    async def story(master: FakeMaster, agent: Agent) -> None:
+        master.rejection = AgentRejected("it is too small")
+        agent.is_refusing = True
+        async with asyncio.timeout(20):
+            for _ in range(4):
+                await searches.acquire()
+        assert limits_ms == [standby_streams.REJECTED_BACKOFF_MAX_MS]
 
     tell(story)
 
