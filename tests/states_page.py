@@ -93,7 +93,7 @@ instances, whether its silence can count for [the brake](agents.md#the-brake), a
 
 An agent that returns is active again, or draining if it was drained. `trimast agents` shows retired
 and gone agents as `unreachable`. It also shows what only the leader knows: that an agent is
-`disconnected`, `stalled` or `short_of_space`. Such an agent gets no new tasks in any phase.
+`disconnected`, or has a condition. Such an agent gets no new tasks in any phase.
 
 ### Connections
 

@@ -1,7 +1,7 @@
 """The routes for agents."""
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
@@ -11,7 +11,7 @@ from trimast.master.leader.events import BrakeReleased
 from trimast.master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.records import AgentRecord, Drain
 from trimast.master.registry.request_outcomes import RequestOutcome
-from trimast.master.views.cluster_counts import agent_state_of
+from trimast.master.views.agents.health import LISTED_STATES, listed_state
 from trimast.master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
 from trimast.master.views.rows import AgentRow, agent_row, disk_use_of
 from trimast.model.access import Verb
@@ -22,16 +22,10 @@ from trimast.model.ids import AgentId
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status import BRAKE_REMEDY
 
-_State = Literal[
-    "active",
-    "draining",
-    "short_of_space",
-    "stalled",
-    "disconnected",
-    "unreachable",
-    "stopping",
-    "stopped",
-]
+if TYPE_CHECKING:
+    _State = str
+else:
+    _State = Literal[LISTED_STATES]  # The router validates and documents these values.
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,12 +110,11 @@ class AgentRoutes:
             state: Only the agents in this state.
             label: Only the agents with these attributes, each as `KEY` or `KEY=VALUE`.
         """
-        state_of = agent_state_of(call.state)
 
         def matches(agent: AgentRecord) -> bool:
             return (
                 name in ("", agent.agent_id, agent.name, agent.info.hostname)
-                and state in (None, state_of(agent))
+                and state in (None, listed_state(agent, call.state))
                 and has_labels(
                     ((attribute.name, attribute.text) for attribute in agent.info.attributes), label
                 )
@@ -130,7 +123,7 @@ class AgentRoutes:
         return Listing(
             list(call.registry.agents.values()),
             key=lambda agent: f"{len(agent.agent_id):04}{agent.agent_id}",
-            row=lambda agent: agent_row(call.registry, agent, state_of(agent), call.state),
+            row=lambda agent: agent_row(call.registry, agent, call.state),
             matches=matches,
         )
 
@@ -144,7 +137,7 @@ class AgentRoutes:
         agent = _find(call, agent_id)
         registry = call.registry
         return AgentDetails(
-            agent_row(registry, agent, agent_state_of(call.state)(agent), call.state),
+            agent_row(registry, agent, call.state),
             reservation_rows(registry, agent.agent_id),
             volume_rows(registry, agent.agent_id, disk_use_of(call.state, agent.agent_id)),
             registry.jobs.count_unstored(agent.agent_id),

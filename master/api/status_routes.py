@@ -24,8 +24,8 @@ from trimast.master.registry.records import AgentRecord
 from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth
 from trimast.master.server.leader_check import LeaderCheck
-from trimast.master.views.agent_addresses import AgentAddresses
-from trimast.master.views.cluster_counts import SHORT_OF_SPACE, agent_state_of
+from trimast.master.views.agents.addresses import AgentAddresses
+from trimast.master.views.agents.health import describe_health
 from trimast.master.views.job_health import summarize_jobs
 from trimast.master.views.orphans import count_orphans
 from trimast.master.views.rows import disk_use_of, machine_report_of
@@ -197,29 +197,23 @@ class StatusRoutes:
         addresses = AgentAddresses()
         leader = self._leader_check.leadership.leader
         leader_state = None if leader is None else leader.state
-        stalls: dict[str, str] = {}
-        rejections: dict[str, str] = {}
-        if leader_state is not None:
-            for agent_id in leader_state.agents.outages:
-                agent_status = leader_state.agents.status(agent_id)
-                stalls[agent_id] = agent_status.conditions.get(Condition.STALLED, "")
-                if agent_status.rejection is not None:
-                    rejections[agent_id] = agent_status.rejection.detail
-        state_of = agent_state_of(leader_state)
         async for agent in self._agents():
-            state = state_of(agent)
+            health = describe_health(agent, leader_state)
+            state = health.state
             is_missed = agent.rules.is_missed
             if not is_missed:  # Nobody relies on it, whatever else is wrong with it.
                 state = agent.phase.value
-            addresses.add(agent, is_connected=state in {"active", "draining"})
+            is_serving = state in (AgentPhase.ACTIVE, AgentPhase.DRAINING)
+            addresses.add(agent, is_connected=is_serving)
             states[state] += 1
             if machine_report_of(leader_state, agent.agent_id).no_limits_reason:
                 without_limits += 1
             disk_users = disk_use_of(leader_state, agent.agent_id).users
             excessive = [use for use in disk_users if use.is_over_share]
-            if excessive and state != SHORT_OF_SPACE and len(over_disk_share) < MISSING_AGENTS_MAX:
+            is_full = state == Condition.SHORT_OF_SPACE  # Its problem names the users.
+            if excessive and not is_full and len(over_disk_share) < MISSING_AGENTS_MAX:
                 over_disk_share[agent.agent_id] = excessive
-            if state in {"active", "draining"}:
+            if is_serving:
                 versions[agent.info.version] += 1
                 if len(distrusted) < MISSING_AGENTS_MAX and (claims := agent.distrusted):
                     distrusted[agent.agent_id] = claims
@@ -229,10 +223,10 @@ class StatusRoutes:
                         id=agent.agent_id,
                         hostname=agent.info.hostname,
                         state=state,
-                        stall=stalls.get(agent.agent_id, ""),
+                        stall=health.stall,
                         name=agent.name,
-                        rejection=rejections.get(agent.agent_id, ""),
-                        disk_users=disk_users,
+                        problem=health.problem,
+                        remedy=health.remedy,
                     )
                 )
         return AgentSummary(

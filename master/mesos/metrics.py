@@ -150,7 +150,7 @@ def mesos_metrics(samples: Samples, *, uptime_s: float) -> dict[str, float]:
     return {name: float(number) for name, number in sorted(numbers.items())}
 
 
-_PRESENT: Final = ("active", "stopping")
+_PRESENT: Final = ("active", "stopping", "rejected")
 _ABSENT: Final = ("unreachable", "retired", "stopped", "gone")
 
 

@@ -10,7 +10,6 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from trimast.auth.principal import current_principal
 from trimast.master.leader.effects import LeaderEffect, SendOrder
-from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.state import LeaderState
 from trimast.master.mesos.operator_codec import (
     agent_to_proto,
@@ -253,7 +252,6 @@ def _agent_added(leader: LeaderState, agent_id: AgentId) -> _Event | None:
     agent = leader.registry.agents.get(agent_id)
     if agent is None:
         return None
-    link = leader.agents.link_of.get(agent_id)
     event = _Event(type=_Event.AGENT_ADDED)
     event.agent_added.agent.CopyFrom(
         agent_to_proto(
@@ -261,8 +259,7 @@ def _agent_added(leader: LeaderState, agent_id: AgentId) -> _Event | None:
             total=leader.registry.total_on(agent_id),
             used=shares_of_tasks(leader.registry, leader.registry.tasks_of_agent(agent_id)),
             offered=shares_of_offers(leader.ledger.offers_of(agent_id)),
-            connected=link is not None
-            and leader.agents.status(agent_id).connection is not Connection.ADMITTING,
+            connected=leader.agents.status(agent_id).is_registered,
         )
     )
     return event

@@ -9,13 +9,14 @@ from typing import Final, TypeVar
 from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
 from trimast.master.leader.agents.foreign_agents import list_foreign
+from trimast.master.leader.liveness.availability import UNAVAILABILITY_NAMES, find_unavailability
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.ownership import owner_of_job
 from trimast.master.registry.pool_records import Stage
-from trimast.master.registry.records import AgentRecord, FrameworkState
+from trimast.master.registry.records import FrameworkState
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.agents.health import METRIC_STATES, metric_state
 from trimast.master.views.cluster_counts import offered_resources, total_resources, used_resources
 from trimast.master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
 from trimast.master.views.orphans import count_orphans
@@ -89,14 +90,7 @@ class StateCollector:
         )
         runs = leader.allocation_runs if leader else 0
         yield _gauge("trimast_master_allocation_runs", "Allocation runs of this leader.", runs)
-        connected = len(leader.agents.link_of) if leader else 0
-        yield _gauge("trimast_master_agents_connected", "Connected agents.", connected)
-        stalled = len(leader.agents.stalled) if leader else 0
-        yield _gauge(
-            "trimast_master_agents_stalled",
-            "Connected agents that cannot start tasks: see trimast agents.",
-            stalled,
-        )
+        yield from _agent_metrics(self._registry, leader)
         yield _gauge(
             "trimast_master_agents_foreign",
             "Agents of another cluster that try to register. The masters may have lost their data.",
@@ -168,7 +162,6 @@ class StateCollector:
 
     def _registry_metrics(self) -> Iterator[Metric]:
         registry = self._registry
-        yield _agents(registry.agents.values())
         yield _gauge(
             "trimast_master_jobs_with_lost_results",
             "Finished jobs with results that a restart of a machine has destroyed.",
@@ -402,33 +395,53 @@ def _gauge(name: str, description: str, value: float) -> Metric:
     return GaugeMetricFamily(name, description, value=float(value))
 
 
-def _state_label(agent: AgentRecord) -> str:
-    phase = agent.phase
-    if phase is AgentPhase.DRAINING:
-        return AgentPhase.ACTIVE  # It still runs tasks, and release 1.0 has counted it there.
-    return phase
-
-
-def _agents(agents: Iterable[AgentRecord]) -> Metric:
-    description = (
+def _agent_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:
+    states = dict.fromkeys(METRIC_STATES, 0)
+    reasons = dict.fromkeys(UNAVAILABILITY_NAMES, 0)
+    connected = 0
+    for agent in registry.agents.values():
+        unavailability = None
+        if leader is not None:
+            status = leader.agents.status(agent.agent_id)
+            connected += status.is_registered
+            unavailability = find_unavailability(agent, status)
+        states[metric_state(agent, unavailability)] += 1
+        if unavailability is not None:
+            reasons[unavailability.name] += 1
+    yield _by_label(
+        "trimast_master_agents",
         "Agents in the registry. Drained ones that are not connected are retired, not unreachable. "
-        "Those that have announced a shutdown are stopping, and then stopped."
+        "Those that have announced a shutdown are stopping, and then stopped. Only the leader "
+        "knows which are rejected.",
+        "state",
+        states,
     )
-    tally = Tally(map(_state_label, agents))
-    family = GaugeMetricFamily("trimast_master_agents", description, labels=["state"])
-    for state in AgentPhase:
-        if state is not AgentPhase.DRAINING:
-            family.add_metric([state], tally[state])
+    yield _by_label(
+        "trimast_master_agents_unavailable",
+        "Agents to which this leader gives no new tasks, by their main reason: see trimast status.",
+        "reason",
+        reasons,
+    )
+    yield _gauge("trimast_master_agents_connected", "Connected agents.", connected)
+    yield _gauge(
+        "trimast_master_agents_stalled",
+        "Connected agents that cannot start tasks: see trimast agents.",
+        len(leader.agents.stalled) if leader else 0,
+    )
+
+
+def _by_label(name: str, description: str, label: str, counts: Mapping[str, int]) -> Metric:
+    family = GaugeMetricFamily(name, description, labels=[label])
+    for value, count in counts.items():
+        family.add_metric([str(value)], count)
     return family
 
 
 def _by_state(
     name: str, description: str, states: Iterable[_StateT], tally: Mapping[_StateT, int]
 ) -> Metric:
-    family = GaugeMetricFamily(name, description, labels=["state"])
-    for state in states:
-        family.add_metric([state.value], tally.get(state, 0))
-    return family
+    counts = {state.value: tally.get(state, 0) for state in states}
+    return _by_label(name, description, "state", counts)
 
 
 def _pool_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:

@@ -1,20 +1,14 @@
 """Cluster-wide totals of resources, and of agents, tasks and jobs by state."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final
 
-from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agent_lifecycle import AgentPhase
-from trimast.master.registry.records import AgentRecord, AgentState
+from trimast.master.registry.records import AgentState
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.agents.health import listed_state
 from trimast.model.resources import Resources, total_scalars
-
-SHORT_OF_SPACE: Final = "short_of_space"
-STALLED: Final = "stalled"
-DISCONNECTED: Final = "disconnected"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +35,7 @@ def cluster_counts(registry: RegistryState, leader: LeaderState | None) -> Clust
     jobs = registry.jobs
     open_jobs = (job for name, job in jobs.records.items() if name not in jobs.finished)
     return ClusterCounts(
-        agents=_counted(map(agent_state_of(leader), registry.agents.values())),
+        agents=_counted(listed_state(agent, leader) for agent in registry.agents.values()),
         frameworks=_counted(f.state.value for f in registry.frameworks.values()),
         tasks={state.value: count for state, count in registry.tasks_by_state().items()},
         jobs=_counted(jobs.state_of(job).value for job in open_jobs),
@@ -68,31 +62,6 @@ def used_resources(registry: RegistryState) -> dict[str, int]:
 
 def offered_resources(leader: LeaderState) -> dict[str, int]:
     return _scalars(opened.offer.resources for opened in leader.ledger.open_offers.values())
-
-
-def agent_state(agent: AgentRecord) -> str:
-    """Return the agent's phase, as listings name it."""
-    phase = agent.phase
-    if phase in (AgentPhase.RETIRED, AgentPhase.GONE):
-        return AgentPhase.UNREACHABLE.value  # Scripts for release 1.0 wait for this.
-    return phase.value
-
-
-def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
-    """Return a function that gives the state of an agent. Only a leader knows its connection."""
-
-    def state_of(agent: AgentRecord) -> str:
-        if leader is not None and agent.agent_id in leader.agents.stalled:
-            return STALLED
-        if agent.is_reachable and leader is not None:
-            if agent.agent_id not in leader.agents.link_of:
-                return DISCONNECTED
-            conditions = leader.agents.status(agent.agent_id).conditions
-            if Condition.SHORT_OF_SPACE in conditions and Condition.STOPPING not in conditions:
-                return SHORT_OF_SPACE
-        return agent_state(agent)
-
-    return state_of
 
 
 def _counted(states: Iterable[str]) -> dict[str, int]:

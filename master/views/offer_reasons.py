@@ -30,7 +30,7 @@ class Verdict(Enum):
     if the roles of a framework have different verdicts, the last one counts.
     """
 
-    CLOSED = "no new tasks: disconnected, stalled, drained or short of disk space"
+    CLOSED = "no new tasks: see trimast agents"
     LIMITED = "withheld by a quota limit or by the guarantees of other roles"
     FULL = "too few free resources for an offer"
     RESERVED_FOR_JOB = "reserved for a job that has waited a long time"

@@ -8,7 +8,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import (
     AgentRecord,
@@ -111,8 +110,8 @@ def take_view(leader: LeaderState) -> RegistryView:
         ],
         linked=frozenset(
             agent_id
-            for agent_id, link in leader.agents.link_of.items()
-            if leader.agents.status(agent_id).connection is not Connection.ADMITTING
+            for agent_id in leader.agents.link_of
+            if leader.agents.status(agent_id).is_registered
         ),
         subscribed=frozenset(subscribed),
         recent_jobs=recent_jobs,

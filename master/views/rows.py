@@ -3,10 +3,10 @@
 from collections.abc import Container
 from dataclasses import dataclass
 
-from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.agents.health import describe_health
 from trimast.model.agent import MachineUsage
 from trimast.model.agent_link import NO_MACHINE_REPORT, MachineReport
 from trimast.model.attributes import format_attributes
@@ -43,8 +43,8 @@ class AgentRow:
 
     Attributes:
         id: The id of the agent.
-        state: active, draining, short_of_space, stalled, disconnected, unreachable, stopping or
-            stopped.
+        state: active, draining, disconnected, unreachable, stopping, stopped, or a condition such
+            as stalled or short_of_space.
         name: The host name of its machine if that is known, and otherwise `hostname`.
         hostname: The name at which other machines reach it.
         http: The agent's `host:port`, or "" if it has no HTTP server.
@@ -61,6 +61,9 @@ class AgentRow:
         gpus: The GPUs in use, each with its task.
         broken_gpus: The GPUs that take no new tasks, each with the reason.
         stall: Why a stalled agent cannot start tasks, or "".
+        problem: Why it gets no tasks, such as `stalled: podman does not respond`; or "" if the
+            leader knows no more than `state`.
+        remedy: What an operator can do about `problem`, or "".
         key: The SHA-256 of the public key in its certificate, in hexadecimal. It is "" if the agent
             was revoked, and null if the cluster has no authority.
     """
@@ -80,6 +83,8 @@ class AgentRow:
     gpus: str
     broken_gpus: str
     stall: str
+    problem: str
+    remedy: str
     key: str | None
     usage: MachineUsage | None
     no_limits_reason: str
@@ -171,14 +176,13 @@ def offer_row(offer: Offer) -> OfferRow:
     )
 
 
-def agent_row(
-    registry: RegistryState, agent: AgentRecord, state: str, leader: LeaderState | None
-) -> AgentRow:
+def agent_row(registry: RegistryState, agent: AgentRecord, leader: LeaderState | None) -> AgentRow:
     info = agent.info
     machine = machine_report_of(leader, agent.agent_id)
+    health = describe_health(agent, leader)
     return AgentRow(
         id=agent.agent_id,
-        state=state,
+        state=health.state,
         name=agent.name,
         hostname=info.hostname,
         http=info.http_address if info.http_port else "",
@@ -191,9 +195,9 @@ def agent_row(
         distrusted=agent.distrusted,
         gpus=gpus_in_use(registry, agent),
         broken_gpus=broken_gpus(agent),
-        stall=""
-        if leader is None
-        else leader.agents.status(agent.agent_id).conditions.get(Condition.STALLED, ""),
+        stall=health.stall,
+        problem=health.problem,
+        remedy=health.remedy,
         key=registry.access.key_of_agent(agent.agent_id),
         usage=machine.usage,
         no_limits_reason=machine.no_limits_reason,

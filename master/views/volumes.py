@@ -130,8 +130,9 @@ def _explain_instance(
 
 def _explain_moves(state: LeaderState, homes: Iterable[AgentId]) -> Iterator[str]:
     for home in sorted(homes):
-        if address := state.agents.status(home).moved_to:
+        move = state.agents.status(home).move
+        if move is not None and move.needs_confirmation:
             yield (
-                f"the disk of {home}, or a copy of it, has appeared at {address}; "
-                "the log of that agent says how to confirm a move"
+                f"the disk of {home}, or a copy of it, has appeared at {move.address}; "
+                "trimast status says how to confirm a move"
             )

@@ -2,14 +2,21 @@
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from trimast.model.strings import pluralize
+from trimast.model.units import format_mib
 from trimast.model.value import Value
 
 REPORTED_USERS_MAX: Final = 16
 REPORTED_VOLUMES_MAX: Final = 2_000
+NAMED_USERS_MAX: Final = 3
+DISK_USE_REMEDY: Final = (
+    "free space on the disk of its work directory, or enlarge it; "
+    "see: trimast volume list --agent {agent_id}"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,3 +82,12 @@ def summarize_disk_use(users: Iterable[UserDiskUse], volumes: Iterable[VolumeDis
     largest_volumes = heapq.nlargest(REPORTED_VOLUMES_MAX, volumes, key=lambda use: use.used_bytes)
     largest_volumes.sort(key=lambda use: use.volume_id)
     return DiskUse(tuple(largest_users), tuple(largest_volumes))
+
+
+def format_disk_use(users: Sequence[UserDiskUse]) -> str:
+    """Describe the first few users, such as `ann has 90.0 MiB in 3 files`."""
+    return ", ".join(
+        f"{use.user or 'an unknown user'} has {format_mib(use.used_bytes)} "
+        f"in {pluralize(use.used_inodes, 'file')}"
+        for use in users[:NAMED_USERS_MAX]
+    )

@@ -11,6 +11,7 @@ CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
 RECENT_LOG_PATH: Final = "/v1/debug/log"
 TARGETS_PATH: Final = "/v1/prometheus/targets"
 CANNOT_COMMIT: Final = "no write can commit: fewer than a majority of the masters can write"
+STALL_REMEDY: Final = "repair that on its machine, or reboot it; the agent then returns by itself"
 BRAKE_REMEDY: Final = (
     "repair the network; if the machines are really lost: trimast agent release-brake"
 )
@@ -171,11 +172,12 @@ class MissingAgent:
         id: The id of the agent.
         hostname: The address of the agent.
         state: `disconnected` at first, and `unreachable` after the agent timeout. A connected
-            agent is `stalled` or `short_of_space`. One that has announced its exit is `stopped`.
+            agent has a condition, such as `stalled`. One that has announced its exit is `stopped`.
         stall: Why a stalled agent cannot start tasks, or "".
         name: The host name of its machine if that is known, and otherwise `hostname`.
-        rejection: Why the leader has refused its latest registration, or "".
-        disk_users: The users who keep the most on its disk, if that is known.
+        problem: Why it gets no tasks, such as `stalled: podman does not respond`; or "" if the
+            leader knows no more than `state`.
+        remedy: What an operator can do about `problem`, or "".
     """
 
     id: str
@@ -183,8 +185,8 @@ class MissingAgent:
     state: str
     stall: str = ""
     name: str = ""
-    rejection: str = ""
-    disk_users: tuple[UserDiskUse, ...] = ()
+    problem: str = ""
+    remedy: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,9 +209,8 @@ class AgentSummary:
     """The agents of a cluster.
 
     Attributes:
-        states: The number of agents in each state: active, draining, short_of_space, stalled,
-            disconnected, stopping, stopped, unreachable, gone, or retired (drained and switched
-            off).
+        states: The number of agents in each state: one of the list of agents, gone, or retired
+            (drained and switched off).
         versions: The number of connected agents with each version.
         missing: Up to 20 agents that should accept tasks, but do not.
         backlog: The number of agents that wait for the leader to register them.

@@ -58,6 +58,8 @@ class AgentRow(TypedDict):
     gpus: str
     broken_gpus: str
     stall: NotRequired[str]
+    problem: NotRequired[str]
+    remedy: NotRequired[str]
     key: NotRequired[str | None]
     usage: NotRequired[MachineUsage | None]
     no_limits_reason: NotRequired[str]
@@ -641,8 +643,8 @@ class MissingAgent(TypedDict):
     state: str
     stall: NotRequired[str]
     name: NotRequired[str]
-    rejection: NotRequired[str]
-    disk_users: NotRequired[list[UserDiskUse]]
+    problem: NotRequired[str]
+    remedy: NotRequired[str]
 
 # trimast.master.api.file_routes.MissingFiles
 class MissingFiles(TypedDict):

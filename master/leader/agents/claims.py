@@ -14,6 +14,7 @@ from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrde
 from trimast.master.leader.link_traffic import Challenge
 from trimast.master.leader.liveness.events import MoveDetected
 from trimast.master.leader.liveness.links import AgentLink
+from trimast.master.leader.liveness.states import Move
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import RecordAgentCopy
@@ -154,7 +155,7 @@ def _decide(state: LeaderState, agent_id: AgentId, hello: Hello, now_ms: int) ->
         case Claim.COPY:
             return _refuse_copy(state, agent_id, record.info, hello, now_ms, is_final=True)
         case Claim.UNCONFIRMED:
-            move = MoveDetected(hello.info.http_address)
+            move = MoveDetected(Move(hello.info.http_address, needs_confirmation=True))
             effects = apply_agent_event(state, agent_id, move, now_ms)
             reason = (
                 f"{agent_id} has volumes, and last ran at {record.info.http_address}. If this is"
@@ -163,11 +164,13 @@ def _decide(state: LeaderState, agent_id: AgentId, hello: Hello, now_ms: int) ->
             )
             return [*effects, SendOrder(hello.link_id, AgentRejected(reason))]
         case Claim.POSTPONED:
+            move = MoveDetected(Move(hello.info.http_address, needs_confirmation=False))
+            effects = apply_agent_event(state, agent_id, move, now_ms)
             reason = (
                 f"{agent_id} last ran on another machine, at {record.info.http_address}; this one"
                 " takes over unless that returns within the agent timeout"
             )
-            return [SendOrder(hello.link_id, AgentRejected(reason))]
+            return [*effects, SendOrder(hello.link_id, AgentRejected(reason))]
 
 
 def _is_vacant(state: LeaderState, record: AgentRecord, now_ms: int) -> bool:

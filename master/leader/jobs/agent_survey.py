@@ -11,6 +11,7 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
     unschedulable_reason,
 )
+from trimast.master.leader.liveness.availability import Unavailability
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
 
@@ -51,7 +52,7 @@ class AgentSurvey:
     def __init__(self, job: JobInfo, rooms: Iterable[Room] = ()) -> None:
         self.job: Final = job
         self.able: set[AgentId] = set()
-        self.unable: dict[UnschedulableReason, UnableAgents] = {}
+        self.unable: dict[UnschedulableReason | Unavailability, UnableAgents] = {}
         self.placeable = 0
         self.possible = 0
         for room in rooms:

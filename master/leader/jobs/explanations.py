@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from trimast.master.leader.jobs.agent_survey import NAMED_MAX, AgentSurvey
 from trimast.master.leader.jobs.feasibility import Room, UnschedulableReason
+from trimast.master.leader.liveness.availability import Unavailability
 from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import CronState, JobRecord
@@ -248,9 +249,13 @@ def _explain_agents(
         yield "  no agent can ever run it, unless a larger or matching one is added"
     if survey.able and not job.policy.is_gang and starts_soon:
         yield f"  {_agents(len(survey.able), _HAVE)} room: instances will start shortly"
-    for reason in sorted(survey.unable):
+    for reason in sorted(survey.unable, key=lambda reason: reason.name.lower()):
         unable = survey.unable[reason]
-        verb, text = _TEXTS[reason]
+        if isinstance(reason, Unavailability):
+            verb = _ARE
+            text = reason.description
+        else:
+            verb, text = _TEXTS[reason]
         names = [_detail(job, reason, room, holder_of) for room in unable.examples]
         yield f"  {_agents(unable.count, verb)} {text}: {_listed(names)}"
         if reason.is_permanent:
@@ -269,9 +274,6 @@ def _explain_distrust(rooms: list[Room]) -> Iterator[str]:
 _ARE = ("is", "are")
 _HAVE = ("has", "have")
 _TEXTS = {
-    UnschedulableReason.UNREACHABLE: (_ARE, "unreachable"),
-    UnschedulableReason.STOPPED: (_ARE, "stopping or stopped"),
-    UnschedulableReason.DRAINING: (_ARE, "draining"),
     UnschedulableReason.CONSTRAINT: (("does", "do"), "not match `constraints`"),
     UnschedulableReason.NO_VOLUME: (
         ("does", "do"),
@@ -295,9 +297,6 @@ _TEXTS = {
         ("fails", "fail"),
         "every instance of it, so attempts there are backing off",
     ),
-    UnschedulableReason.STALLED: (_ARE, "stalled"),
-    UnschedulableReason.SHRUNK: (_ARE, "registering again with fewer resources"),
-    UnschedulableReason.SHORT_OF_SPACE: (_ARE, "short of disk space"),
     UnschedulableReason.RESERVED: (_ARE, "reserved for another job"),
     UnschedulableReason.BUSY: (("lacks", "lack"), "free resources"),
 }
@@ -317,7 +316,9 @@ def _listed(names: Sequence[str]) -> str:
     return text
 
 
-def _detail(job: JobInfo, reason: UnschedulableReason, room: Room, holder_of: HolderOf) -> str:
+def _detail(
+    job: JobInfo, reason: UnschedulableReason | Unavailability, room: Room, holder_of: HolderOf
+) -> str:
     if reason is UnschedulableReason.BUSY:
         needed = job.run.template.resources.scalars
         short = (name for name, milli in needed if room.free.scalar_milli(name) < milli)

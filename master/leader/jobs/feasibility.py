@@ -17,7 +17,8 @@ from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgen
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.jobs.volume_pins import Pins, keep_room_on, list_next_starts
-from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection
+from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
+from trimast.master.leader.liveness.states import AgentStatus, Connection
 from trimast.master.leader.usable_resources import usable_free, usable_total
 from trimast.master.registry.jobs.dependencies import reads_from_agents
 from trimast.master.registry.jobs.starts import number_active
@@ -51,12 +52,8 @@ class Obstacle(StrEnum):
 
 
 class UnschedulableReason(StrEnum):
-    """The reason why one agent cannot run an instance."""
+    """The reason why one agent cannot run an instance of a particular job."""
 
-    UNREACHABLE = "unreachable"
-    STALLED = "stalled"
-    STOPPED = "stopped"
-    DRAINING = "draining"
     CONSTRAINT = "constraint"
     """The agent's attributes do not match `constraints`."""
     NO_BRIDGE = "no_bridge"
@@ -69,9 +66,6 @@ class UnschedulableReason(StrEnum):
     """The release of the agent cannot download the job's input from other agents."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
-    SHRUNK = "shrunk"
-    """The agent has restarted with fewer resources, and has yet to register them."""
-    SHORT_OF_SPACE = "short_of_space"
     MAX_PER_AGENT = "max_per_agent"
     """The agent already runs `max_per_agent` instances of the job."""
     FAILING = "failing"
@@ -442,7 +436,7 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
     return list(found.groups.values())
 
 
-def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None:
+def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unavailability | None:
     """Return the reason why the agent cannot run another instance, or None if it can."""
     agent = room.agent
     # Permanent reasons come first, so that a passing one never suggests that waiting helps.
@@ -452,20 +446,10 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return reason
     if room.is_too_old:
         return UnschedulableReason.TOO_OLD
-    if agent.has_announced_stop:
-        return UnschedulableReason.STOPPED
-    if Condition.STALLED in room.status.conditions:
-        return UnschedulableReason.STALLED
-    if not agent.is_reachable or not room.status.takes_orders:
-        return UnschedulableReason.UNREACHABLE
-    if agent.drain is not None:
-        return UnschedulableReason.DRAINING
+    if unavailability := find_unavailability(agent, room.status):
+        return unavailability
     if room.volume_slots <= 0:
         return UnschedulableReason.NO_DATA
-    if Condition.SHRUNK in room.status.conditions:
-        return UnschedulableReason.SHRUNK
-    if Condition.SHORT_OF_SPACE in room.status.conditions:
-        return UnschedulableReason.SHORT_OF_SPACE
     if job.policy.max_per_agent is not None and room.running >= job.policy.max_per_agent:
         return UnschedulableReason.MAX_PER_AGENT
     if room.is_failing:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from trimast.master.leader.liveness.links import AgentLink
-from trimast.master.leader.liveness.states import Condition, OutageCause, Rejection
+from trimast.master.leader.liveness.states import Condition, Move, OutageCause, Rejection
 
 
 class FoundWaiting(Struct, frozen=True):
@@ -61,9 +61,9 @@ class LinkClosed(Struct, frozen=True):
 
 
 class MoveDetected(Struct, frozen=True):
-    """The agent's disk has appeared at another address, which an operator must confirm."""
+    """The agent's disk has appeared on another machine, which may not take over yet."""
 
-    address: str
+    move: Move
 
 
 class MarkingProposed(Struct, frozen=True):

@@ -146,6 +146,18 @@ class Rejection(Struct, frozen=True):
     detail: str
 
 
+class Move(Struct, frozen=True):
+    """The appearance of an agent's disk on another machine, which the leader has rejected.
+
+    Attributes:
+        address: The `host:port` of that machine.
+        needs_confirmation: Whether it waits for an operator, and not just for the agent timeout.
+    """
+
+    address: str
+    needs_confirmation: bool
+
+
 class AgentStatus(Struct, frozen=True):
     """Everything that the leader knows about whether an agent works: `state.agents.status(id)`.
 
@@ -154,7 +166,7 @@ class AgentStatus(Struct, frozen=True):
         outage: Its outage, or None exactly if it takes orders and is not stalled.
         rejection: The last refusal of its registration, until it is welcomed again.
         last_stall: The stall that it last reported, or None. It outlasts the link.
-        moved_to: The address at which its disk has appeared, until the agent connects.
+        move: The last appearance of its disk elsewhere, until the agent connects.
         is_being_marked: Whether a proposal to mark it unreachable is undecided.
     """
 
@@ -163,12 +175,17 @@ class AgentStatus(Struct, frozen=True):
     outage: Outage | None = None
     rejection: Rejection | None = None
     last_stall: str | None = None
-    moved_to: str | None = None
+    move: Move | None = None
     is_being_marked: bool = False
 
     @property
     def is_connected(self) -> bool:
         return self.connection not in _WITHOUT_LINK
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether it has a link that the leader has accepted."""
+        return self.is_connected and self.connection is not Connection.ADMITTING
 
     @property
     def takes_orders(self) -> bool:

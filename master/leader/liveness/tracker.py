@@ -194,7 +194,7 @@ class AgentTracker:
             case ev.MoveDetected() | ev.MarkingDecided() if status is UNKNOWN_AGENT:
                 return status  # It has been forgotten in the meantime.
             case ev.MoveDetected():
-                return replace(status, moved_to=event.address)
+                return replace(status, move=event.move)
             case ev.MarkingProposed():
                 assert not status.is_working
                 outage = self._continue_outage(status.outage, OutageCause.DISCONNECTION, now_ms)
@@ -220,7 +220,7 @@ class AgentTracker:
             cause = _cause_of(event.conditions)
             outage = Outage(now_ms, cause, _GRACE_MS.get(cause, 0), outage.unreachable_at_ms)
         connection = next_connection(status.connection, Trigger.HELLO_RECEIVED)
-        status = replace(status, connection=connection, outage=outage, moved_to=None)
+        status = replace(status, connection=connection, outage=outage, move=None)
         return self._set_conditions(status, event.conditions, now_ms)
 
     def _on_welcomed(self, status: AgentStatus, trigger: Trigger, now_ms: int) -> AgentStatus:

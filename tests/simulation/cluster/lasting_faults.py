@@ -20,7 +20,7 @@ from trimast.agent.server.stall_monitor import TEST_INTERVAL_S, TIMEOUT_S
 from trimast.master.leader.events import CommandRequested
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.registry.jobs.submission import SubmitJob
-from trimast.master.views.cluster_counts import agent_state_of
+from trimast.master.views.agents.health import listed_state
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.jobs.parser import job_from_fields
@@ -86,7 +86,7 @@ class FaultStory(Story):
         assert self.masters.newest is not None
         state = self.masters.newest.leader.state
         records = {record.info.hostname: record for record in state.registry.agents.values()}
-        return agent_state_of(state)(records[agent.name])
+        return listed_state(records[agent.name], state)
 
     def is_done(self, name: JobName) -> bool:
         job = self.masters.registry_log.state.jobs.records[name]

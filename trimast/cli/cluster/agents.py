@@ -19,6 +19,8 @@ OPTIONAL_COLUMNS = (
     "broken_gpus",
     "distrusted",
     "stall",
+    "problem",
+    "remedy",
     "usage",
     "disk_users",
     "no_limits_reason",
@@ -60,9 +62,11 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
 
 
 def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
-    # Masters of release 1.0 do not send these keys.
+    # Masters of earlier releases do not send these keys.
     cells: dict[str, object] = {
         "stall": "",
+        "problem": "",
+        "remedy": "",
         "usage": None,
         "disk_users": None,
         "no_limits_reason": "",
@@ -72,6 +76,9 @@ def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
     usage = row.get("usage")
     if usage and not as_json:
         cells["usage"] = _format_usage(usage)
+    if row.get("problem") and not as_json:
+        # The problem includes the stall, and a remedy is too long for a table.
+        cells.update(stall="", remedy="see: trimast status")
     if not as_json:
         largest = (row.get("disk_users") or [])[:DISK_USERS_SHOWN]
         cells["disk_users"] = ";".join(

@@ -1,16 +1,17 @@
 """Combines the reports of all masters into a verdict, with a remedy for each problem."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from trimast.model.disk_use import UserDiskUse
+from trimast.model.disk_use import DISK_USE_REMEDY, format_disk_use
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
 from trimast.model.status import (
     BRAKE_REMEDY,
     CANNOT_COMMIT,
+    STALL_REMEDY,
     BackupSummary,
     ClusterSummary,
     FailureKind,
@@ -23,7 +24,7 @@ from trimast.model.status import (
 )
 from trimast.model.strings import pluralize
 from trimast.model.token_limits import validate_token_limits
-from trimast.model.units import DAY_MS, format_duration, format_mib
+from trimast.model.units import DAY_MS, format_duration
 from trimast.net.compat import old_messages
 
 # These limits are those of the alerts in alerts.yml.
@@ -38,6 +39,9 @@ STALL_BRAKE_REMEDY: Final = (
 )
 NAMED_MAX: Final = 3
 """How many agents or jobs with the same problem are named, so that the output fits on a screen."""
+_EXPECTED_AGENT_STATES: Final = frozenset({"active", "draining", "stopping", "retired", "gone"})
+_AGENT_REMEDIES_OF_1_1: Final = {"stalled": STALL_REMEDY, "short_of_space": DISK_USE_REMEDY}
+"""Leaders before release 1.2 send no remedy with the state of an agent."""
 _IMPAIRMENT_REMEDIES: Final[Mapping[str, str]] = {
     Impairment.DISK_FULL: "free space outside its data directory",
     Impairment.DISK_STALLED: "on its machine, look for a frozen or failing disk: dmesg",
@@ -418,8 +422,8 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             yield _missing_agent_problem(agent, is_local=is_local)
     for agent_id, users in list(agents.over_disk_share.items())[:NAMED_MAX]:
         yield Problem(
-            f"users exceed their share of the disk of agent {agent_id}: {_format_disk_use(users)}",
-            _advise_on_disk_use(agent_id),
+            f"users exceed their share of the disk of agent {agent_id}: {format_disk_use(users)}",
+            DISK_USE_REMEDY.format(agent_id=agent_id),
         )
     for copied in agents.copies[:NAMED_MAX]:
         yield Problem(
@@ -427,12 +431,9 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             "refused",
             "on the copy: trimast join",
         )
-    states = Counter(agents.states)
-    absent = states["disconnected"] + states["unreachable"] + states["stopped"]
-    impaired = states["stalled"] + states["short_of_space"]
-    if absent + impaired > NAMED_MAX:
-        what = "accept no tasks" if impaired else "are not connected"
-        yield Problem(f"{absent + impaired} agents in total {what}", "trimast agents")
+    missing = sum(agents.states[state] for state in agents.states.keys() - _EXPECTED_AGENT_STATES)
+    if missing > NAMED_MAX:
+        yield Problem(f"{missing} agents in total accept no tasks", "trimast agents")
     for agent_id, claims in list(agents.distrusted.items())[:NAMED_MAX]:
         yield Problem(
             f"agent {agent_id} has claims that the masters do not trust: {claims}",
@@ -444,46 +445,21 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
 
 def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
     name = f"agent {agent.id} ({agent.name or agent.hostname})"
-    if agent.rejection:
-        return Problem(
-            f"the leader has rejected {name}: {agent.rejection}",
-            "restart it with its former settings, and drain it before you change them; "
-            f"or give up its tasks and results: trimast agent remove {agent.id}",
-        )
-    if agent.state == "stalled":
-        return Problem(
-            f"{name} is stalled: {agent.stall}",
-            "repair that on its machine, or reboot it; the agent then returns by itself",
-        )
-    if agent.state == "short_of_space" and agent.disk_users:
-        return Problem(
-            f"the disk of {name} is nearly full: {_format_disk_use(agent.disk_users)}",
-            _advise_on_disk_use(agent.id),
-        )
-    if agent.state == "short_of_space":
-        return Problem(
-            f"the disk of {name} is nearly full", "free space on the disk of its work directory"
-        )
-    if is_local:
+    if agent.problem:
+        return Problem(f"{name} is {agent.problem}", agent.remedy)
+    problem = f"{name} is {agent.state}"
+    if agent.stall:
+        problem += f": {agent.stall}"
+    if agent.state in _AGENT_REMEDIES_OF_1_1:
+        remedy = _AGENT_REMEDIES_OF_1_1[agent.state].format(agent_id=agent.id)
+    elif is_local:
         remedy = REVIVE
     else:
         remedy = (
             "on its machine: trimast start; "
             f"if that is lost or revoked: trimast agent remove {agent.id}"
         )
-    return Problem(f"{name} is {agent.state}", remedy)
-
-
-def _format_disk_use(users: Sequence[UserDiskUse]) -> str:
-    return ", ".join(
-        f"{use.user or 'an unknown user'} has {format_mib(use.used_bytes)} "
-        f"in {pluralize(use.used_inodes, 'file')}"
-        for use in users[:NAMED_MAX]
-    )
-
-
-def _advise_on_disk_use(agent_id: str) -> str:
-    return f"free space on that disk, or enlarge it; see: trimast volume list --agent {agent_id}"
+    return Problem(problem, remedy)
 
 
 def _lockout_problems(summary: ClusterSummary) -> Iterator[Problem]:

@@ -12,7 +12,7 @@ export function agents(state) {
   return panel("Agents", { wide: true, aside: data && !data.next && !state.route.query.after && count(data.items.length, "agent") },
     loaded(state.responses.agents, ({ items }) => table([
       ["Agent", (agent) => link(short(agent.id), "agent", agent.id)],
-      ["State", (agent) => [badge(agent.state), agent.broken_gpus ? [" ", badge("failed", "broken GPUs")] : null]],
+      ["State", (agent) => [badge(agent.state), agent.problem ? h("div", { class: "quiet" }, agent.problem) : null, agent.broken_gpus ? [" ", badge("failed", "broken GPUs")] : null]],
       ["Host", (agent) => agent.name ?? agent.hostname],
       ["Requested cores", (agent) => usage("", "cpus", agent)],
       ["Requested memory", (agent) => usage("", "mem", agent)],
@@ -63,7 +63,7 @@ export function agent(state, actions) {
       facts([
         ["name", found.name], ["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)],
         ["limits of tasks", isolation(state.responses.isolation)], ["attributes", found.attributes], ["GPUs in use", found.gpus],
-        ["stalled because", found.stall], ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
+        ["problem", found.problem || found.stall], ["remedy", found.remedy], ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
       ]),
       can(state, "operate") && buttons(state, agentOperations(found), actions)),
     Boolean(found.usage) && panel("Used on its machine", { wide: true, aside: `CPU wait: ${cpuWait(found)}` }, bars(measured(found))),

@@ -17,6 +17,7 @@ from trimast.master.leader.jobs.feasibility import (
     find_lasting_obstacle,
     unschedulable_reason,
 )
+from trimast.master.leader.liveness.availability import STOPPED, UNREACHABLE
 from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection
 from trimast.master.registry.records import AgentState
 from trimast.model.ids import JobName
@@ -117,7 +118,7 @@ def test_an_agent_must_be_both_active_and_connected(
     room = snapshot.rooms[AGENT]
     room.agent = replace(room.agent, state=state)
     room.status = AgentStatus(Connection.READY if is_connected else Connection.DISCONNECTED)
-    assert unschedulable_reason(snapshot.job, room) is UnschedulableReason.UNREACHABLE
+    assert unschedulable_reason(snapshot.job, room) is UNREACHABLE
 
 
 @pytest.mark.parametrize(
@@ -139,4 +140,4 @@ def test_a_stopping_agent_is_not_explained_by_its_disk(cluster: JobCluster) -> N
     room.agent = replace(room.agent, has_announced_stop=True)
     # A stopping agent reports this for the masters of release 1.0.
     room.status = AgentStatus(Connection.READY, {Condition.SHORT_OF_SPACE: ""})
-    assert unschedulable_reason(snapshot.job, room) is UnschedulableReason.STOPPED
+    assert unschedulable_reason(snapshot.job, room) is STOPPED

@@ -7,7 +7,7 @@ import pytest
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
 from trimast.master.leader.liveness import events as ev
 from trimast.master.leader.liveness.links import AgentLink
-from trimast.master.leader.liveness.states import Condition, OutageCause
+from trimast.master.leader.liveness.states import Condition, Move, OutageCause
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.model.agent_link import LinkId
 
@@ -44,7 +44,7 @@ def test_no_sequence_of_events_moves_an_outage_or_breaks_an_index() -> None:
             ev.ConditionCleared(condition),
             ev.LinkClosed(),
             ev.LinkClosed(OutageCause.RESTART),
-            ev.MoveDetected("host:1"),
+            ev.MoveDetected(Move("host:1", needs_confirmation=True)),
             ev.MarkingProposed(),
             ev.MarkingDecided(),
             ev.LossConfirmed(),

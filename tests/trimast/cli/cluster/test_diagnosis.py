@@ -205,7 +205,7 @@ def test_backlog_and_brake_have_a_remedy(
     assert len(problems) == count
 
 
-def test_connected_agents_that_accept_no_tasks_are_problems() -> None:
+def test_the_conditions_that_an_older_leader_reports_are_problems() -> None:
     missing = [
         MissingAgent("a1", "one", "stalled", "it hangs"),
         MissingAgent("a2", "two", "short_of_space"),
@@ -213,27 +213,25 @@ def test_connected_agents_that_accept_no_tasks_are_problems() -> None:
     summary = replace(SUMMARY, agents=replace(AGENTS, missing=missing))
     assert [found.problem for found in diagnose(reports(), summary, 0).problems] == [
         "agent a1 (one) is stalled: it hangs",
-        "the disk of agent a2 (two) is nearly full",
+        "agent a2 (two) is short_of_space",
     ]
 
 
 def test_the_users_who_fill_a_disk_are_named() -> None:
     use = UserDiskUse("mal", 90 << 20, 3, is_over_share=True)
-    full = MissingAgent("a1", "one", "short_of_space", disk_users=(use,))
-    agents = replace(AGENTS, missing=[full], over_disk_share={"a2": [use]})
+    agents = replace(AGENTS, over_disk_share={"a2": [use]})
     problems = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
     assert [found.problem for found in problems] == [
-        "the disk of agent a1 (one) is nearly full: mal has 90.0 MiB in 3 files",
         "users exceed their share of the disk of agent a2: mal has 90.0 MiB in 3 files",
     ]
 
 
-def test_a_rejected_agent_is_named_with_the_reason() -> None:
-    missing = [MissingAgent("a1", "one", "unreachable", rejection="it is too small")]
-    summary = replace(SUMMARY, agents=replace(AGENTS, missing=missing))
-    [found] = diagnose(reports(), summary, 0).problems
-    assert found.problem == "the leader has rejected agent a1 (one): it is too small"
-    assert "former settings" in found.remedy
+def test_an_unknown_condition_is_shown_and_counted_as_the_leader_describes_it() -> None:
+    missing = [MissingAgent("a1", "one", "hot", problem="too hot: 99 C", remedy="cool it")]
+    agents = replace(AGENTS, missing=missing, states={"hot": 4, "active": 1})
+    named, total = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    assert (named.problem, named.remedy) == ("agent a1 (one) is too hot: 99 C", "cool it")
+    assert total.problem == "4 agents in total accept no tasks"
 
 
 def test_an_agent_with_untrusted_claims_is_a_problem() -> None:

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import AGENT_INFO
 from trimast.master.registry.records import AgentCopy, AgentRecord, AgentState
-from trimast.master.views.agent_addresses import COPY_SHOWN_MS, AgentAddresses
+from trimast.master.views.agents.addresses import COPY_SHOWN_MS, AgentAddresses
 from trimast.model.ids import AgentId
 from trimast.model.status import CopiedAgent
 

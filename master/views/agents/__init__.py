@@ -1,0 +1,1 @@
+"""Views of agents: whether they work, and which machines have their addresses."""

@@ -1,0 +1,111 @@
+"""Placement, explanations, listings and metrics agree on why an agent gets no tasks."""
+
+import pytest
+from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
+
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.led_cluster import AGENT
+from tests.harness.leader.machine_cluster import CLONE, MachineCluster, with_job
+from trimast.master.leader.agent_changes import apply_agent_event
+from trimast.master.leader.liveness.availability import CONDITIONS, find_unavailability
+from trimast.master.leader.liveness.events import ConditionRaised
+from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection, Rejection
+from trimast.master.metrics.gauges import StateCollector
+from trimast.master.registry.clock import ClusterMs
+from trimast.master.views.agents.health import LISTED_STATES, AgentHealth, describe_health
+from trimast.master.views.job_explanations import explanation
+from trimast.model.agent_link import StopAnnounced
+from trimast.model.refusal import RefusalReason
+from trimast.replication.replicated_log import LogStatus
+
+
+def health_of(cluster: MachineCluster) -> AgentHealth:
+    return describe_health(cluster.record(), cluster.leader.state)
+
+
+def explain_new_job(cluster: MachineCluster) -> str:
+    name = cluster.submit(name="new")
+    assert not cluster.registry.jobs.running_on(name)
+    return "\n".join(explanation(cluster.leader.state, cluster.job(name)))
+
+
+def read_gauge(cluster: MachineCluster, name: str, **labels: str) -> float | None:
+    metrics = CollectorRegistry()
+    metrics.register(
+        StateCollector(
+            clock_ms=lambda: ClusterMs(0),
+            log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
+            peers=list,
+            registry=cluster.registry,
+            leader=lambda: cluster.leader.state,
+        )
+    )
+    return metrics.get_sample_value(f"trimast_master_{name}", labels)
+
+
+@pytest.mark.parametrize("condition", Condition)
+def test_every_condition_stops_placement_and_is_shown_everywhere(condition: Condition) -> None:
+    cluster = MachineCluster()
+    cluster.hello()
+    assert read_gauge(cluster, "agents_unavailable", reason=condition) == 0
+    apply_agent_event(
+        cluster.leader.state, AGENT, ConditionRaised(condition, "why"), cluster.now_ms
+    )
+    description = CONDITIONS[condition].description
+    assert f"1 agent is {description}: {AGENT}" in explain_new_job(cluster)
+    health = health_of(cluster)
+    assert health.state == condition
+    assert health.problem.startswith(description)
+    assert health.remedy
+    assert read_gauge(cluster, "agents_unavailable", reason=condition) == 1
+
+
+def test_the_released_states_remain() -> None:
+    connected = {"active", "draining", "short_of_space", "stalled", "stopping"}
+    assert connected | {"disconnected", "unreachable", "stopped"} <= set(LISTED_STATES)
+
+
+def test_a_rejected_agent_is_not_active_until_it_is_welcomed() -> None:
+    cluster = with_job(cpus=2)
+    cluster.disconnect(AGENT)
+    cluster.hello(info=an_agent(cpus=1))
+    health = health_of(cluster)
+    assert health.state == "disconnected"
+    assert "too few resources: its tasks use cpus:2" in health.problem
+    assert health.remedy.endswith(f"trimast agent remove {AGENT}")
+    assert "1 agent is rejected" in explain_new_job(cluster)
+    assert read_gauge(cluster, "agents", state="active") == 0
+    assert read_gauge(cluster, "agents_unavailable", reason="rejected") == 1
+    cluster.hello()
+    assert health_of(cluster) == AgentHealth("active")
+    assert read_gauge(cluster, "agents", state="active") == 1
+
+
+def test_an_unconfirmed_move_names_the_setting_that_confirms_it() -> None:
+    cluster = MachineCluster()
+    cluster.hello(keeps_job_volumes=True)
+    cluster.submit(volumes=["db:data"])
+    cluster.feed(StopAnnounced(cluster.current_link))
+    cluster.disconnect(AGENT)
+    cluster.hello(CLONE)
+    health = health_of(cluster)
+    assert "has appeared at host-1:5051" in health.problem
+    assert 'moved_from = "first"' in health.remedy
+
+
+def test_every_rejection_has_a_remedy_also_during_the_next_attempt() -> None:
+    agent = replace(with_job().record(), has_announced_stop=True)
+    for code in RefusalReason:
+        status = AgentStatus(Connection.ADMITTING, rejection=Rejection(code, "why"))
+        unavailability = find_unavailability(agent, status)
+        assert unavailability is not None
+        assert unavailability.name == "rejected"
+        assert unavailability.remedy
+
+
+def test_a_postponed_move_needs_no_operator() -> None:
+    cluster = with_job()
+    cluster.disconnect(AGENT)
+    cluster.hello(CLONE)
+    assert health_of(cluster).remedy.startswith("wait")
