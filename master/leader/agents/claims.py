@@ -5,7 +5,9 @@ earlier incarnation may have received. See docs/decisions/0087-incarnations.md.
 """
 
 from enum import Enum, auto
-from typing import Final
+from typing import Final, assert_never
+
+from msgspec.structs import replace
 
 from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.agents.foreign_agents import is_foreign, refuse_foreign
@@ -21,7 +23,17 @@ from trimast.master.registry.agents import RecordAgentCopy
 from trimast.master.registry.records import AgentRecord
 from trimast.model.addresses import join_host_port
 from trimast.model.agent import AgentInfo
-from trimast.model.agent_link import AgentRejected, Hello, LinkId, Ping, Pong
+from trimast.model.agent_link import (
+    AgentRejected,
+    BrokenGpus,
+    DiskSpace,
+    Hello,
+    LinkId,
+    Ping,
+    Pong,
+    Stall,
+    StopAnnounced,
+)
 from trimast.model.ids import AgentId
 
 PROBE_TIMEOUT_MS: Final = 4_000
@@ -103,6 +115,29 @@ def refuse_challenger(state: LeaderState, pong: Pong, now_ms: int) -> list[Leade
         return []
     del state.traffic.challenges[link.agent_id]
     return _refuse_copy(state, link.agent_id, link.info, hello, now_ms, is_final=is_proof)
+
+
+def amend_challenge(
+    state: LeaderState, report: Stall | DiskSpace | StopAnnounced | BrokenGpus
+) -> None:
+    """Update the waiting hello of a link, if it has one. An agent reports each change only once."""
+    for agent_id, challenge in state.traffic.challenges.items():
+        hello = challenge.hello
+        if hello.link_id != report.link_id:
+            continue
+        match report:
+            case Stall():
+                hello = replace(hello, stall=report.reason)
+            case DiskSpace():
+                hello = replace(hello, is_short_of_space=report.is_short)
+            case StopAnnounced():
+                hello = replace(hello, is_stopping=True)
+            case BrokenGpus():
+                hello = replace(hello, broken_gpus=report.gpus)
+            case _:
+                assert_never(report)
+        state.traffic.challenges[agent_id] = Challenge(hello, challenge.due_ms)
+        return
 
 
 def withdraw_challenge(state: LeaderState, link_id: LinkId) -> None:

@@ -1,6 +1,7 @@
 """Handles an agent's reports of a stall, a stop, a full disk or broken GPUs."""
 
 from trimast.master.leader.agent_changes import apply_agent_event
+from trimast.master.leader.agents.claims import amend_challenge
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.liveness.events import ConditionCleared, ConditionRaised
@@ -14,6 +15,7 @@ from trimast.model.agent_link import BrokenGpus, DiskSpace, Stall, StopAnnounced
 def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[LeaderEffect]:
     link = state.agents.links.get(event.link_id)
     if link is None:
+        amend_challenge(state, event)
         return []
     link.last_message_ms = now_ms
     known = {broken.gpu for broken in link.broken_gpus}
@@ -44,6 +46,7 @@ def on_disk_pressure_changed(
 ) -> list[LeaderEffect]:
     link = state.agents.links.get(event.link_id)
     if link is None:
+        amend_challenge(state, event)
         return []
     link.last_message_ms = now_ms
     condition = Condition.SHORT_OF_SPACE
@@ -59,6 +62,7 @@ def on_stall_reported(state: LeaderState, event: Stall, now_ms: int) -> list[Lea
     """
     link = state.agents.links.get(event.link_id)
     if link is None:
+        amend_challenge(state, event)
         return []
     link.last_message_ms = now_ms
     agent_id = link.agent_id
@@ -75,6 +79,7 @@ def on_stop_announced(state: LeaderState, event: StopAnnounced, now_ms: int) -> 
     """Stop using an agent. This precedes the reports about its tasks, so no retry lands there."""
     link = state.agents.links.get(event.link_id)
     if link is None:
+        amend_challenge(state, event)
         return []
     link.last_message_ms = now_ms
     effects = apply_agent_event(state, link.agent_id, ConditionRaised(Condition.STOPPING), now_ms)

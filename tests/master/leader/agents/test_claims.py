@@ -20,10 +20,12 @@ from trimast.master.views.volumes import explain_volumes
 from trimast.model.agent import NO_INCARNATION, Incarnation
 from trimast.model.agent_link import (
     AgentRejected,
+    DiskSpace,
     Hello,
     LinkId,
     Ping,
     Pong,
+    Stall,
     StopAnnounced,
     Welcome,
 )
@@ -187,3 +189,25 @@ def test_another_machine_gets_the_volumes_of_an_absent_agent_only_after_a_confir
     assert orders_in(cluster.hello(CLONE, moved_from=moved_from), Welcome)
     cluster.disconnect(AGENT)
     assert "has appeared" not in " ".join(explain_volumes(state, cluster.job(name)))
+
+
+@pytest.mark.parametrize(
+    ("claimed", "report", "gets_work"),
+    [
+        ({"stall": "it hangs"}, Stall(LinkId(2), ""), True),
+        ({"is_short_of_space": True}, DiskSpace(LinkId(2), is_short=False), True),
+        ({}, Stall(LinkId(2), "it hangs"), False),
+        ({}, DiskSpace(LinkId(2), is_short=True), False),
+        ({}, StopAnnounced(LinkId(2)), False),
+    ],
+)
+def test_a_report_counts_although_its_hello_still_waits(
+    claimed: dict[str, object], report: Stall | DiskSpace | StopAnnounced, gets_work: bool
+) -> None:
+    cluster = MachineCluster()
+    cluster.hello()
+    cluster.hello(REBOOTED, AGENT_INFO, **claimed)
+    cluster.feed(report)
+    assert orders_in(cluster.wait(DECIDED_MS), Welcome)
+    cluster.submit()
+    assert bool(cluster.all_running) is gets_work
