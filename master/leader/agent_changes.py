@@ -4,6 +4,7 @@ from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, LogAgentStall, propose
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
+from trimast.master.leader.frameworks.status_updates import announce_tasks
 from trimast.master.leader.liveness.events import AdmissionCommitted, AgentEvent
 from trimast.master.leader.liveness.states import UNKNOWN_AGENT, Condition
 from trimast.master.leader.liveness.tracker import StatusChange
@@ -11,6 +12,7 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import RecordAgentStall
 from trimast.model.ids import AgentId
+from trimast.model.status_update import StatusReason
 
 RECORD_AFTER_MS: Final = 1_000
 """The registry follows outages with this delay, so a mere reconnection causes no write."""
@@ -34,6 +36,10 @@ def apply_agent_event(
         _on_outage_changed(state, agent_id, change, now_ms)
     if after.last_stall != before.last_stall and after.is_connected:
         effects += _announce_stall(state, agent_id, after.last_stall, now_ms)
+    if before.outage is not None and before.outage.was_marked and after.is_working:
+        message = "The agent was unreachable and has reconnected"
+        reason = StatusReason.AGENT_REREGISTERED
+        effects += announce_tasks(state, agent_id, reason, message, now_ms)
     if after.accepts_tasks != before.accepts_tasks:
         effects += update_allocator(state, agent_id, now_ms)
     return effects

@@ -112,7 +112,8 @@ def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> Non
             is_confirmed=absence.is_confirmed,
         )
     for agent in state.registry.inactive_agents():
-        known[agent.agent_id] = replace(known.get(agent.agent_id, assumed), unreachable_at_ms=None)
+        outage = known.get(agent.agent_id, assumed)
+        known[agent.agent_id] = replace(outage, unreachable_at_ms=None, was_marked=True)
     state.agents.resume(records, assumed, known)
     for agent_id, outage in known.items():
         if outage.is_confirmed:

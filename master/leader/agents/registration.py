@@ -9,7 +9,6 @@ from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
-from trimast.master.leader.frameworks.status_updates import announce_tasks
 from trimast.master.leader.job_volumes import adopt_volumes, send_volumes
 from trimast.master.leader.link_traffic import ResultAudit
 from trimast.master.leader.liveness.events import (
@@ -48,7 +47,6 @@ from trimast.model.agent_link import (
 from trimast.model.ids import AgentId, MasterId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 
 
@@ -100,7 +98,6 @@ def _admit(
         if has_dead_tasks and validate_capacity(registry, agent_id, info.resources) is not None:
             effects += apply_agent_event(state, agent_id, ConditionRaised(Condition.SHRUNK), now_ms)
             info = replace(info, resources=record.claimed_info.resources)
-    link.was_unreachable = is_unreachable
     admission = AdmitAgent(agent_id, info, link.incarnation, is_stopping)
     return [*effects, propose(state, admission, now_ms, link.link_id)]
 
@@ -255,18 +252,13 @@ def _restart_registration(state: LeaderState, link: AgentLink, now_ms: int) -> l
 def _activate(
     state: LeaderState, link: AgentLink, tasks: list[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
-    """Send and announce what has waited for the end of the handshake."""
+    """Send what has waited for the end of the handshake."""
     record = state.registry.agents[link.agent_id]
     effects = resend_kills(link, record, tasks)
     effects += publish_survivors(state, link.link_id, now_ms)
     if record.is_audit_due and link.incarnation.id:
         state.traffic.audits[link.agent_id] = ResultAudit(link.link_id)
         state.schedule_by(PeriodicTask.AUDIT_RESULTS, now_ms, now_ms)
-    if link.was_unreachable:
-        link.was_unreachable = False
-        message = "The agent was unreachable and has reconnected"
-        reason = StatusReason.AGENT_REREGISTERED
-        effects += announce_tasks(state, link.agent_id, reason, message, now_ms)
     return effects
 
 

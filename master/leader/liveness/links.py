@@ -28,8 +28,6 @@ class AgentLink(Struct):
     Attributes:
         last_message_ms: When the last message of any kind arrived.
         ping_at_ms: The time of the next ping, which has been announced to the agent.
-        was_unreachable: Whether frameworks were told that its tasks are unreachable, in which case
-            they must also be told that the tasks are back.
         ip_address: The address that it connected from, or "" if unknown.
         is_new: Whether it has just been assigned its id.
         can_bridge: Whether tasks without an image can have their own IP address there.
@@ -52,7 +50,6 @@ class AgentLink(Struct):
     digest: bytes
     last_message_ms: int
     ping_at_ms: int
-    was_unreachable: bool = False
     ip_address: str = ""
     is_new: bool = False
     can_bridge: bool = False

@@ -124,6 +124,7 @@ class Outage(Struct, frozen=True, gc=False):
         unreachable_at_ms: When to mark the agent unreachable, or None if that has been proposed.
         is_confirmed: Whether an operator has confirmed the loss by releasing the brake.
         has_stalled: Whether the agent has reported a stall at any time during the outage.
+        was_marked: Whether it was marked unreachable, even if an admission has reversed that.
     """
 
     since_ms: int
@@ -132,6 +133,7 @@ class Outage(Struct, frozen=True, gc=False):
     unreachable_at_ms: int | None = None
     is_confirmed: bool = False
     has_stalled: bool = False
+    was_marked: bool = False
 
     @property
     def lost_since_ms(self) -> int:

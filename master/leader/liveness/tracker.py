@@ -198,7 +198,7 @@ class AgentTracker:
             case ev.MarkingProposed():
                 assert not status.is_working
                 outage = self._continue_outage(status.outage, OutageCause.DISCONNECTION, now_ms)
-                outage = replace(outage, unreachable_at_ms=None)
+                outage = replace(outage, unreachable_at_ms=None, was_marked=True)
                 return replace(_end_wait(status), outage=outage, is_being_marked=True)
             case ev.MarkingDecided():
                 return replace(status, is_being_marked=False)

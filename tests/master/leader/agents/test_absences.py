@@ -4,14 +4,27 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, SETTINGS, orders_in
+from tests.harness.leader.led_cluster import (
+    AGENT,
+    AGENT_INFO,
+    FRAMEWORK,
+    LINK,
+    SETTINGS,
+    TASK,
+    a_cluster_with_agent_and_framework,
+    orders_in,
+    updates_in,
+)
 from tests.harness.leader.machine_cluster import FIRST, MachineCluster, with_job
 from trimast.master.leader.agents.absences import RECORDED_MAX, TAKEOVER_GRACE_MS
+from trimast.master.leader.events import AgentDisconnected
 from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
 from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.records import Absence
-from trimast.model.agent_link import AgentRejected, Goodbye, Hello, Inventory, Stall
+from trimast.model.agent import HeldTask
+from trimast.model.agent_link import AgentRejected, Goodbye, Hello, Inventory, LinkId, Stall
 from trimast.model.ids import AgentId
+from trimast.model.task_lifecycle import TaskState
 
 RECORDED_MS = 2_100
 
@@ -189,3 +202,14 @@ def test_the_time_to_return_after_the_brake_survives_a_failover(
             cluster.hello()
         cluster.wait(1_000)
     assert is_replaced(cluster) is not returns
+
+
+def test_a_framework_learns_that_its_task_is_back_despite_an_interrupted_handshake() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    held = HeldTask(FRAMEWORK, TASK, cluster.running_task())
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.wait(2 * SETTINGS.agent_timeout_ms)
+    assert not updates_in(cluster.agent_connects(link_id=LinkId(2)))
+    cluster.feed(AgentDisconnected(LinkId(2)))
+    updates = updates_in(cluster.agent_connects(link_id=LinkId(3), holding=[held]))
+    assert [update.state for update in updates] == [TaskState.RUNNING]
