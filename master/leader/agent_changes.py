@@ -6,7 +6,7 @@ from trimast.master.leader.effects import LeaderEffect, LogAgentStall, propose
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.frameworks.status_updates import announce_tasks
 from trimast.master.leader.liveness.events import AdmissionCommitted, AgentEvent
-from trimast.master.leader.liveness.states import UNKNOWN_AGENT, Condition
+from trimast.master.leader.liveness.states import UNKNOWN_AGENT
 from trimast.master.leader.liveness.tracker import StatusChange
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
@@ -67,9 +67,7 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
     agent = state.registry.agents.get(agent_id)
     if agent is None or state.ledger.accounts[agent_id].lost is not None:
         return
-    status = state.agents.status(agent_id)
-    is_absent = not status.is_connected or Condition.STALLED in status.conditions
-    if is_absent or not agent.is_reachable:
+    if not state.agents.status(agent_id).is_working:
         state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
 
 

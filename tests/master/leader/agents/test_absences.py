@@ -213,3 +213,14 @@ def test_a_framework_learns_that_its_task_is_back_despite_an_interrupted_handsha
     cluster.feed(AgentDisconnected(LinkId(2)))
     updates = updates_in(cluster.agent_connects(link_id=LinkId(3), holding=[held]))
     assert [update.state for update in updates] == [TaskState.RUNNING]
+
+
+def test_an_unfinished_handshake_does_not_hold_the_quota_of_a_replacement() -> None:
+    cluster = with_job(lost_after="10s", role="team")
+    cluster.set_role("team", limit="cpus:1")
+    cluster.connect("spare")
+    cluster.disconnect(AGENT)
+    hello = Hello(cluster.newest_link, AGENT, AGENT_INFO, b"other tasks", 0, incarnation=FIRST)
+    cluster.feed(hello)
+    cluster.wait(15_000)
+    assert is_replaced(cluster)

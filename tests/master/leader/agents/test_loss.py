@@ -320,7 +320,9 @@ def share_of_framework(cluster: LedCluster) -> int:
 def test_tasks_count_in_shares_only_while_their_agent_is_reachable() -> None:
     cluster = a_cluster_with_an_unreachable_task()
     assert share_of_framework(cluster) == 0
-    cluster.agent_connects(link_id=LinkId(2))
+    [task] = cluster.registry.tasks_of_agent(AGENT)
+    held = HeldTask(task.framework_id, task.info.task_id, task.fence)
+    cluster.agent_connects(link_id=LinkId(2), holding=[held])
     for agent_id in (AGENT, AgentId("forgotten")):
         exclude_from_shares(cluster.leader.state, agent_id)
     assert share_of_framework(cluster) == 1_000
