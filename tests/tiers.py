@@ -52,6 +52,7 @@ REST_PATHS: Final = (
     "tests/trimast/process/test_lean_imports.py",
     # These are the largest of the simulations and of the tests with generated loads.
     "tests/master/api/test_changes.py",
+    "tests/master/leader/agents/test_random_outages.py",
     "tests/master/leader/frameworks/test_offer_pacing.py",
     "tests/master/leader/frameworks/test_update_order.py",
     "tests/master/leader/jobs/test_availability.py",
