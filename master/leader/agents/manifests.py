@@ -172,6 +172,9 @@ def notice_new_manifests(state: LeaderState, now_ms: int) -> None:
 def on_manifest_written(
     state: LeaderState, event: ManifestWritten, now_ms: int
 ) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    if link is not None:
+        link.last_message_ms = now_ms
     write = state.retention.writes.get(event.prefix)
     if write is None or write.link_id != event.link_id or write.manifest.revision != event.revision:
         return []

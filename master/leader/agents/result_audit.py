@@ -76,6 +76,7 @@ def on_results_verified(
     link = state.agents.links.get(event.link_id)
     if link is None:
         return []
+    link.last_message_ms = now_ms
     audit = state.traffic.audits.get(link.agent_id)
     if audit is None or audit.pending is None:
         return []

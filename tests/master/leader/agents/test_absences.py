@@ -22,7 +22,16 @@ from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
 from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.records import Absence
 from trimast.model.agent import HeldTask
-from trimast.model.agent_link import AgentRejected, Goodbye, Hello, Inventory, LinkId, Stall
+from trimast.model.agent_link import (
+    AgentRejected,
+    Goodbye,
+    Hello,
+    Inventory,
+    LinkId,
+    ManifestWritten,
+    ResultsVerified,
+    Stall,
+)
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState
 
@@ -224,3 +233,18 @@ def test_an_unfinished_handshake_does_not_hold_the_quota_of_a_replacement() -> N
     cluster.feed(hello)
     cluster.wait(15_000)
     assert is_replaced(cluster)
+
+
+@pytest.mark.parametrize(
+    "message", [ResultsVerified(LINK, ()), ManifestWritten(LINK, "", 1, False)]
+)
+def test_an_agent_is_responsive_while_it_sends_any_message(
+    message: ResultsVerified | ManifestWritten,
+) -> None:
+    cluster = with_job(lost_after="10s")
+    cluster.connect("spare")
+    cluster.unresponsive.add(AGENT)
+    for _ in range(15):
+        cluster.feed(message)
+        cluster.wait(1_000)
+    assert not is_replaced(cluster)
