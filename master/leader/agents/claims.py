@@ -180,7 +180,7 @@ def _is_reconnection(incumbent: AgentLink, hello: Hello, now_ms: int) -> bool:
 
 def _decide(state: LeaderState, agent_id: AgentId, hello: Hello, now_ms: int) -> list[LeaderEffect]:
     record = state.registry.agents.get(agent_id)
-    if record is None:
+    if record is None or record.incarnation.id == hello.incarnation.id:  # There is no rival.
         return on_agent_connected(state, hello, now_ms)
     is_vacant = _is_vacant(state, record, now_ms)
     has_volumes = any(state.registry.job_volumes_on(agent_id))

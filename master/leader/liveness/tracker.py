@@ -221,10 +221,14 @@ class AgentTracker:
             outage = Outage(now_ms, cause, _GRACE_MS.get(cause, 0), outage.unreachable_at_ms)
         connection = next_connection(status.connection, Trigger.HELLO_RECEIVED)
         status = replace(status, connection=connection, outage=outage, move=None)
+        if is_first_contact and not event.conditions:
+            return status  # An awaited agent already has a deadline, and no conditions.
         return self._set_conditions(status, event.conditions, now_ms)
 
     def _on_welcomed(self, status: AgentStatus, trigger: Trigger, now_ms: int) -> AgentStatus:
         connection = next_connection(status.connection, trigger)
+        if connection is Connection.READY and not status.conditions:  # The usual case.
+            return replace(status, connection=connection, rejection=None, outage=None)
         status = replace(status, connection=connection, rejection=None)
         return self._update_outage(status, OutageCause.HANDSHAKE, now_ms)
 
