@@ -282,7 +282,8 @@ def forget_removed_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     accounts = state.ledger.accounts
     effects: list[LeaderEffect] = []
     for agent_id in [a for a in accounts if a not in state.registry.agents]:
-        if agent_id in state.agents.stalled:  # No other agent is both unreachable and connected.
+        # An agent keeps its link if it becomes unreachable in a stall or in its handshake.
+        if state.agents.status(agent_id).is_registered or agent_id in state.agents.stalled:
             link = state.agents.link_of[agent_id]
             effects += disconnect(state, link, "it was removed", now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{agent_id} was removed"))

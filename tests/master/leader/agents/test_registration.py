@@ -24,13 +24,22 @@ from trimast.master.leader.agents.loss import mark_lost_agents
 from trimast.master.leader.agents.registration import on_agent_trusted
 from trimast.master.leader.effects import CloseAgentLink, RescindOffer, SendOrder, SendUpdate
 from trimast.master.leader.events import AgentDisconnected, CommandRequested, KillRequested
-from trimast.master.registry.agents import TrustAgent
+from trimast.master.registry.agents import RemoveAgent, TrustAgent
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.pool_records import MACHINE_ATTRIBUTE
 from trimast.master.registry.records import AgentState
 from trimast.model.access import IdentityRecord
 from trimast.model.agent import HeldTask
-from trimast.model.agent_link import AgentRejected, Inventory, KillTask, LinkId, RunTask, Welcome
+from trimast.model.agent_link import (
+    AgentRejected,
+    Hello,
+    Inventory,
+    KillTask,
+    LinkId,
+    Pong,
+    RunTask,
+    Welcome,
+)
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, TaskId, TaskKey
@@ -294,3 +303,16 @@ def test_only_a_committed_change_of_trust_takes_an_agent_out_of_use(outcome: Out
         on_agent_trusted(state, TrustAgent(agent_id, AGENT_INFO.traits), outcome, cluster.now_ms)
     assert (AGENT in state.allocator.agents) is isinstance(outcome, Refused)
     assert list(state.ledger.accounts) == [AGENT]
+
+
+def test_an_agent_that_is_removed_during_its_handshake_is_disconnected() -> None:
+    cluster = LedCluster()
+    agent_id = AgentId("c-1-S1")
+    cluster.feed(Hello(LINK, None, AGENT_INFO, b"", 0))
+    while cluster.registry.agents[agent_id].is_reachable:
+        assert cluster.now_ms < 600_000
+        cluster.feed(Pong(LINK))
+        cluster.wait(1_000)
+    effects = cluster.feed(CommandRequested(1, RemoveAgent(agent_id))) + cluster.wait(1_000)
+    cluster.feed(Inventory(LINK, ()))
+    assert CloseAgentLink(LINK, f"{agent_id} was removed") in effects
