@@ -69,7 +69,7 @@ def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
     since_ms = outage.lost_since_ms
     unreachable_at_ms = state.agents.unreachable_at_ms.get(agent_id, since_ms)
     offset_ms = state.clock_offset_ms + state.uncounted_ms
-    is_confirmed = outage.is_confirmed
+    is_confirmed = state.brake.is_confirmed(agent_id)
     held_until_ms: int | None = 0
     if state.registry.has_rules_of_1_2 and not is_confirmed:
         if state.brake.is_holding:

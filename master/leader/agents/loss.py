@@ -53,6 +53,8 @@ MARKED_AGAIN_MS: Final = 25
 once. These let the leader work through a million tasks in a minute, without missing a heartbeat."""
 EXAMINED_MAX: Final = 1_000
 """The most absent agents to examine in one iteration. The brake may hold all agents."""
+CONFIRMED_MAX: Final = 100
+"""The most outages to update in one iteration after the brake was released."""
 
 
 def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[LeaderEffect]:
@@ -115,13 +117,13 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
     Each agent causes one message per framework and one per task, so the batch is limited.
     """
-    effects: list[LeaderEffect] = []
+    effects = _confirm_losses(state, now_ms)
     for agent_id in list(islice(state.outage_backlog.to_exclude, LOST_AT_ONCE_MAX)):
         exclude_from_shares(state, agent_id)
     messages = 0
     due_ms = now_ms + state.settings.tick_ms
     # If work is left, the next batch follows soon instead of at the next tick.
-    if state.outage_backlog.to_exclude:
+    if state.outage_backlog.to_exclude or state.brake.to_confirm:
         due_ms = now_ms + MARKED_AGAIN_MS
     reports = _update_brake(state, now_ms)
     listening_ms = state.listening_ms(now_ms)
@@ -174,12 +176,16 @@ def _update_brake(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def on_brake_released(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Give up on all agents that are missing now, because an operator has confirmed their loss."""
     record_all_outages(state, now_ms)
-    effects: list[LeaderEffect] = []
-    for agent_id in list(state.agents.outages):
-        effects += apply_agent_event(state, agent_id, LossConfirmed(), now_ms)
     was_reported = state.brake.is_reported
     state.brake.release(state.listening_ms(now_ms))
-    return effects + _log_brake(state, was_reported=was_reported)
+    return _confirm_losses(state, now_ms) + _log_brake(state, was_reported=was_reported)
+
+
+def _confirm_losses(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    effects: list[LeaderEffect] = []
+    for agent_id in state.brake.take_confirmations(CONFIRMED_MAX):
+        effects += apply_agent_event(state, agent_id, LossConfirmed(), now_ms)
+    return effects
 
 
 def _log_brake(state: LeaderState, *, was_reported: bool) -> list[LeaderEffect]:

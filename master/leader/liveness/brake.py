@@ -7,6 +7,7 @@ an ordinary event. Source: the node eviction limits of Kubernetes.
 """
 
 from enum import Enum, auto
+from itertools import islice
 from typing import Final
 
 from trimast.master.leader.liveness.tracker import AgentTracker
@@ -45,6 +46,7 @@ class Brake:
         recovered_by_ms: The time until which they may return after that, or None.
         grace_until_ms: The time before which no instance is replaced, because agents are still
             reconnecting after a failover or a partition.
+        to_confirm: The agents whose loss a release has confirmed, until their outages say so too.
     """
 
     def __init__(self, registry: RegistryState, agents: AgentTracker) -> None:
@@ -52,6 +54,7 @@ class Brake:
         self.is_holding = False
         self.recovered_by_ms: int | None = None
         self.grace_until_ms = _LONG_AGO_MS
+        self.to_confirm: dict[AgentId, None] = {}
         self._registry = registry
         self._agents = agents
         self._engaged_since_ms: int | None = None
@@ -112,8 +115,12 @@ class Brake:
         continues while the agent reconnects.
         """
         outage = self._agents.outages[agent_id]
-        is_protected = outage.has_stalled and not outage.is_confirmed
+        is_protected = outage.has_stalled and not self.is_confirmed(agent_id)
         return is_protected and listening_ms < self._stalls_held_until_ms
+
+    def is_confirmed(self, agent_id: AgentId) -> bool:
+        """Return whether an operator has confirmed the loss of an agent that has an outage."""
+        return agent_id in self.to_confirm or self._agents.outages[agent_id].is_confirmed
 
     def tick(self, listening_ms: int) -> None:
         """Begin, extend or end the holds and their report."""
@@ -139,6 +146,7 @@ class Brake:
 
     def release(self, listening_ms: int) -> None:
         """End all holds, after an operator has confirmed all outages."""
+        self.to_confirm = dict.fromkeys(self._agents.outages)
         self._uncounted.update(self._agents.outages)
         self._engaged_since_ms = None
         self.is_reported = False
@@ -146,12 +154,18 @@ class Brake:
         self.recovered_by_ms = None
         self.grace_until_ms = listening_ms
 
+    def take_confirmations(self, limit: int) -> list[AgentId]:
+        """Remove a batch from `to_confirm`. The caller must apply `LossConfirmed` to each agent."""
+        batch = list(islice(self.to_confirm, limit))
+        for agent_id in batch:
+            del self.to_confirm[agent_id]
+        return batch
+
     def assess(self, agent_id: AgentId) -> None:
         """Decide from an agent's tasks whether its outage counts. Until then, it does."""
-        outage = self._agents.outages.get(agent_id)
-        if outage is None:
+        if agent_id not in self._agents.outages:
             return
-        if outage.is_confirmed or not _has_work_at_risk(self._registry, agent_id):
+        if self.is_confirmed(agent_id) or not _has_work_at_risk(self._registry, agent_id):
             self._uncounted.add(agent_id)
         else:
             self._uncounted.discard(agent_id)
@@ -159,9 +173,11 @@ class Brake:
     def on_outage_ended(self, agent_id: AgentId) -> None:
         self._uncounted.discard(agent_id)
         self._token_holders.discard(agent_id)
+        self.to_confirm.pop(agent_id, None)
 
     def check_invariants(self) -> None:
         """Check that nothing outlasts its outage, on which `unresponsive_count` relies."""
+        assert self.to_confirm.keys() <= self._uncounted
         assert self._uncounted <= self._agents.outages.keys()
         assert self._token_holders <= self._agents.outages.keys()
 
@@ -174,7 +190,7 @@ class Brake:
         return self._are_most_unresponsive() or not self._agents.working_count
 
     def _take_token(self, agent_id: AgentId, listening_ms: int) -> bool:
-        if agent_id in self._token_holders or self._agents.outages[agent_id].is_confirmed:
+        if agent_id in self._token_holders or self.is_confirmed(agent_id):
             return True
         size = len(self._registry.agents)
         gap_ms = max(1, 1000 // max(RATE_MIN, size * RATE_PERMILLE // 1000))

@@ -96,6 +96,8 @@ def serve_frameworks(meter: Meter, size: Size) -> dict[str, int]:
         if number % 20 == 0:
             cluster.wait(1)
     cluster.wait(200_000)
+    cluster.feed(ev.BrakeReleased())
+    cluster.wait(1_000)
     return cluster.peaks
 
 

@@ -29,6 +29,7 @@ from tests.harness.leader.load_scenarios import (
     move_a_service,
     reboot_all_agents,
     run_cron_jobs,
+    serve_frameworks,
     update_a_service,
 )
 from tests.harness.line_counter import count_lines
@@ -71,6 +72,8 @@ with 23 lines for each agent. The scenario `reserve_agents` leaves that search o
 """
 
 KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
+    # After the release of the brake, `_give_up_instances` skips all agents instead of half.
+    serve_frameworks: {"REPLACE_LOST_INSTANCES": 4},
     # The first batch of an ACCEPT walks over all of its tasks, as in `_record_waiting`.
     accept_an_offer: {"OffersAccepted": 24},
     run_cron_jobs: {
@@ -131,6 +134,7 @@ class BatchSize(NamedTuple):
 
 BATCH_SIZES: Final = {
     "leader.agents.absences.RECORDED_MAX": BatchSize(small=10, verified=200),
+    "leader.agents.loss.CONFIRMED_MAX": BatchSize(small=10, verified=100),
     "leader.agents.loss.EXAMINED_MAX": BatchSize(small=20, verified=1_000),
     "leader.agents.loss.MARKED_AGENTS_MAX": BatchSize(small=5, verified=50),
     "leader.agents.manifests.COST_MAX": BatchSize(small=20, verified=2_000),

@@ -6,6 +6,7 @@ import pytest
 
 from tests.harness.leader.led_cluster import AGENT, SETTINGS
 from tests.harness.leader.machine_cluster import MachineCluster, with_job
+from trimast.master.leader.agents import loss
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.leader.jobs import stops
 from trimast.master.leader.liveness import brake
@@ -79,3 +80,17 @@ def test_a_release_survives_a_failover() -> None:
     cluster.wait(10)
     cluster.elect()
     assert not cluster.leader.state.brake.is_engaged
+
+
+def test_a_release_acts_at_once_but_updates_outages_in_batches(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(loss, "CONFIRMED_MAX", 1)
+    cluster = after_loss(brake.MASS_LOSS_MIN, 0)
+    state = cluster.leader.state
+    cluster.feed(BrakeReleased())
+    assert not all(outage.is_confirmed for outage in state.agents.outages.values())
+    for _ in range(brake.MASS_LOSS_MIN):
+        assert not state.brake.is_engaged
+        cluster.wait(SETTINGS.tick_ms)
+    assert all(outage.is_confirmed for outage in state.agents.outages.values())
