@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from trimast.master.leader.access_rules import send_access_rules
-from trimast.master.leader.agent_changes import apply_agent_event
+from trimast.master.leader.agent_changes import apply_agent_event, record_outage_soon
 from trimast.master.leader.agents.drain import resend_kills
 from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
@@ -111,6 +111,10 @@ def on_agent_admitted(
             return []
         return _reject(state, link, event.outcome, now_ms)
     agent_id = command.agent_id
+    was_registered = agent_id in state.ledger.accounts
+    if was_registered:
+        # The admission has erased the stored outage, although the handshake may never finish.
+        record_outage_soon(state, agent_id, now_ms)
     effects = _fit_account(state, agent_id)
     effects += apply_agent_event(state, agent_id, AdmissionCommitted(), now_ms)
     if link is not None:

@@ -10,6 +10,7 @@ from typing import Final
 
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
+from trimast.master.registry.agents import AdmitAgent
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
@@ -112,6 +113,7 @@ class LivenessOracle:
         self._links: dict[LinkId, Link] = {}
         self._working: set[AgentId] = set()
         self._stopped_ms: dict[AgentId, int] = {}
+        self._admitted_ms: dict[AgentId, int] = {}
         self._downtimes: dict[AgentId, list[Downtime]] = defaultdict(list)
         self._work: dict[str, Work] = {}
         self._given_up: set[str] = set()
@@ -167,6 +169,8 @@ class LivenessOracle:
 
     def on_commit(self, command: Command) -> None:
         """Observe a message to the log. It shows a loss even if no agent can take the work."""
+        if isinstance(command, AdmitAgent):
+            self._admitted_ms[command.agent_id] = self.now_ms
         if isinstance(command, SubmitJob):
             self._lost_after_ms[command.info.name] = command.info.policy.lost_after_ms
         if isinstance(command, StartInstances):  # Its agent may fail before the order is sent.
@@ -191,8 +195,11 @@ class LivenessOracle:
         """Observe an election. The new leader knows only what the former one has stored."""
         for agent_id, downtimes in self._downtimes.items():
             recent = self._recent_downtimes(agent_id, STORED_MS)
-            if agent_id not in self._working and recent[-1].noticed_ms < self.now_ms - STORED_MS:
-                continue
+            if agent_id not in self._working:
+                # After an admission, the downtime has to be stored again.
+                changed_ms = max(recent[-1].noticed_ms, self._admitted_ms.get(agent_id, 0))
+                if changed_ms < self.now_ms - STORED_MS:
+                    continue
             window = Window(self.now_ms - PING_MS, self.now_ms + STORED_MS + STALL_GRACE_MS)
             merged = Downtime(self.now_ms, window, window)
             for downtime in recent:
@@ -339,6 +346,7 @@ class LivenessOracle:
                 restarted_ms = self.now_ms + restart_grace_ms
                 downtime.for_jobs = Window(restarted_ms, restarted_ms)
             downtimes.append(downtime)
+            self._follow_brake()
             if self._may_be_partition():
                 self._excuse(BRAKE_REPORTED_MS)
         downtimes[-1].has_stalled |= is_stalled

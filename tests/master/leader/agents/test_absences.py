@@ -248,3 +248,16 @@ def test_an_agent_is_responsive_while_it_sends_any_message(
         cluster.feed(message)
         cluster.wait(1_000)
     assert not is_replaced(cluster)
+
+
+def test_a_deadline_survives_an_admission_and_a_failover_in_one_outage() -> None:
+    cluster = with_job(lost_after="20s")
+    cluster.connect("spare")
+    cluster.disconnect(AGENT)
+    cluster.wait(10_000)
+    larger = an_agent(cpus=4)
+    cluster.feed(Hello(cluster.newest_link, AGENT, larger, b"other tasks", 0, incarnation=FIRST))
+    cluster.wait(5_000)
+    fail_over(cluster)
+    cluster.wait(7_000)
+    assert is_replaced(cluster)

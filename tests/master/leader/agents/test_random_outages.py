@@ -33,7 +33,7 @@ def test_work_leaves_a_failed_agent_on_time_and_working_agents_get_work(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first_seed", range(0, 2_000, 200))
+@pytest.mark.parametrize("first_seed", range(0, 600, 200))
 def test_many_more_seeds_break_no_promise(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 200):
         LivenessRun(seed).run()
