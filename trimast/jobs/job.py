@@ -8,7 +8,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import Any, Unpack
 
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi
@@ -23,6 +23,7 @@ from trimast.jobs.errors import (
     warn_about_inputs,
 )
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_failure, classify_row
+from trimast.jobs.fields import JobFields
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report
 from trimast.jobs.store_locations import locate_in_store
@@ -30,9 +31,6 @@ from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
 from trimast.net.errors import ClusterError, MasterOutdated, NotFound
 from trimast.net.responses import AttemptRow, JobDetails, JobRow
-
-if TYPE_CHECKING:
-    from trimast.jobs.fields import JobFields
 
 
 @dataclass(frozen=True, slots=True)
@@ -480,7 +478,7 @@ def submit(
     masters: str | Sequence[str] = "",
     check_index: int | None = None,
     owner: str | None = None,
-    **fields: "Unpack[JobFields]",
+    **fields: Unpack[JobFields],
 ) -> Job:
     """Submit a job and return as soon as the masters have stored it.
 

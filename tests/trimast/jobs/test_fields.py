@@ -5,7 +5,7 @@ mypy checks the calls below. In strict mode, it fails if a line lacks the error 
 
 import inspect
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, get_type_hints
 
 import pytest
 
@@ -38,6 +38,6 @@ if TYPE_CHECKING:
 def test_notebooks_complete_the_keywords_that_type_checkers_accept(
     function: Callable[..., object], fields: type
 ) -> None:
-    declared = inspect.get_annotations(function).keys() - {"fields", "return"}
+    declared = get_type_hints(function).keys() - {"fields", "return"}
     accepted = declared | inspect.get_annotations(fields).keys()
     assert inspect.signature(function).parameters.keys() == accepted

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Unpack
+from typing import Any, Final, Unpack
 
 from trimast.jobs.api import JobApi
 from trimast.jobs.calls.payload import pack_calls, result_of
@@ -27,15 +27,13 @@ from trimast.jobs.description import (
 from trimast.jobs.engines.archive import ARCHIVE, START
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.jobs.errors import CallFailed, warn_about
+from trimast.jobs.fields import MapFields
 from trimast.jobs.job import Job, expand_signature
 from trimast.model.jobs.choices import BUILD_FAILED, CALLERS_MAX
 from trimast.model.jobs.spec import JobSpec, parse_duration
 from trimast.model.specs import load_spec
 from trimast.net.errors import ClusterError
 from trimast.net.uploads import RENEW_AFTER_S
-
-if TYPE_CHECKING:
-    from trimast.jobs.fields import MapFields
 
 RETURNS_EXCEPTIONS: Final = "trimast.return_exceptions"
 """The label from which `results` learns how `map` was called."""
@@ -59,7 +57,7 @@ def map(  # noqa: A001 - It does what the built-in one does.
     python: str | None = None,
     name: str = "",
     masters: str | Sequence[str] = (),
-    **fields: "Unpack[MapFields]",
+    **fields: Unpack[MapFields],
 ) -> list[Any]:
     """Call `function(item)` for each item on the cluster, and return the results in their order.
 
@@ -133,7 +131,7 @@ def as_completed(
     python: str | None = None,
     name: str = "",
     masters: str | Sequence[str] = (),
-    **fields: "Unpack[MapFields]",
+    **fields: Unpack[MapFields],
 ) -> Iterator[tuple[Any, Any]]:
     """Like `map`, but yield each item with its result as soon as that is known.
 
