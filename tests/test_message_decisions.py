@@ -35,6 +35,8 @@ OTHER_PHRASES = {
     "trimast/slurm/guide.py": "a marker in a document",
 }
 """The modules that look for a phrase in something other than a message."""
+WORDING = {("trimast/dask/job.py", "line not in str(error)")}
+"""The comparisons that only keep a message from saying the same thing twice."""
 
 PHRASE = re.compile(r"[A-Za-z]:? [a-z]{2}")
 PHRASE_CONSTANT = re.compile(rf'^([A-Z_]+)(?:: Final)? = [(\s]*f?"[^"\n]*{PHRASE.pattern}', re.M)
@@ -97,6 +99,7 @@ def test_only_translators_read_messages() -> None:
         for name, source in modules.items()
         if name not in exempt
         for violation in find_violations(source, shared_constants)
+        if (name, violation.partition(": ")[2]) not in WORDING
     ]
     assert not violations, "use a code or a field instead:\n" + "\n".join(violations)
 

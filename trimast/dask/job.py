@@ -132,9 +132,7 @@ def find_error(job: jobs.Job) -> str:
         job.wait(timeout=1)
     except jobs.JobFailed as error:
         lines = [attempt.last_error_line for attempt in job.attempts[-1:] if attempt.exit_code]
-        summary = str(error)
-        unmentioned = [line for line in lines if line not in summary]
-        return "; ".join([summary, *unmentioned])
+        return "; ".join([str(error), *(line for line in lines if line not in str(error))])
     except (TimeoutError, jobs.NotFound):
         pass
     return ""
