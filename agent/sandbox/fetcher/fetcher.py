@@ -7,7 +7,7 @@ import stat
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -203,8 +203,7 @@ class Fetcher:
         try:
             if uri.is_stored:
                 # The task is not to blame while the masters are away, so it has no timeout.
-                with fetch.wait.report_if_slow("its files have not yet arrived from the masters"):
-                    await self._fetch(uri, tree, fetch)
+                await self._fetch(uri, tree, fetch)
             else:
                 began_s = time.monotonic()
                 async with asyncio.timeout(fetch.left_s):
@@ -241,16 +240,18 @@ class Fetcher:
         if not uri.cache:
             target = tree.file(uri.path, _mode_of(uri))
             try:
-                await self._download(uri, stored, target, tree.uid)
+                with _report_slow_masters(uri, fetch.wait):
+                    await self._download(uri, stored, target, tree.uid)
             finally:
                 os.close(target)
             if kind is not None:
                 await self._unpack(uri, tree.read(uri.path), tree, fetch)
             return
         key = f"{uri.source}\n{uri.checksum}"
-        cached = await self._cache.get(
-            fetch.user, key, lambda file: self._download(uri, stored, file, tree.uid)
-        )
+        with _report_slow_masters(uri, fetch.wait):
+            cached = await self._cache.get(
+                fetch.user, key, lambda file: self._download(uri, stored, file, tree.uid)
+            )
         if kind is not None:
             await self._unpack(uri, cached, tree, fetch)
         else:
@@ -332,6 +333,12 @@ def _validate_sandbox_size(sandbox: Path) -> str | None:
         return validate_capacity(sandbox, *measure_tree(sandbox))
     except OSError:
         return None  # The next try measures it again.
+
+
+def _report_slow_masters(uri: Uri, wait: StartWait) -> AbstractContextManager[None]:
+    if not uri.is_stored:
+        return nullcontext()
+    return wait.report_if_slow("its files have not yet arrived from the masters")
 
 
 def _mode_of(uri: Uri) -> int:

@@ -104,6 +104,28 @@ def test_slow_files_from_the_masters_are_reported(
     assert reasons == ["its files have not yet arrived from the masters"]
 
 
+def test_a_slow_unpack_is_not_blamed_on_the_masters(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(start_wait, "SLOW_S", 0)
+    archive = tar(a_file("x"))
+    digest = hashlib.sha256(archive).hexdigest()
+    uri = Uri(f"trimast:#sha256={digest}", output_file="x.tar", extract=True, cache=True)
+    second_box = tmp_path / "second"
+    second_box.mkdir()
+    reasons: list[str] = []
+
+    async def main() -> None:
+        async with fetching(tmp_path) as rig:
+            rig.content[uri.content_name] = archive
+            await rig.fetch(uri)
+            await rig.fetcher.fetch((uri,), second_box, None, wait=StartWait(reasons.append, 60))
+
+    asyncio.run(main())
+    assert (second_box / "x").exists()
+    assert reasons == []
+
+
 @pytest.mark.parametrize(
     ("key", "predecessor", "waited_s", "is_declined"),
     [(KEY, None, 60, True), (KEY, LaunchId(KEY, 6), 0, True), (OTHER, None, 0, False)],
