@@ -1,5 +1,6 @@
 """A master is ready once it counts for the quorum."""
 
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -50,3 +51,15 @@ def test_a_master_that_must_refuse_all_clients_is_not_ready() -> None:
 
     assert validate(has_rules=True) is None
     assert "trimast init --restore" in str(validate(has_rules=False))
+
+
+@pytest.mark.parametrize("can_commit", [True, False])
+@pytest.mark.parametrize("is_voter", [True, False])
+def test_the_lack_of_a_majority_is_not_the_error_of_one_master(
+    can_commit: bool, is_voter: bool
+) -> None:
+    log_status = replace(status(), can_commit=can_commit)
+    replicated_log = Mock(status=lambda: log_status, membership=lambda: Mock(is_voter=is_voter))
+    health = MasterHealth(Mock(replicated_log=replicated_log), list, lambda: None, lambda: True)
+    assert (health.find_own_error() is None) is is_voter
+    assert (health.validate_ready() is None) is (is_voter and can_commit)

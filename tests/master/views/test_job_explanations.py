@@ -6,7 +6,12 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.views import job_explanations
-from trimast.master.views.job_explanations import explanation, survey_agents, warnings_about
+from trimast.master.views.job_explanations import (
+    explain_job,
+    explanation,
+    survey_agents,
+    warnings_about,
+)
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.event_loop import run_in_slices
@@ -65,3 +70,20 @@ def test_an_explanation_examines_all_agents_in_batches(cluster: JobCluster) -> N
     surveys = asyncio.run(run_in_slices(survey_agents(state, cluster.job())))
     cluster.connect("late", an_agent(cpus=2))
     assert explanation(state, cluster.job(), surveys)[-1].startswith("  5 agents are too small")
+
+
+@pytest.mark.parametrize(("cpus", "is_waiting"), [(2, False), (3, True)])
+def test_an_explanation_has_fields_for_what_clients_decide_by(
+    cluster: JobCluster, cpus: int, is_waiting: bool
+) -> None:
+    cluster.submit(cpus=cpus)
+    cluster.settle()
+    explained = explain_job(cluster.leader.state, cluster.job(), (), with_messages=False)
+    assert explained.is_waiting is is_waiting
+    assert f"{cpus} cpus" in str(explained.needs).lower()
+
+
+def test_a_finished_job_is_not_waiting(cluster: JobCluster) -> None:
+    cluster.submit()
+    cluster.end("job.0.0")
+    assert not explain_job(cluster.leader.state, cluster.job(), (), with_messages=True).is_waiting
