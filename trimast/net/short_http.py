@@ -58,6 +58,8 @@ class ShortConnection:
         if context is not None:
             self._socket = context.wrap_socket(self._socket, server_hostname=server_name)
         self._exchange = h11.Connection(h11.CLIENT)
+        self._body_bytes = 0  # Of the latest response; 0 if the size is not known.
+        self._will_close = False
 
     def __enter__(self) -> Self:
         return self
@@ -70,7 +72,7 @@ class ShortConnection:
 
     def is_closed(self) -> bool:
         """Return whether the server has closed this idle connection, or has said that it will."""
-        return self._exchange.their_state is h11.MUST_CLOSE or self.is_readable(0)
+        return self._will_close or self.is_readable(0)
 
     def ask(self, method: str, path: str, body: bytes = b"", *, timeout_s: float) -> HttpResponse:
         """Send a request and return the response.
@@ -162,6 +164,11 @@ class ShortConnection:
             raise ValueError(
                 "the response has no length, so it may be truncated; a proxy must use HTTP/1.1"
             )
+        self._body_bytes = 0
+        if "transfer-encoding" not in headers:
+            self._body_bytes = int(headers.get("content-length", 0))
+        options = [value.lower() for name, value in head.headers if name == b"connection"]
+        self._will_close = head.http_version < b"1.1" or b"close" in b",".join(options)
         return head.status_code, headers
 
     def receive_body(self) -> Iterator[bytes]:
@@ -171,10 +178,10 @@ class ShortConnection:
         size = 0
         failure = None
         try:
-            while isinstance(event := self._next_event(), h11.Data):
-                parts.append(event.data)
-                size += len(event.data)
-                if event.chunk_end or size + READ_BYTES > CHUNK_BYTES_MAX:
+            for part, is_chunk_end in self._receive_parts():
+                parts.append(part)
+                size += len(part)
+                if is_chunk_end or size + READ_BYTES >= CHUNK_BYTES_MAX:
                     yield b"".join(parts)
                     parts.clear()
                     size = 0
@@ -184,6 +191,22 @@ class ShortConnection:
             yield b"".join(parts)
         if failure is not None:
             raise failure
+
+    def _receive_parts(self) -> Iterator[tuple[bytes, bool]]:
+        """Yield the parts of the body as they arrive, and whether each completes an HTTP chunk."""
+        left_bytes = 0
+        while isinstance(event := self._next_event(), h11.Data):
+            yield event.data, event.chunk_end
+            if self._body_bytes > len(event.data):
+                left_bytes = self._body_bytes - len(event.data)
+                break
+        # h11 has validated the size and emptied its buffer. It would only copy the rest twice.
+        while left_bytes:
+            part = self._socket.recv(min(left_bytes, READ_BYTES))
+            if not part:
+                raise ConnectionError("the connection closed in the middle of the response")
+            left_bytes -= len(part)
+            yield part, False
 
     def _next_event(self) -> object:
         """Read until h11 has parsed the next part of the response; see `ask`."""

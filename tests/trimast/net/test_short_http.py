@@ -71,3 +71,15 @@ def test_a_chunk_is_delivered_before_the_next_one_is_sent() -> None:
         server.sendall(OK + b"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n")
         client.receive_head()
         assert next(client.receive_body()) == b"a"
+
+
+@pytest.mark.parametrize("read_bytes", range(1, 8))
+def test_a_body_of_several_reads_leaves_the_connection_usable(
+    monkeypatch: pytest.MonkeyPatch, read_bytes: int
+) -> None:
+    monkeypatch.setattr("trimast.net.short_http.READ_BYTES", read_bytes)
+    with connected() as (client, server):
+        for _ in range(2):
+            server.sendall(OK + b"Content-Length: 10\r\n\r\n0123456789")
+            assert client.ask("GET", "/", timeout_s=30).body == b"0123456789"
+            assert not client.is_closed()
