@@ -19,7 +19,6 @@ TRANSLATORS = {
     "master/recovery/encryption.py": "pyrage",
     "master/registry/jobs/stored_sentences.py": "older logs and snapshots",
     "replication/transport/tls_channel.py": "OpenSSL, between masters",
-    "trimast/jobs/failure_causes.py": "attempts that have failed to start",
     "trimast/mesos/protocol_messages.py": "the protocol of Mesos",
     "trimast/model/jobs/cron.py": "cronsim",
     "trimast/net/compat/old_messages.py": "older masters",

@@ -53,6 +53,7 @@ MAY_IMPORT = {
         "trimast.process.system_calls",
         "trimast.process.user_paths",
         "trimast.model.ids",
+        "trimast.model.jobs.start_error",
         "trimast.model.value",
     },
     "master": _SHARED | {"trimast.master", "trimast.replication"},

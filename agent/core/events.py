@@ -10,6 +10,7 @@ from trimast.model.agent import BrokenGpu, HeldVolume
 from trimast.model.agent_link import KillTask, LinkId, PauseTask, RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.ids import ExecutorKey, TaskId, TaskKey
+from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import NO_SUMMARY, RunSummary
 from trimast.model.value import Value
 
@@ -146,6 +147,7 @@ class StartFailed(Value):
     Attributes:
         is_revoked: True if the start was cancelled or the task's predecessor did not succeed.
         is_declined: True if the task is not at fault, and may start later or on another agent.
+        start_error: None if a launcher of an earlier release has reported the failure.
     """
 
     key: TaskKey
@@ -153,6 +155,7 @@ class StartFailed(Value):
     reason: str
     is_revoked: bool = False
     is_declined: bool = False
+    start_error: StartError | None = StartError.OTHER
 
 
 class MemoryExceeded(Value):

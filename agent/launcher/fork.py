@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from trimast.agent.launcher.bridge import join_bridge
-from trimast.agent.launcher.launch import Launch, StartFailure, launch_of_child
+from trimast.agent.launcher.launch import ExplainedError, Launch, StartFailure, launch_of_child
 from trimast.agent.launcher.messages import Restrictions, StartTask, User
 from trimast.agent.launcher.namespaces import enter_new_namespaces
 from trimast.agent.launcher.relay import run_behind_relay
@@ -28,6 +28,7 @@ from trimast.agent.launcher.restrictions import (
     limit_rss,
 )
 from trimast.agent.launcher.terminal import listen_for_agents, run_in_terminal
+from trimast.model.jobs.start_error import StartError
 from trimast.process.user_paths import open_task_file
 
 BATCH_MAX: Final = 64
@@ -147,7 +148,7 @@ class Spawner:
                 if not own_tmp or not order.program.startswith(_TMP):
                     raise
                 reason = "the task has a /tmp of its own, so keep the program in another directory"
-                raise OSError(f"{error}: {reason}") from None
+                raise ExplainedError(f"{error}: {reason}", StartError.PROGRAM_MISSING) from None
         except Exception as error:
             os.write(errors, StartFailure.from_error(error).encode())
         finally:

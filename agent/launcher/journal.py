@@ -19,6 +19,7 @@ from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, Totals
 from trimast.model.ids import LaunchId
+from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
 from trimast.process.durable_files import sync_directory, write_all
 
@@ -54,6 +55,7 @@ class LaunchEnded(Value, tag=True):
     memory: tuple[int | None, ...]
     totals: Totals = NO_TOTALS
     errno: int | None = None
+    start_error: StartError | None = None
 
     def __post_init__(self) -> None:
         if self.phase not in _FINAL_PHASES:
@@ -117,6 +119,7 @@ def ended_record(launch: Launch) -> Record:
         memory=launch.memory,
         totals=launch.totals,
         errno=launch.errno,
+        start_error=launch.start_error,
     )
 
 
@@ -254,6 +257,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
             launch.phase = record.phase
             launch.reason = record.reason
             launch.errno = record.errno
+            launch.start_error = record.start_error
             launch.memory = record.memory
             launch.exit_code = record.exit_code
             launch.signal = record.signal

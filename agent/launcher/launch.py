@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, StartTask, TaskReport, Totals
 from trimast.agent.launcher.processes import open_if_same, process_facts
 from trimast.model.ids import JOBS, LaunchId
+from trimast.model.jobs.start_error import StartError
 from trimast.process.system_calls import pidfd_open
 
 LAUNCHER_DIED: Final = "launcher_died"
@@ -16,25 +17,43 @@ MACHINE_RESTARTED: Final = "machine_restarted"
 RECORDS_DAMAGED: Final = "records_damaged"
 
 
+_START_ERRORS: Final = tuple(StartError)
+
+
+class ExplainedError(OSError):
+    """A start has failed for a known cause."""
+
+    def __init__(self, message: str, start_error: StartError) -> None:
+        super().__init__(message)
+        self.start_error = start_error
+
+
 class StartFailure(NamedTuple):
     """Why a process was not started. `errno` is 0 if the error has no number."""
 
     reason: str
     errno: int
+    start_error: StartError
 
     @classmethod
     def from_error(cls, error: Exception, prefix: str = "") -> "StartFailure":
         number = error.errno if isinstance(error, OSError) else None
-        return cls(f"{prefix}{error}", number or 0)
+        start_error = StartError.OTHER
+        if isinstance(error, ExplainedError):
+            start_error = error.start_error
+        elif isinstance(error, FileNotFoundError) and not prefix:  # A prefix names another step.
+            start_error = StartError.PROGRAM_MISSING
+        return cls(f"{prefix}{error}", number or 0, start_error)
 
     @classmethod
     def decode(cls, data: bytes) -> "StartFailure":
         """Read what a child has written to its error pipe."""
-        return cls(data[1:].decode("utf-8", "replace"), data[0])
+        return cls(data[2:].decode("utf-8", "replace"), data[0], _START_ERRORS[data[1]])
 
     def encode(self) -> bytes:
         """Return few enough bytes for one atomic write. Every errno of Linux fits into one byte."""
-        return bytes([self.errno]) + self.reason[:1000].encode("utf-8", "replace")
+        codes = bytes([self.errno, _START_ERRORS.index(self.start_error)])
+        return codes + self.reason[:1000].encode("utf-8", "replace")
 
 
 @dataclass(slots=True)
@@ -89,6 +108,7 @@ class Launch:
     handle: int = -1
     errors: int = -1
     order: StartTask | None = field(default=None, compare=False, repr=False)
+    start_error: StartError | None = None
 
     @property
     def is_live(self) -> bool:
@@ -141,6 +161,7 @@ def report_of(launch: Launch) -> TaskReport:
         paused=launch.is_paused,
         totals=launch.totals,
         errno=launch.errno,
+        start_error=launch.start_error,
     )
 
 

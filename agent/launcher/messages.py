@@ -14,6 +14,7 @@ from typing import Final
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import PROCESS, Bounds, Usage
 from trimast.model.ids import LaunchId
+from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
 
 VERSION: Final = 1
@@ -316,6 +317,7 @@ class TaskReport(Value, tag=True):
     paused: bool = False
     totals: Totals = NO_TOTALS
     errno: int | None = None
+    start_error: StartError | None = None
 
 
 class ExecReport(Value, tag=True):

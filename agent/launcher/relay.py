@@ -18,8 +18,10 @@ import struct
 from contextlib import suppress
 from typing import Final
 
+from trimast.agent.launcher.launch import ExplainedError
 from trimast.agent.launcher.messages import Streams
 from trimast.agent.launcher.terminal import exit_like, wait_for_exit
+from trimast.model.jobs.start_error import StartError
 from trimast.process.durable_files import write_all
 from trimast.process.system_calls import pidfd_open
 
@@ -103,7 +105,8 @@ class OutputCopy:
             os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
             self._file = os.open(path, _OUTPUT, 0o666)
         except OSError as error:
-            raise OSError(f"cannot write the output file {path}: {error.strerror}") from None
+            message = f"cannot write the output file {path}: {error.strerror}"
+            raise ExplainedError(message, StartError.OUTPUT_FILE) from None
         if any(os.path.sameopenfile(self._file, standard_stream) for standard_stream in (1, 2)):
             self._file = os.open(os.devnull, os.O_WRONLY)  # Otherwise it would get all data twice.
 

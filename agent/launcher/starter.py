@@ -19,6 +19,7 @@ from trimast.agent.launcher.shared_memory import PrivateShm, try_in_child
 from trimast.agent.launcher.task_cgroups import TaskCgroups
 from trimast.agent.launcher.vfork import Vforker, can_vfork
 from trimast.model.ids import LaunchId
+from trimast.model.jobs.start_error import StartError
 
 
 class Starter:
@@ -82,10 +83,14 @@ class Starter:
         except CannotFork as error:
             failed |= {order.launch: StartFailure.from_error(error) for order in to_fork}
         self._cgroups.discard(order for order in to_vfork + to_fork if order.launch in failed)
-        for name, (reason, errno) in failed.items():
+        for name, (reason, errno, start_error) in failed.items():
             log("start_failed", launch=name, reason=reason)
             self.slots.give_up(name)
-            launches.append(Launch(name, LaunchPhase.FAILED, reason=reason, errno=errno))
+            launches.append(
+                Launch(
+                    name, LaunchPhase.FAILED, reason=reason, errno=errno, start_error=start_error
+                )
+            )
         return launches
 
     def _record_starting(self, order: StartTask) -> None:
@@ -105,6 +110,7 @@ class Starter:
             # Without its limits it could take the CPU from other tasks.
             launch.reason = f"its CPU cannot be limited: {error}"
             launch.errno = error.errno or 0
+            launch.start_error = StartError.OTHER
             launch.is_reported = False
             self.slots.give_up(launch.name)
             self._cgroups.signal(launch, signal.SIGKILL)

@@ -355,7 +355,7 @@ class Supervisor:
         os.close(launch.errors)
         launch.errors = -1
         if failure:
-            launch.reason, launch.errno = StartFailure.decode(failure)
+            launch.reason, launch.errno, launch.start_error = StartFailure.decode(failure)
         if launch.reason:
             return  # The process exits by itself, and is then reported as FAILED.
         launch.is_reported = True

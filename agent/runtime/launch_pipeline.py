@@ -12,6 +12,7 @@ from typing import Final
 from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
+from trimast.agent.environments.failures import BuildFailed
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import LaunchPhase, TaskReport
@@ -36,6 +37,7 @@ from trimast.model.command import Uri
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.start_error import StartError
 from trimast.model.resource_kind import volumes_in
 from trimast.model.status_update import (
     ERROR_LINE_CHARS_MAX,
@@ -255,6 +257,8 @@ class LaunchFetcher:
                     start, container = prepared
                     start = await self._environments.provide(order, start, wait)
                     return start, container
+        except BuildFailed as error:
+            return start_failed(run, str(error), start_error=StartError.BUILD)
         except (FetchFailed, CannotStart, OSError) as error:
             if isinstance(error, Unavailable) and order.key.framework_id == JOBS:
                 return requeued_event(run, error)
@@ -365,7 +369,12 @@ def termination_event(
             summary, line = _summarize(report, sandbox, secrets)
             return ev.ProcessExited(*run, report.exit_code, report.signal, memory, summary, line)
         case LaunchPhase.FAILED:
-            return start_failed(run, report.reason, is_declined=_lacks_descriptors(report))
+            return start_failed(
+                run,
+                report.reason,
+                is_declined=_lacks_descriptors(report),
+                start_error=report.start_error,
+            )
         case LaunchPhase.REVOKED:
             return revoked_event(run)
         case LaunchPhase.VANISHED:
@@ -412,5 +421,12 @@ def revoked_event(run: LaunchId) -> ev.StartFailed:
     return ev.StartFailed(*run, "Revoked before it was started", is_revoked=True)
 
 
-def start_failed(run: LaunchId, reason: str, *, is_declined: bool = False) -> ev.StartFailed:
-    return ev.StartFailed(*run, f"Cannot start the task: {reason}"[:1000], is_declined=is_declined)
+def start_failed(
+    run: LaunchId,
+    reason: str,
+    *,
+    is_declined: bool = False,
+    start_error: StartError | None = StartError.OTHER,
+) -> ev.StartFailed:
+    message = f"Cannot start the task: {reason}"[:1000]
+    return ev.StartFailed(*run, message, is_declined=is_declined, start_error=start_error)

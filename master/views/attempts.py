@@ -10,6 +10,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.info import task_id_of
+from trimast.model.jobs.start_error import StartError
 
 INSTANCES_SHOWN: Final = 100
 LOCATED_MAX: Final = 5_000
@@ -43,6 +44,7 @@ class AttemptRow:
         hostname: The address of its agent, or "" if that was removed.
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         is_failure: Whether it neither succeeded nor was stopped on purpose, as by a drain.
+        start_error: Why it has failed to start, or null. Releases before 1.2 do not record this.
     """
 
     number: int
@@ -63,6 +65,7 @@ class AttemptRow:
     hostname: str
     agent_name: str
     is_failure: bool
+    start_error: StartError | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,6 +213,7 @@ def attempt_row(
         hostname=hostname_of(registry, attempt.agent_id),
         agent_name=agent_name_of(registry, attempt.agent_id),
         is_failure=attempt.is_failure,
+        start_error=attempt.start_error,
     )
 
 

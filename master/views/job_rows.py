@@ -29,6 +29,7 @@ from trimast.master.views.service_addresses import InstanceAddress, address_of, 
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, ports_of, task_id_of
 from trimast.model.jobs.results import describe_mixed_inputs
+from trimast.model.jobs.start_error import StartError
 from trimast.model.strings import pluralize
 
 HIDDEN_FAILURES: Final = "it has failures, whose messages need the permission logs"
@@ -146,6 +147,7 @@ class InstanceRow:
         version: The version of the job that it runs, or null if it is not running.
         failures: How many of its attempts have failed, while it is unfinished.
         reason: Why its deciding attempt ended, or null.
+        start_error: Why it has failed to start, or null. Releases before 1.2 do not record this.
     """
 
     number: int
@@ -171,6 +173,7 @@ class InstanceRow:
     failures: int = 0
     agent_key: str | None = None
     reason: EndReason | None = None
+    start_error: StartError | None = None
 
 
 def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None = None) -> JobRow:
@@ -306,6 +309,7 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
         message="" if attempt.is_success else attempt.message,
         exit_code=attempt.shell_status,
         reason=attempt.reason,
+        start_error=attempt.start_error,
         agent_http=_http_of(registry, attempt.agent_id),
         agent_key=registry.access.key_of_agent(attempt.agent_id),
         last_error_line=attempt.last_error_line,

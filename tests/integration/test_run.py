@@ -49,6 +49,7 @@ def test_an_output_file_is_opened_as_the_user_of_the_task(
     done = run(shared_cluster, tmp_path, *user, "--output", str(tmp_path / "out"), "true")
     assert done.returncode == 1
     assert f"output file {tmp_path}/out: Permission denied".encode() in done.stderr
+    assert b"must be allowed to write the file" in done.stderr
 
 
 @pytest.mark.parametrize(("fields", "line"), [({"output": "out"}, "bad input"), ({}, "")])

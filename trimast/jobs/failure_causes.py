@@ -1,20 +1,12 @@
-"""Classifies failed attempts, so that clients can show a build log or a remedy.
-
-The record of an attempt has one reason, `never_started`, for all failures of a start. Their kind
-is stored only in the agent's message, also in snapshots and in the manifests of result stores. The
-three phrases below are therefore stored formats, and only this module reads them.
-"""
+"""Classifies failed attempts, so that clients can show a build log or a remedy."""
 
 from enum import Enum, auto
 from typing import Final
 
-from trimast.model.jobs.choices import BUILD_FAILED
-from trimast.net.compat.old_messages import infer_end_reason
+from trimast.model.jobs.start_error import StartError
+from trimast.net.compat.old_messages import infer_end_reason, infer_start_error
 from trimast.net.responses import AttemptRow, InstanceRow
 
-_BUILD_FAILED: Final = f"Cannot start the task: {BUILD_FAILED}"
-_OUTPUT_UNWRITABLE: Final = "cannot write the output file "
-_ENOENT: Final = "No such file or directory"
 _COMMAND_NOT_FOUND: Final = 127
 """The exit code of a shell that cannot find a command."""
 
@@ -30,6 +22,11 @@ class FailureCause(Enum):
     OTHER = auto()
 
 
+_START_CAUSES: Final[dict[str, FailureCause]] = {
+    StartError.BUILD: FailureCause.BUILD,
+    StartError.OUTPUT_FILE: FailureCause.OUTPUT_FILE,
+    StartError.PROGRAM_MISSING: FailureCause.PROGRAM_MISSING,
+}
 REMEDIES: Final = {
     FailureCause.HEALTH_CHECK: (
         "check the path in --health, or allow more time with the job's field `health`"
@@ -41,12 +38,14 @@ REMEDIES: Final = {
 }
 
 
-def classify_failure(reason: str | None, exit_code: int | None, message: str) -> FailureCause:
+def classify_failure(
+    reason: str | None, exit_code: int | None, message: str, start_error: str | None = None
+) -> FailureCause:
     """Return the cause of a failure from the fields of its attempt."""
     if reason == "health_check":
         return FailureCause.HEALTH_CHECK
     if reason == "never_started":
-        return _classify_failed_start(message)
+        return _START_CAUSES.get(start_error or infer_start_error(message), FailureCause.OTHER)
     if exit_code == _COMMAND_NOT_FOUND:
         return FailureCause.PROGRAM_MISSING
     return FailureCause.OTHER
@@ -54,7 +53,9 @@ def classify_failure(reason: str | None, exit_code: int | None, message: str) ->
 
 def classify_row(row: AttemptRow | InstanceRow) -> FailureCause:
     """Return the cause of the failure of an attempt, or of the attempt that decides an instance."""
-    return classify_failure(end_reason_of(row), row["exit_code"], row["message"])
+    return classify_failure(
+        end_reason_of(row), row["exit_code"], row["message"], row.get("start_error")
+    )
 
 
 def end_reason_of(row: AttemptRow | InstanceRow) -> str | None:
@@ -62,13 +63,3 @@ def end_reason_of(row: AttemptRow | InstanceRow) -> str | None:
     if "reason" in row:
         return row["reason"]
     return infer_end_reason(row["message"])
-
-
-def _classify_failed_start(message: str) -> FailureCause:
-    if message.startswith(_BUILD_FAILED):
-        return FailureCause.BUILD
-    if _OUTPUT_UNWRITABLE in message:
-        return FailureCause.OUTPUT_FILE
-    if _ENOENT in message:
-        return FailureCause.PROGRAM_MISSING
-    return FailureCause.OTHER

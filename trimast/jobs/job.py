@@ -101,6 +101,7 @@ class Attempt:
     message: str
     last_error_line: str
     is_stored: bool
+    start_error: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -446,7 +447,7 @@ def _warn_about_results(found: JobLocations, stacklevel: int) -> None:
 
 def classify_attempt(attempt: Attempt) -> FailureCause:
     """Return the cause of an attempt's failure."""
-    return classify_failure(attempt.reason, attempt.exit_code, attempt.message)
+    return classify_failure(attempt.reason, attempt.exit_code, attempt.message, attempt.start_error)
 
 
 def _to_attempts(rows: Iterable[AttemptRow]) -> list[Attempt]:
@@ -466,6 +467,7 @@ def _to_attempts(rows: Iterable[AttemptRow]) -> list[Attempt]:
             message=row["message"],
             last_error_line=row["last_error_line"],
             is_stored=row["is_stored"],
+            start_error=row.get("start_error"),
         )
         for row in rows
     ]

@@ -4,6 +4,7 @@ from sys import intern
 from typing import Final
 
 from trimast.link.values import LABELS, REPORTED_RESOURCES, Pairs
+from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
     ERROR_LINE_CHARS_MAX,
@@ -21,6 +22,7 @@ from trimast.protos.trimast.v1 import status_pb2, task_pb2
 INCOMPLETE_REPORT: Final = "The report of the agent cannot be read completely"
 _REASONS: Final = {reason.value: reason for reason in StatusReason}
 _UPLOADS: Final = {upload.value: upload for upload in Upload}
+_START_ERRORS: Final = {error.value: error for error in StartError}
 
 
 def _read_labels(messages: list[task_pb2.Label]) -> Pairs:
@@ -42,6 +44,7 @@ _REPORT: Final = MessageMap(
         Resources: REPORTED_RESOURCES,
         # A newer agent may know more of these, and the new state of its task must still arrive.
         StatusReason: Converter(str, _REASONS.get),
+        StartError: Converter(str, lambda name: _START_ERRORS.get(name, StartError.OTHER)),
         Upload: Converter(str, lambda name: _UPLOADS.get(name, Upload.FAILED)),
     },
     exclude=("unreachable_ms",),

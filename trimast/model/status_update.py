@@ -6,6 +6,7 @@ from typing import Final
 from trimast.model.checks import CheckResult
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
+from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.value import Value
@@ -151,6 +152,7 @@ class StatusUpdate(Value):
             in updates of a master that are not committed.
         data, labels: Passed from the executor to the framework. A task with GPUs has GPUS_LABEL.
         summary: Only in the terminal update of a job's task whose process has started.
+        start_error: Only for a job's task that has failed to start, since release 1.2.
     """
 
     framework_id: FrameworkId
@@ -176,6 +178,7 @@ class StatusUpdate(Value):
     container: ContainerStatus | None = None
     unreachable_ms: int = 0
     summary: RunSummary | None = None
+    start_error: StartError | None = None
 
     @property
     def exit_stage(self) -> str | None:

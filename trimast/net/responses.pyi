@@ -111,6 +111,7 @@ class AttemptRow(TypedDict):
     hostname: str
     agent_name: NotRequired[str]
     is_failure: bool
+    start_error: NotRequired[str | None]
 
 # trimast.master.api.access_routes.AuditCheck
 class AuditCheck(TypedDict):
@@ -356,6 +357,7 @@ class InstanceRow(TypedDict):
     failures: int
     agent_key: NotRequired[str | None]
     reason: NotRequired[str | None]
+    start_error: NotRequired[str | None]
 
 # trimast.master.api.sandbox_routes.Isolation
 class Isolation(TypedDict):

@@ -259,6 +259,7 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
     message = event.reason
+    start_error = None
     if task.kill is not None and task.kill.reports_killed:
         task_state = TaskState.KILLED
         reason = StatusReason.TASK_KILLED_DURING_LAUNCH
@@ -277,7 +278,11 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     else:
         task_state = TaskState.FAILED
         reason = StatusReason.CONTAINER_LAUNCH_FAILED
-    return finish_task(state, stamps, task, task_state, reason, message=message)
+        if task.key.framework_id == JOBS:
+            start_error = event.start_error
+    return finish_task(
+        state, stamps, task, task_state, reason, message=message, start_error=start_error
+    )
 
 
 def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMetadata:

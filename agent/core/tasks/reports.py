@@ -21,6 +21,7 @@ from trimast.model.backoff import exponential_delay_ms
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import ExecutorKey, TaskKey
 from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
     EXITED,
@@ -49,6 +50,7 @@ def make_report(
     exit_code: int | None = None,
     signal: int | None = None,
     limitation: Resources | None = None,
+    start_error: StartError | None = None,
     summary: RunSummary = NO_SUMMARY,
     exit_stage: ExitStage | None = None,
 ) -> StatusReported:
@@ -79,6 +81,7 @@ def make_report(
         healthy=task.healthy,
         check=task.check,
         limitation=limitation,
+        start_error=start_error,
         is_paused=task.is_paused and task_state is TaskState.RUNNING,
         container=status_of_task(state, task),
         labels=_labels_of(task, exit_stage),
@@ -113,6 +116,7 @@ def finish_task(
     message: str,
     *,
     limitation: Resources | None = None,
+    start_error: StartError | None = None,
 ) -> list[fx.AgentEffect]:
     """Mark a task as finished, and report that with the agent as the source."""
     report = make_report(
@@ -124,6 +128,7 @@ def finish_task(
         reason=reason,
         message=message,
         limitation=limitation,
+        start_error=start_error,
     )
     return report_terminal(state, task, report)
 

@@ -32,7 +32,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
         "usage",
     },
     "AgentSummary": {"copies", "foreign", "over_disk_share", "successors", "without_limits"},
-    "AttemptRow": {"agent_name"},
+    "AttemptRow": {"agent_name", "start_error"},
     "Enrollment": {"replaced_login"},
     "ClusterSummary": {
         "lost_results",
@@ -42,7 +42,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
         "underreplicated_jobs",
     },
     "InstanceOutput": {"agent_name"},
-    "InstanceRow": {"agent_key", "agent_name", "reason"},
+    "InstanceRow": {"agent_key", "agent_name", "reason", "start_error"},
     "JobExplanation": {"is_waiting", "needs"},
     "JobRow": {"lost_results", "mixed_inputs", "modify_index"},
     "JobSummary": {"forbidden", "set_aside"},

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from trimast.master.registry.collections import add_to
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
 
 ROWS_PER_PAGE: Final = 64
@@ -103,6 +104,7 @@ class Attempt(Value):
         is_lost: Whether its agent has found its results damaged or missing.
         is_stopped_before_start: Whether it was stopped on purpose while it waited, as for its
             environment. The rules of release 1.0 do not record this.
+        start_error: Why it has failed to start. It is None before the rules of release 1.2.
     """
 
     number: int
@@ -120,6 +122,7 @@ class Attempt(Value):
     is_stored: bool = False
     is_lost: bool = False
     is_stopped_before_start: bool = False
+    start_error: StartError | None = None
 
     @property
     def is_success(self) -> bool:
@@ -159,6 +162,9 @@ _IS_SIGNALLED: Final = 2
 _IS_STORED: Final = 4
 _IS_LOST: Final = 8
 _IS_STOPPED_BEFORE_START: Final = 16
+_START_ERROR_SHIFT: Final = 5
+"""The remaining bits of the flags are a position in `_START_ERRORS`."""
+_START_ERRORS: Final = (None, *StartError)
 
 
 class Whereabouts(NamedTuple):
@@ -377,7 +383,7 @@ class AttemptTable:
 
     def _pack(self, job: JobName, attempt: Attempt) -> bytes:
         agents = self.agents.setdefault(job, {})
-        flags = 0
+        flags = _START_ERRORS.index(attempt.start_error) << _START_ERROR_SHIFT
         if attempt.is_stored:
             flags |= _IS_STORED
         if attempt.is_lost:
@@ -444,4 +450,5 @@ def _unpack(number: int, row: bytes, agents: Sequence[AgentId], texts: Sequence[
         is_stored=bool(flags & _IS_STORED),
         is_lost=bool(flags & _IS_LOST),
         is_stopped_before_start=bool(flags & _IS_STOPPED_BEFORE_START),
+        start_error=_START_ERRORS[flags >> _START_ERROR_SHIFT],
     )

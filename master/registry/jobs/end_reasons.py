@@ -78,6 +78,10 @@ def describe_attempt(
         if clock_ms is not None:
             ended_at_ms = at_ms
             run_ms = clock_ms - task.launched_clock_ms
+    start_error = None
+    # Masters of earlier releases drop the code, and all masters must store the same record.
+    if clock_ms is not None and reason is EndReason.NEVER_STARTED:
+        start_error = update.start_error
     return Attempt(
         number=task.instance_id.number,
         attempt=task.instance_id.attempt,
@@ -93,6 +97,7 @@ def describe_attempt(
         last_error_line=summary.last_error_line[:LINE_CHARS_MAX],
         is_stored=summary.upload is Upload.STORED,
         is_stopped_before_start=is_stopped_before_start,
+        start_error=start_error,
     )
 
 

@@ -162,6 +162,7 @@ class StatusUpdate(_message.Message):
     IS_PAUSED_FIELD_NUMBER: _builtins.int
     CONTAINER_FIELD_NUMBER: _builtins.int
     SUMMARY_FIELD_NUMBER: _builtins.int
+    START_ERROR_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     task_id: _builtins.str
     agent_id: _builtins.str
@@ -179,6 +180,7 @@ class StatusUpdate(_message.Message):
     healthy: _builtins.bool
     data: _builtins.bytes
     is_paused: _builtins.bool
+    start_error: _builtins.str
     @_builtins.property
     def labels(self) -> _containers.RepeatedCompositeFieldContainer[_task_pb2.Label]: ...
     @_builtins.property
@@ -214,10 +216,11 @@ class StatusUpdate(_message.Message):
         is_paused: _builtins.bool = ...,
         container: Global___StatusUpdate.ContainerStatus | None = ...,
         summary: Global___StatusUpdate.Summary | None = ...,
+        start_error: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id", "_exit_code", b"_exit_code", "_healthy", b"_healthy", "_reason", b"_reason", "_signal", b"_signal", "check", b"check", "container", b"container", "executor_id", b"executor_id", "exit_code", b"exit_code", "healthy", b"healthy", "limitation", b"limitation", "reason", b"reason", "signal", b"signal", "summary", b"summary"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id", "_exit_code", b"_exit_code", "_healthy", b"_healthy", "_reason", b"_reason", "_signal", b"_signal", "_start_error", b"_start_error", "check", b"check", "container", b"container", "executor_id", b"executor_id", "exit_code", b"exit_code", "healthy", b"healthy", "limitation", b"limitation", "reason", b"reason", "signal", b"signal", "start_error", b"start_error", "summary", b"summary"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id", "_exit_code", b"_exit_code", "_healthy", b"_healthy", "_reason", b"_reason", "_signal", b"_signal", "agent_id", b"agent_id", "check", b"check", "container", b"container", "data", b"data", "executor_id", b"executor_id", "exit_code", b"exit_code", "fence", b"fence", "framework_id", b"framework_id", "healthy", b"healthy", "is_paused", b"is_paused", "labels", b"labels", "limitation", b"limitation", "message", b"message", "reason", b"reason", "sequence", b"sequence", "signal", b"signal", "source", b"source", "state", b"state", "summary", b"summary", "task_id", b"task_id", "timestamp_ms", b"timestamp_ms", "uuid", b"uuid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id", "_exit_code", b"_exit_code", "_healthy", b"_healthy", "_reason", b"_reason", "_signal", b"_signal", "_start_error", b"_start_error", "agent_id", b"agent_id", "check", b"check", "container", b"container", "data", b"data", "executor_id", b"executor_id", "exit_code", b"exit_code", "fence", b"fence", "framework_id", b"framework_id", "healthy", b"healthy", "is_paused", b"is_paused", "labels", b"labels", "limitation", b"limitation", "message", b"message", "reason", b"reason", "sequence", b"sequence", "signal", b"signal", "source", b"source", "start_error", b"start_error", "state", b"state", "summary", b"summary", "task_id", b"task_id", "timestamp_ms", b"timestamp_ms", "uuid", b"uuid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__executor_id: _TypeAlias = _typing.Literal["executor_id"]  # noqa: Y015
     _WhichOneofArgType__executor_id: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id"]  # noqa: Y015
@@ -229,6 +232,8 @@ class StatusUpdate(_message.Message):
     _WhichOneofArgType__reason: _TypeAlias = _typing.Literal["_reason", b"_reason"]  # noqa: Y015
     _WhichOneofReturnType__signal: _TypeAlias = _typing.Literal["signal"]  # noqa: Y015
     _WhichOneofArgType__signal: _TypeAlias = _typing.Literal["_signal", b"_signal"]  # noqa: Y015
+    _WhichOneofReturnType__start_error: _TypeAlias = _typing.Literal["start_error"]  # noqa: Y015
+    _WhichOneofArgType__start_error: _TypeAlias = _typing.Literal["_start_error", b"_start_error"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__executor_id) -> _WhichOneofReturnType__executor_id | None: ...
     @_typing.overload
@@ -239,5 +244,7 @@ class StatusUpdate(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__reason) -> _WhichOneofReturnType__reason | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__signal) -> _WhichOneofReturnType__signal | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__start_error) -> _WhichOneofReturnType__start_error | None: ...
 
 Global___StatusUpdate: _TypeAlias = StatusUpdate  # noqa: Y015

@@ -34,6 +34,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.framework.operations import create_volume
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import FrameworkId, LaunchId, TaskKey
+from trimast.model.jobs.start_error import StartError
 
 
 @pytest.mark.parametrize(
@@ -275,9 +276,13 @@ def test_a_launcher_of_any_release_declines_tasks_when_it_lacks_descriptors(
 ) -> None:
     launch = Launch(LaunchId(KEY, 7), LaunchPhase.FAILED, reason=reason, errno=number)
     event = termination_event(launch.name, report_of(launch), "", TaskSecrets(tmp_path))
-    assert event == StartFailed(KEY, 7, f"Cannot start the task: {reason}", is_declined=is_declined)
+    assert event == StartFailed(
+        KEY, 7, f"Cannot start the task: {reason}", is_declined=is_declined, start_error=None
+    )
 
 
 def test_a_forked_child_reports_its_errno() -> None:
     written = StartFailure.from_error(OSError(errno.EMFILE, "full")).encode()
-    assert StartFailure.decode(written) == StartFailure("[Errno 24] full", errno.EMFILE)
+    assert StartFailure.decode(written) == StartFailure(
+        "[Errno 24] full", errno.EMFILE, StartError.OTHER
+    )

@@ -80,7 +80,7 @@ def test_an_explanation_has_fields_for_what_clients_decide_by(
     cluster.settle()
     explained = explain_job(cluster.leader.state, cluster.job(), (), with_messages=False)
     assert explained.is_waiting is is_waiting
-    assert f"{cpus} cpus" in str(explained.needs).lower()
+    assert explained.needs == f"cpus:{cpus};mem:100"
 
 
 def test_a_finished_job_is_not_waiting(cluster: JobCluster) -> None:

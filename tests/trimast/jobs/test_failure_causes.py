@@ -1,13 +1,22 @@
-"""The cause of a failure follows from its codes, and from the stored phrases of failed starts."""
+"""The cause of a failure follows from its codes, and from the phrases of earlier releases."""
 
 from typing import cast
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.launcher.rig import launch_id
+from tests.harness.leader.job_cluster import JobCluster
 from trimast.agent.environments.failures import BuildFailed
+from trimast.agent.launcher.launch import ExplainedError, StartFailure
 from trimast.agent.runtime.launch_pipeline import start_failed
 from trimast.jobs.failure_causes import FailureCause, classify_failure, classify_row
+from trimast.link.reports import report_from_proto, report_to_proto
+from trimast.master.views.attempts import attempt_rows
+from trimast.model.ids import TaskId
+from trimast.model.jobs.start_error import StartError
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
 from trimast.net.responses import InstanceRow
 
 START = "Cannot start the task: "
@@ -35,6 +44,25 @@ def test_the_message_of_a_task_that_has_started_decides_nothing(message: str) ->
     assert classify_failure("exited", 127, message) is FailureCause.PROGRAM_MISSING
 
 
-def test_agents_report_a_failed_build_with_the_stored_phrase() -> None:
+def test_agents_report_a_failed_build_with_the_phrase_that_old_masters_pass_on() -> None:
     event = start_failed(launch_id("task"), str(BuildFailed("uv has failed")))
     assert classify_failure("never_started", None, event.reason) is FailureCause.BUILD
+
+
+@pytest.mark.parametrize("code", StartError)
+def test_the_code_of_a_failed_start_decides_whatever_its_message_says(code: StartError) -> None:
+    error = ExplainedError(f"cannot fetch /a: {ENOENT}", code)
+    failure = StartFailure.decode(StartFailure.from_error(error).encode())
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1")
+    cluster.submit()
+    update = replace(
+        cluster.ended(TaskId("job.0.0"), TaskState.FAILED, agent_id),
+        reason=StatusReason.CONTAINER_LAUNCH_FAILED,
+        message=failure.reason,
+        start_error=failure.start_error,
+    )
+    cluster.report_from(agent_id, report_from_proto(report_to_proto(update)))
+    [row] = attempt_rows(cluster.registry, cluster.job(), range(1))
+    cause = classify_failure(row.reason, row.exit_code, row.message, row.start_error)
+    assert cause is FailureCause[code.name]

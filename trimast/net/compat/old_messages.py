@@ -6,6 +6,8 @@ Those releases no longer change, so the strings here must not follow a message t
 import re
 from collections.abc import Sequence
 
+from trimast.model.jobs.start_error import StartError
+
 
 def is_unknown_job(message: str) -> bool:
     """Return whether a `not_found` error without a `reason` is about a job."""
@@ -48,6 +50,17 @@ def infer_end_reason(message: str) -> str | None:
     if re.fullmatch(r"Command exited with status [0-9]+", message):
         return "exited"
     return None
+
+
+def infer_start_error(message: str) -> StartError:
+    """Return the `start_error` of an attempt that has never started."""
+    if message.startswith("Cannot start the task: its environment cannot be built"):
+        return StartError.BUILD
+    if "cannot write the output file " in message:
+        return StartError.OUTPUT_FILE
+    if "No such file or directory" in message:
+        return StartError.PROGRAM_MISSING
+    return StartError.OTHER
 
 
 def infer_is_waiting(lines: Sequence[str]) -> bool:
