@@ -93,7 +93,7 @@ export function attempt(state, actions) {
     })),
     others.some((each) => each.task_id !== task_id) && panel("Attempts of this instance", { wide: true }, table([
       ["Attempt", (each) => (each.task_id === task_id ? each.task_id : link(each.task_id, "attempt", each.task_id))],
-      ["Result", (each) => ("reason" in each ? badge(resultOf(each), describeCause(each)[0]) : badge(each.state))],
+      ["Result", (each) => ("is_deciding" in each ? badge(resultOf(each), describeCause(each)[0]) : badge(each.state))],
       ["Agent", (each) => link(agentName(each), "agent", each.agent_id)],
       ["Started", (each) => each.started_at_ms && clock(each.started_at_ms)],
     ], others.toReversed(), { key: (each) => each.task_id, label: "attempts" })),

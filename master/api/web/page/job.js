@@ -37,7 +37,8 @@ function summary(state, actions, details) {
   const status = row.is_held ? badge("held") : row.ended_at_ms !== null ? badge(row.state) : row.is_service ? serviceBadge(row) : badge(row.is_cron ? "active" : row.state);
   const figures = row.is_cron ? cronFigures(details, now) : row.is_service ? serviceFigures(row, responses.report?.data, now) : batchFigures(state, details);
   const lines = isExplained(row, route.query) ? responses.explanation?.data?.lines ?? [] : [];
-  const needs = responses.explanation?.data?.needs;
+  const explanation = responses.explanation?.data;
+  const needs = explanation && "needs" in explanation ? explanation.needs : null;
   const about = h("span", {}, `${kind}${row.owner && ` of ${row.owner}`}, submitted ${ago(row.submitted_at_ms, now)}`);
   return panel(row.name, { wide: true, key: "summary", aside: [status, about] }, h("div", { class: "job-summary" },
     errorMessage(responses.job.error),
