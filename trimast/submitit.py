@@ -46,7 +46,7 @@ except ImportError as error:
 _JOB_FIELDS: Final = {
     *("after", "constraints", "cwd", "env", "kill_grace", "labels", "lost_after", "max_parallel"),
     *("memory_limit", "priority", "resources", "role", "strategy", "time_limit", "user"),
-    *("project", "requirements"),
+    *("project", "requirements", "extras", "groups"),
 }
 """Parameters that are passed on unchanged. AutoExecutor would divert a name that Slurm has, too."""
 _SIGNAL_SKEW_S: Final = 0.5

@@ -120,6 +120,8 @@ _CLIENT_RULES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "exclude": (_is_paths, "a list of patterns such as ['.git', '*.pyc']"),
     "project": (lambda value: isinstance(value, str), "the path of a directory as a string"),
     "requirements": (_is_paths, "a list such as ['requirements.txt', 'numpy>=2']"),
+    "extras": (_is_paths, "a list such as ['gpu']"),
+    "groups": (_is_paths, "a list such as ['test']"),
     "python_version": (lambda value: isinstance(value, str), "a string such as '3.12'"),
     "environment": (lambda value: isinstance(value, dict), "a mapping (for variables, use `env`)"),
     "clean": (lambda value: isinstance(value, bool), "true or false"),

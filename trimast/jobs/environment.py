@@ -28,7 +28,8 @@ def resolve_client_fields(fields: Mapping[str, Any], *, is_local: bool) -> Mappi
     Args:
         is_local: The cluster is local, so `inherit_environment` may apply.
     """
-    client_fields = {"files", "exclude", "project", "requirements", "python_version", "clean"}
+    client_fields = {"files", "exclude", "project", "clean"}
+    client_fields |= {"requirements", "extras", "groups", "python_version"}
     rest = {name: value for name, value in fields.items() if name not in client_fields}
     if inherits_environment(fields, is_local=is_local):
         return inherit_environment(rest)

@@ -231,8 +231,13 @@ class _CommonFields(TypedDict, total=False):
     Default: the project of a Python script."""
     requirements: str | Sequence[str] | None
     """Python packages to install on the agents: a requirement such as `numpy>=2`, a file
-    (requirements.txt, pyproject.toml, uv.lock or a script), `current` or `none`. Default: those of
+    (requirements.txt, pyproject.toml, a lock or a script), `current` or `none`. Default: those of
     the script or the project."""
+    extras: str | Sequence[str] | None
+    """Extras of the project to install."""
+    groups: str | Sequence[str] | None
+    """Dependency groups of the project to install besides its default groups, which `none` leaves
+    out."""
     python_version: str | None
     """Version of Python for `requirements`. Example: `"3.12"`. Default: that of the script or the
     project."""

@@ -75,6 +75,8 @@ _CONVERTED_TYPES: Final = {
     "files": "str | Sequence[str]",
     "exclude": "str | Sequence[str]",
     "requirements": "str | Sequence[str]",
+    "extras": "str | Sequence[str]",
+    "groups": "str | Sequence[str]",
 }
 """The types of the fields whose values the SDK converts to lists."""
 

@@ -447,10 +447,25 @@ JOB_OPTIONS: Final = (
         "--requirements",
         "requirements",
         "Python packages to install on the agents: a requirement such as numpy>=2, a file "
-        "(requirements.txt, pyproject.toml, uv.lock or a script), current or none. Can be "
+        "(requirements.txt, pyproject.toml, a lock or a script), current or none. Can be "
         "repeated.",
         kind="list",
         metavar="SOURCE",
+    ),
+    JobOption(
+        "--extra",
+        "extras",
+        "Extras of the project to install. Can be repeated.",
+        kind="list",
+        metavar="NAME",
+    ),
+    JobOption(
+        "--group",
+        "groups",
+        "Dependency groups of the project to install besides its default groups, which none "
+        "leaves out. Can be repeated.",
+        kind="list",
+        metavar="NAME",
     ),
     JobOption(
         "--python-version",

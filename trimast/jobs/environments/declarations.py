@@ -1,16 +1,49 @@
 """Reads the files in which projects and scripts declare their dependencies."""
 
 import re
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, Self
 
-from trimast.jobs.description import BadDescription
+from trimast.jobs.description import NONE, BadDescription, as_list
 
 LOCK: Final = "uv.lock"
 PYPROJECT: Final = "pyproject.toml"
 REQUIREMENTS: Final = "requirements.txt"
+PIPFILE: Final = "Pipfile"
+SETUP_SCRIPT: Final = "setup.py"
+PYLOCK: Final = "pylock.toml"
+TOOL_LOCKS: Final = (LOCK, "poetry.lock", "pdm.lock", "Pipfile.lock")
+PIXI_FILES: Final = ("pixi.lock", "pixi.toml")
+CONDA_FILES: Final = ("conda-lock.yml", "environment.yml", "environment.yaml")
 CURRENT: Final = "current"
 """The entry of `requirements` that stands for the packages of the calling interpreter."""
+
+
+class Selection(NamedTuple):
+    """The optional dependencies of a project that a job asks for, by their normalized names.
+
+    Attributes:
+        has_default_groups: Also install the groups that the project's tool installs by default.
+    """
+
+    extras: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+    has_default_groups: bool = True
+
+    @classmethod
+    def from_fields(cls, fields: Mapping[str, Any]) -> Self:
+        extras = set(map(normalize_name, as_list(fields.get("extras"))))
+        groups = set(map(normalize_name, as_list(fields.get("groups"))))
+        return cls(tuple(sorted(extras)), tuple(sorted(groups - {NONE})), NONE not in groups)
+
+    def format_options(self) -> list[str]:
+        """Return the options of `uv export`."""
+        options = [f"--extra={extra}" for extra in self.extras]
+        options += [f"--group={group}" for group in self.groups]
+        if not self.has_default_groups:
+            options.append("--no-default-groups")
+        return options
 
 
 class Unsatisfiable(BadDescription):
@@ -77,7 +110,41 @@ def read_inline_metadata(script: Path) -> str | None:
 
 def declares_project(directory: Path) -> bool:
     """Return whether a directory has a pyproject.toml with more than the settings of tools."""
-    return re.search(r"(?m)^\[project\]", read_text(directory / PYPROJECT)) is not None
+    text = read_text(directory / PYPROJECT)
+    return re.search(r"(?m)^\[(?:project|tool\.poetry)[\].]", text) is not None
+
+
+def find_project_file(directory: Path) -> Path | None:
+    """Return the pyproject.toml or the setup.py that has the dependencies of a project."""
+    if declares_project(directory):
+        return directory / PYPROJECT
+    script = read_text(directory / SETUP_SCRIPT)
+    if "setuptools" in script or "distutils" in script:  # Ordinary scripts have this name too.
+        return directory / SETUP_SCRIPT
+    if "[options]" in read_text(directory / "setup.cfg") and (directory / PYPROJECT).is_file():
+        return directory / PYPROJECT
+    return None
+
+
+def find_declaration(directory: Path) -> Path | None:
+    """Return the file of a directory that says most exactly which packages it needs.
+
+    A file that cannot be obeyed is returned too. It is refused only if a job comes to use it.
+    """
+    locks = _list_locks(directory)
+    if len(locks) > 1:
+        return directory / PYPROJECT  # `find_lock` asks the user to choose.
+    if locks:
+        return locks[0]
+    for name in (*PIXI_FILES, REQUIREMENTS, PIPFILE, *CONDA_FILES):
+        if (directory / name).is_file():
+            is_workspace_member = declares_project(directory) and _find_workspace_lock(directory)
+            return directory / (PYPROJECT if is_workspace_member else name)
+    return find_project_file(directory)
+
+
+def is_lock(path: Path) -> bool:
+    return path.name in (*TOOL_LOCKS, PYLOCK) or path.match("pylock.*.toml")
 
 
 def normalize_name(name: str) -> str:
@@ -86,9 +153,29 @@ def normalize_name(name: str) -> str:
 
 
 def find_lock(directory: Path) -> Path | None:
-    """Return the lock file of a project: its own, or that of its workspace."""
-    if (directory / LOCK).is_file():
-        return directory / LOCK
+    """Return the lock file of a project: its own, or that of its workspace.
+
+    Raises:
+        CannotDescribe: The project has several.
+    """
+    locks = _list_locks(directory)
+    if len(locks) > 1:
+        options = " or ".join(f"--requirements {lock}" for lock in locks)
+        raise CannotDescribe(
+            f"{directory} has several lock files; delete the unused ones, or pass {options}"
+        )
+    return locks[0] if locks else _find_workspace_lock(directory)
+
+
+def _list_locks(directory: Path) -> list[Path]:
+    """Return the locks of a directory. Beside that of a tool, a pylock.toml is only an export."""
+    for names in (TOOL_LOCKS, (PYLOCK,)):
+        if locks := [directory / name for name in names if (directory / name).is_file()]:
+            return locks
+    return []
+
+
+def _find_workspace_lock(directory: Path) -> Path | None:
     name = read_toml(directory / PYPROJECT).get("project", {}).get("name", "")
     for parent in directory.parents:
         members = read_toml(parent / LOCK).get("manifest", {}).get("members", ())

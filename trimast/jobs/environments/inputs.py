@@ -8,7 +8,12 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-from trimast.jobs.environments.declarations import PYPROJECT, read_inline_metadata, read_text
+from trimast.jobs.environments.declarations import (
+    PYPROJECT,
+    Selection,
+    read_inline_metadata,
+    read_text,
+)
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 _BUILD_OUTPUT: Final = ("build", "dist", "target")
@@ -37,6 +42,7 @@ class Request(NamedTuple):
     needs: tuple[str, ...] = ()
     is_optional: bool = False
     keeps_versions: bool = False
+    selection: Selection = Selection()
 
 
 class Fingerprint(NamedTuple):

@@ -31,7 +31,7 @@ from trimast.jobs.environments.declarations import (
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.installed import InstalledPackages
 from trimast.jobs.environments.local_packages import LocalPackages
-from trimast.jobs.environments.lock_check import check_lock
+from trimast.jobs.environments.locks.uv_check import check_lock
 from trimast.jobs.environments.origins import PackageOrigins
 from trimast.jobs.environments.python_versions import AGENT_MINOR, intersect, list_lower_bounds
 from trimast.jobs.environments.uv_commands import Uv
@@ -138,7 +138,7 @@ class _Resolution:
     def _add_lock(self, lock: Path, pyproject: Path) -> None:
         output = self._uv.export(pyproject.parent)
         locked = read_toml(lock)
-        check_lock(lock, locked, pyproject.parent, self._contents)
+        check_lock(lock, locked, pyproject.parent, self._contents, ())
         self._require_python(locked.get("requires-python", ""))
         self._origins.add_lock(locked, lock.parent)
         self._add_output(output, lock.parent)

@@ -40,6 +40,14 @@ class Uv:
         command = ["export", "--frozen", *_PLAIN, *arguments]
         return self._run(command, directory, f"read the lock file of {directory}")
 
+    def run_python(
+        self, requirement: str, arguments: Sequence[str], directory: Path, purpose: str
+    ) -> str:
+        """Return the output of Python in an environment with a package, which uv caches."""
+        # Unlike `uv run`, this ignores the indexes and constraints of the project.
+        command = ["tool", "run", "--python", sys.executable, "--from", requirement, "python"]
+        return self._run([*command, *arguments], directory, purpose)
+
     def compile(self, arguments: Sequence[str], directory: Path, oldest_python: str) -> str:
         """Return pins that hold on all platforms, for this version of Python and later ones."""
         command = ["pip", "compile", "--universal", "--generate-hashes", *_WITH_SOURCES]

@@ -625,9 +625,21 @@ class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
         list[str],
         doc(
             "Python packages to install on the agents: a requirement such as `numpy>=2`, a file"
-            " (requirements.txt, pyproject.toml, uv.lock or a script), `current` or `none`.",
+            " (requirements.txt, pyproject.toml, a lock or a script), `current` or `none`.",
             metavar="SOURCE",
             unset="those of the script or the project",
+        ),
+    ] = []
+    extras: Annotated[
+        list[str], doc("Extras of the project to install.", option="extra", metavar="NAME")
+    ] = []
+    groups: Annotated[
+        list[str],
+        doc(
+            "Dependency groups of the project to install besides its default groups, which `none`"
+            " leaves out.",
+            option="group",
+            metavar="NAME",
         ),
     ] = []
     python_version: Annotated[

@@ -1,4 +1,4 @@
-"""Notices that a lock file is older than a pyproject.toml.
+"""Notices that a uv.lock is older than a pyproject.toml.
 
 `uv lock --check` cannot do this for us: it also fails if this machine uses another index.
 """
@@ -23,7 +23,9 @@ _REVISION_KEYS: Final = ("rev", "tag", "branch")
 Table = Mapping[str, Any]
 
 
-def check_lock(path: Path, lock: Table, project: Path, contents: Contents) -> None:
+def check_lock(
+    path: Path, lock: Table, project: Path, contents: Contents, extras: tuple[str, ...]
+) -> None:
     """Raise CannotDescribe if a lock lacks a requirement of a project or of a local package."""
     for package in lock.get("package", ()):
         location = next(filter(None, map(package["source"].get, _DIRECTORY_KEYS)), None)
@@ -32,16 +34,26 @@ def check_lock(path: Path, lock: Table, project: Path, contents: Contents) -> No
         pyproject = (path.parent / location).resolve() / PYPROJECT
         contents.depend_on("text", pyproject)
         has_groups = pyproject.parent == project.resolve()
-        if name := _find_missing(read_toml(pyproject), package, lock, has_groups=has_groups):
+        if name := _find_missing(
+            read_toml(pyproject), package, lock, extras, has_groups=has_groups
+        ):
             raise CannotDescribe(f"{path} lacks {name} as {pyproject} requires it; run: uv lock")
 
 
-def _find_missing(settings: Table, package: Table, lock: Table, *, has_groups: bool) -> str | None:
+def _find_missing(
+    settings: Table, package: Table, lock: Table, extras: tuple[str, ...], *, has_groups: bool
+) -> str | None:
     """Return the name of a requirement that has changed since its package was locked."""
     metadata = package.get("metadata", {})
     required = [entry for entry in metadata.get("requires-dist", ()) if not _is_optional(entry)]
     sections = [(settings.get("project", {}).get("dependencies", ()), required)]
     if has_groups:
+        for extra, lines in settings.get("project", {}).get("optional-dependencies", {}).items():
+            if normalize_name(extra) in extras:
+                marker = f"extra == '{normalize_name(extra)}'"
+                entries = metadata.get("requires-dist", ())
+                recorded = [entry for entry in entries if marker in entry.get("marker", "")]
+                sections.append((lines, recorded))
         for group, lines in settings.get("dependency-groups", {}).items():
             recorded = metadata.get("requires-dev", {}).get(normalize_name(group), [])
             sections.append((lines, recorded))
