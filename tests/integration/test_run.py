@@ -41,6 +41,17 @@ def test_input_reaches_the_task_and_its_output_file_in_the_current_directory(
     assert done.stdout == data == (tmp_path / "logs" / "out").read_bytes()
 
 
+def test_a_run_names_the_files_that_it_has_written(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    (tmp_path / "input").touch()
+    command = ("--file", "input", "cp", "input", "result")
+    preview = run(shared_cluster, tmp_path, "--dry-run", *command)
+    assert b"would be a new job" in preview.stdout
+    done = run(shared_cluster, tmp_path, *command)
+    assert b"the job wrote result; to copy here: trimast job fetch cp" in done.stderr
+
+
 def test_an_output_file_is_opened_as_the_user_of_the_task(
     shared_cluster: ClusterFile, tmp_path: Path
 ) -> None:

@@ -7,11 +7,9 @@ from typing import Any, Final
 
 from trimast.jobs.description import check_description
 from trimast.jobs.environments.attachment import attach_sources, detach_environment
-from trimast.jobs.environments.sources import (
-    choose_for_command,
-    describe_defaults,
-    is_environment_optional,
-)
+from trimast.jobs.environments.sources import choose_for_command, is_environment_optional
+from trimast.jobs.environments.summary import Summary
+from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.errors import JobFailed
 from trimast.jobs.script_files import refuse_directives
 from trimast.model.identity import IdentityKind
@@ -64,7 +62,7 @@ class JobApi:
     def submit(
         self,
         fields: Mapping[str, Any],
-        notify: Callable[[str], None] | None = None,
+        notify: Callable[[Summary], None] = warn_about_differences,
         *,
         check_index: int | None = None,
         owner: str | None = None,
@@ -72,19 +70,15 @@ class JobApi:
         """Upload the job's files and environment, submit it exactly once, and return the result.
 
         Args:
-            notify: Receives a line about a project or requirements that the job does not name.
+            notify: Receives the summary of the job, before the job is submitted.
             check_index: The `modify_index` that the job must have, or 0 if it must not exist.
             owner: The user whose job this updates, or None for the caller.
 
         Raises:
             BadDescription: The job is invalid. It was not submitted.
         """
-        check_description(fields)
-        refuse_directives(fields)
-        sources = choose_for_command(fields, is_local=self.is_local)
-        if notify is not None and (line := describe_defaults(fields, sources)):
-            notify(line)
-        body = attach_sources(self.api, fields, sources, is_local=self.is_local)
+        body, summary = self.prepare(fields)
+        notify(summary)
         try:
             return self._submit_once(body, check_index, owner)
         except MasterOutdated as error:
@@ -96,6 +90,13 @@ class JobApi:
         submission = self._submit_once(detach_environment(body), check_index, owner)
         submission["notes"] = [*submission.get("notes", ()), note]
         return submission
+
+    def prepare(self, fields: Mapping[str, Any]) -> tuple[dict[str, Any], Summary]:
+        """Do all that precedes a submission; see `attach_sources`. Raises BadDescription."""
+        check_description(fields)
+        refuse_directives(fields)
+        sources = choose_for_command(fields, is_local=self.is_local)
+        return attach_sources(self.api, fields, sources, is_local=self.is_local)
 
     def _submit_once(
         self, body: dict[str, Any], check_index: int | None, owner: str | None

@@ -4,22 +4,22 @@ import logging
 import os
 import stat
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
 from trimast.jobs import packs
 from trimast.jobs.description import BadDescription, as_list
 from trimast.jobs.environments.layout import find_base
+from trimast.jobs.environments.summary import Cause, Omission, Selection
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
     ProjectWalk,
     find_fullest,
     format_largest,
+    is_clutter,
     is_excluded,
     select_implicit,
-    warn_once,
 )
 from trimast.model.command import Uri, is_link_inside, is_output_name, redact_uri
 from trimast.model.units import format_mib
@@ -37,8 +37,10 @@ _log: Final = logging.getLogger("trimast")
 
 def upload_files(
     api: ApiClient, fields: Mapping[str, Any], *, is_implicit: bool = False, is_engine: bool = False
-) -> list[dict[str, Any]]:
-    """Upload what the masters lack of a job's `project` and `files`. Return new entries of `uris`.
+) -> tuple[list[dict[str, Any]], Selection]:
+    """Upload what the masters lack of a job's `project` and `files`.
+
+    Return the new entries of `uris`, and what they contain.
 
     Args:
         is_implicit: The user has not named the project, so it has lower limits, and gives way to
@@ -49,16 +51,17 @@ def upload_files(
         BadDescription: A file cannot be read, two have the same name, or they are too large.
         ClusterError: Too few masters have stored them.
     """
-    entries: list[Entry] = []
+    entries: Sequence[Entry] = ()
     for attempt in range(1, ATTEMPTS_MAX + 1):
         try:
-            entries = collect_entries(fields, is_implicit=is_implicit, is_engine=is_engine)
+            selection = select_files(fields, is_implicit=is_implicit, is_engine=is_engine)
+            entries = selection.entries
             if fields.get("project") or count_bytes(entries) > packs.PACK_BYTES:
-                return _upload_packs(api, entries, may_recall=attempt == 1)
+                return _upload_packs(api, entries, may_recall=attempt == 1), selection
             if not fields.get("files"):
-                return []
+                return [], selection
             # These are the bytes and the name of release 1.0. Others would update a service.
-            return [_describe_uri(api.upload(packs.compress(entries)), "files.tar.gz")]
+            return [_describe_uri(api.upload(packs.compress(entries)), "files.tar.gz")], selection
         except ContentChanged:
             continue
         except OSError as error:
@@ -107,14 +110,14 @@ def _check_size(api: ApiClient, entries: Sequence[Entry]) -> None:
         ) from None
 
 
-def collect_entries(
+def select_files(
     fields: Mapping[str, Any], *, is_implicit: bool = False, is_engine: bool = False
-) -> list[Entry]:
-    """Return what `upload_files` sends. Raises BadDescription, OSError."""
+) -> Selection:
+    """Return what `upload_files` sends and leaves out. Raises BadDescription, OSError."""
     exclude = [os.path.normpath(text).strip("/") for text in as_list(fields.get("exclude"))]
     paths = {Path(os.path.abspath(path)) for path in as_list(fields.get("files"))}
     given = Path(fields["project"]) if fields.get("project") else None
-    project: list[Entry] = []
+    project = Selection()
     if given is not None:
         root = Path(os.path.realpath(given))
         if not root.is_dir():
@@ -122,10 +125,10 @@ def collect_entries(
         if is_implicit:
             project = select_implicit(root, exclude, is_engine=is_engine)
         else:
-            project = list(islice(ProjectWalk(root, exclude), ENTRIES_MAX + 1))
+            project, _ = ProjectWalk(root, exclude).take(ENTRIES_MAX)
         if is_engine and is_implicit and not Path.cwd().is_relative_to(root):
             given = None  # The program opens its `files` by their paths from the current directory.
-        links = {Path(entry.path) for entry in project if entry.link}
+        links = {Path(entry.path) for entry in project.entries if entry.link}
         paths = {_bypass_links(path, links) for path in paths}
     named = _collect_named(sorted(paths, key=str), given, exclude)
     names = _SandboxNames(fields)
@@ -134,17 +137,38 @@ def collect_entries(
             raise BadDescription(f"files: {problem}; rename it, or {_EXCLUDE}")
     names.add_files(named)
     entries: dict[str, Entry] = {}
-    for entry in project:
+    omissions = _subtract_named(project.omissions, paths)
+    for entry in project.entries:
         problem = names.validate(entry)
         if problem is None:
             entries[entry.name] = entry
         elif is_implicit:
-            warn_once(f"{problem}, so it is not sent")
+            omissions.append(Omission(entry.path, Cause.COLLISION))
         else:
             raise BadDescription(f"project: {problem}; rename it, or {_EXCLUDE}")
     entries.update((entry.name, entry) for entry in named)
     _check_count(entries.values())
-    return list(entries.values())
+    return Selection(list(entries.values()), omissions)
+
+
+def _subtract_named(omissions: Iterable[Omission], named: Collection[Path]) -> list[Omission]:
+    """Return the omissions that remain when these paths are sent."""
+    if not named:
+        return list(omissions)
+    parents = {parent for path in named for parent in path.parents}
+    remaining = []
+    for omission in omissions:
+        path = Path(omission.path)
+        is_sent = any(ancestor in named for ancestor in (path, *path.parents))
+        if is_sent and omission.cause not in (Cause.LFS_POINTER, Cause.EMPTY_SUBMODULE):
+            continue
+        if path in parents and os.access(path, os.R_OK):
+            children = [child for child in sorted(path.iterdir()) if not is_clutter(child.name)]
+            parts = [Omission(str(child), omission.cause) for child in children]
+            remaining += _subtract_named(parts, named)
+        else:
+            remaining.append(omission)
+    return remaining
 
 
 def _bypass_links(path: Path, links: set[Path]) -> Path:

@@ -1,12 +1,15 @@
-"""Decides which files of a project Git would ignore. It needs neither Git nor a repository."""
+"""Decides which files of a project Git ignores, and which it tracks nevertheless."""
 
 import os
 import re
+from functools import cached_property
 from itertools import pairwise
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from trimast.jobs.project import list_enclosing_directories
+
+GIT_TIMEOUT_S: Final = 30
 
 
 class _Rule(NamedTuple):
@@ -47,6 +50,40 @@ class IgnoreRules(NamedTuple):
             if pattern.fullmatch(subject):
                 return not is_negated
         return False
+
+
+class TrackedFiles:
+    """The absolute paths that Git tracks below a directory, with their parents.
+
+    Git runs at the first lookup, which most projects never need. If Git is missing or fails,
+    nothing counts as tracked, and the submission names the files that it leaves out.
+    """
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+
+    def __contains__(self, path: str) -> bool:
+        return path.removeprefix(f"{self._directory}/") in self._names
+
+    @cached_property
+    def _names(self) -> set[str]:
+        import subprocess
+
+        # The monitor is a program that the repository's configuration names.
+        command = ["git", "-C", self._directory, "-c", "core.fsmonitor=", "ls-files", "-z"]
+        try:
+            listing = subprocess.check_output(
+                command, stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=GIT_TIMEOUT_S
+            )
+        except (OSError, subprocess.SubprocessError):
+            return set()
+        names = set[str]()
+        for file in os.fsdecode(listing).split("\0"):
+            name = file
+            while name and name not in names:
+                names.add(name)
+                name = name.rpartition("/")[0]
+        return names
 
 
 def read_outer_rules(root: Path) -> IgnoreRules:

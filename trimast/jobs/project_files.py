@@ -1,6 +1,7 @@
 """Selects the files of a project: what Git would track, less credentials and environments."""
 
 import logging
+import math
 import os
 import stat
 from collections import Counter, deque
@@ -9,11 +10,12 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.auth.identity_directory import KEY_FILE, MASTERS_FILE
 from trimast.jobs.description import BadDescription
-from trimast.jobs.gitignore import IgnoreRules, read_outer_rules
+from trimast.jobs.environments.summary import Cause, Omission, Selection
+from trimast.jobs.gitignore import IgnoreRules, TrackedFiles, read_outer_rules
 from trimast.jobs.packs import Entry
 from trimast.jobs.project import can_be_project
 from trimast.model.units import MIB, format_mib
@@ -25,17 +27,29 @@ SOURCES_BYTES_MAX: Final = 32 * MIB
 SOURCES_ENTRIES_MAX: Final = 5_000
 """The limits of the search for Python files, which replaces a project that is too large."""
 
-_OMITTED_NAMES: Final = frozenset(
+_SECRET_NAMES: Final = frozenset(
     (
-        *(".git", "__pycache__"),
         *(".aws", ".azure", ".gnupg", ".kube", ".ssh"),
         *(".git-credentials", ".netrc", ".npmrc", ".pgpass", ".pypirc"),
     )
 )
-_OMITTED_PREFIXES: Final = (".env", "id_dsa", "id_ecdsa", "id_ed25519", "id_rsa")
-_OMITTED_SUFFIXES: Final = (".env", ".key", ".p12", ".pem", ".pfx")
-_OMITTED_MARKERS: Final = ("CACHEDIR.TAG", "conda-meta", "pyvenv.cfg")
+_SECRET_PREFIXES: Final = (".env", "id_dsa", "id_ecdsa", "id_ed25519", "id_rsa")
+_SECRET_SUFFIXES: Final = (".env", ".key", ".p12", ".pem", ".pfx")
+_CACHE_MARKERS: Final = ("CACHEDIR.TAG", "conda-meta", "pyvenv.cfg")
 """A directory with one of these is a cache or an environment."""
+_TEMPLATE_SUFFIXES: Final = (".dist", ".example", ".sample", ".template")
+_CLUTTER_NAMES: Final = frozenset(
+    (
+        *(".DS_Store", ".idea", ".ipynb_checkpoints", ".vscode", "Thumbs.db"),
+        *(".cache", ".coverage", ".hypothesis", ".nox", ".tox", "coverage.xml", "htmlcov"),
+        *(".mypy_cache", ".pytest_cache", ".ruff_cache"),
+        *(".eggs", ".pdm-build", ".pdm-python", ".pixi", ".python-version", ".venv"),
+    )
+)
+_CLUTTER_SUFFIXES: Final = (".egg-info", ".o", ".pyc", ".pyo", ".swp", "~")
+"""Tools leave these files behind. If Git ignores them, their absence is not worth a message."""
+_LFS_HEADER: Final = b"version https://git-lfs.github.com/spec/"
+_LFS_POINTER_BYTES: Final = range(120, 150)
 _IDENTITY_FILES: Final = (KEY_FILE, MASTERS_FILE)
 _DIRECTORY_MTIME_S: Final = 946_684_800
 """The year 2000. The real time changes with ignored files, which must not update a service."""
@@ -43,14 +57,26 @@ _log: Final = logging.getLogger("trimast")
 """Without any configuration, its warnings are printed on stderr."""
 
 
+class _Scope(NamedTuple):
+    """What Git says about the entries of a directory.
+
+    Attributes:
+        is_ignored: A pattern matches the directory or a parent, so only tracked entries travel.
+    """
+
+    rules: IgnoreRules
+    tracked: TrackedFiles
+    is_ignored: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class ProjectWalk:
-    """Yields the entries of a project, breadth first. Raises OSError.
+    """Yields the entries and omissions of a project, breadth first. Raises OSError.
 
     Attributes:
         root: An absolute path without links.
         exclude: The patterns for `is_excluded`.
-        skips_unreadable: Warn about a file without permission, instead of failing.
+        skips_unreadable: Omit a file without permission, instead of failing.
         wants_only_sources: Yield only Python files, and the directories that were searched.
     """
 
@@ -59,31 +85,73 @@ class ProjectWalk:
     skips_unreadable: bool = False
     wants_only_sources: bool = False
 
-    def __iter__(self) -> Iterator[Entry]:
-        pending = deque([("", str(self.root), read_outer_rules(self.root))])
+    def __iter__(self) -> Iterator[Entry | Omission]:
+        top = _Scope(read_outer_rules(self.root), TrackedFiles(str(self.root)))
+        pending = deque([("", str(self.root), top)])
         while pending:
-            prefix, directory, inherited = pending.popleft()
-            rules = inherited.extended(directory)
-            for child in sorted(os.scandir(directory), key=lambda child: child.name):
+            prefix, directory, scope = pending.popleft()
+            children = sorted(os.scandir(directory), key=lambda child: child.name)
+            if not children and _is_submodule(directory, self.root, scope.tracked):
+                yield Omission(directory, Cause.EMPTY_SUBMODULE)
+            if any(child.name == ".git" for child in children):
+                scope = scope._replace(tracked=TrackedFiles(directory))
+            scope = scope._replace(rules=scope.rules.extended(directory))
+            for child in children:
                 name = prefix + child.name
-                if self._is_wanted(name, child, rules) and (entry := self._describe(name, child)):
-                    yield entry
-                    if entry.is_directory:
-                        pending.append((f"{name}/", child.path, rules))
+                if not self._is_candidate(name, child):
+                    continue
+                is_directory = child.is_dir(follow_symlinks=False)
+                is_matched = scope.rules.is_ignored(child.path, is_directory=is_directory)
+                child_scope = scope._replace(is_ignored=True) if is_matched else scope
+                found = self._classify(name, child, child_scope)
+                if found is not None:
+                    yield found
+                if not isinstance(found, Entry):
+                    continue
+                if found.is_directory:
+                    pending.append((f"{name}/", child.path, child_scope))
+                elif _is_lfs_pointer(found):
+                    yield Omission(child.path, Cause.LFS_POINTER)
 
-    def _is_wanted(self, name: str, child: os.DirEntry[str], rules: IgnoreRules) -> bool:
-        is_directory = child.is_dir(follow_symlinks=False)
+    def take(self, entries_max: int, bytes_max: float = math.inf) -> tuple[Selection, bool]:
+        """Return what is found until a limit is exceeded, and whether the walk was completed."""
+        entries: list[Entry] = []
+        omissions: list[Omission] = []
+        total_bytes = 0
+        for found in self:
+            if isinstance(found, Omission):
+                omissions.append(found)
+                continue
+            entries.append(found)
+            total_bytes += found.size
+            if len(entries) > entries_max or total_bytes > bytes_max:
+                return Selection(entries, omissions), False
+        return Selection(entries, omissions), True
+
+    def _is_candidate(self, name: str, child: os.DirEntry[str]) -> bool:
+        """Return False for what is neither sent nor missed."""
         if self.wants_only_sources:
-            may_be_source = is_directory or name.endswith(".py")
+            may_be_source = child.is_dir(follow_symlinks=False) or name.endswith(".py")
             if not may_be_source or child.name.startswith("."):
                 return False
-        if _is_omitted_name(child.name) or is_excluded(name, self.exclude):
+        if child.name in (".git", "__pycache__") or is_excluded(name, self.exclude):
             return False
-        if rules.is_ignored(child.path, is_directory=is_directory):
-            return False
-        return not (is_directory and _is_omitted_directory(child.path))
+        may_be_directory = child.is_symlink() or child.is_dir()
+        return not (may_be_directory and any(_has(child, marker) for marker in _CACHE_MARKERS))
 
-    def _describe(self, name: str, child: os.DirEntry[str]) -> Entry | None:
+    def _classify(
+        self, name: str, child: os.DirEntry[str], scope: _Scope
+    ) -> Entry | Omission | None:
+        if _may_be_secret(child, scope.tracked):
+            return Omission(child.path, Cause.SECRET)
+        if not scope.is_ignored or child.path in scope.tracked:
+            return self._describe(name, child)
+        can_be_added = os.path.isfile(child) or os.path.isdir(child)
+        if is_clutter(child.name) or not can_be_added:
+            return None
+        return Omission(child.path, Cause.IGNORED)
+
+    def _describe(self, name: str, child: os.DirEntry[str]) -> Entry | Omission | None:
         try:
             entry = Entry.from_stat(name, child.path, child.stat(follow_symlinks=False))
         except FileNotFoundError:
@@ -94,25 +162,20 @@ class ProjectWalk:
             return None
         needed = os.R_OK | os.X_OK if entry.is_directory else os.R_OK
         if self.skips_unreadable and not os.access(entry.path, needed):
-            warn_once(f"{entry.path} is not sent: you may not read it")
-            return None
+            return Omission(entry.path, Cause.UNREADABLE)
         if entry.is_directory:
             return entry._replace(mtime_s=_DIRECTORY_MTIME_S, stamp=())
         return entry
 
-    def _confine_link(self, entry: Entry) -> Entry | None:
+    def _confine_link(self, entry: Entry) -> Entry | Omission:
         """Make a link relative. Following it could send a file that is ignored or secret."""
         target = Path(os.path.realpath(entry.path))
         if not target.is_relative_to(self.root):
-            warn_once(
-                f"{entry.path} is a link that leaves the project, so it is sent only with --file "
-                "(`files` in Python)"
-            )
-            return None
+            return Omission(entry.path, Cause.OUTSIDE)
         return entry._replace(link=os.path.relpath(target, os.path.dirname(entry.path)))
 
 
-def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> list[Entry]:
+def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> Selection:
     """Return the entries of a project that the user has not named.
 
     Raises:
@@ -122,9 +185,10 @@ def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> l
     walk = ProjectWalk(root, exclude, skips_unreadable=True)
     problem = f"{root} is not the directory of one project"
     if can_be_project(root):
-        entries, is_complete = _take(walk, IMPLICIT_ENTRIES_MAX, IMPLICIT_BYTES_MAX)
+        selection, is_complete = walk.take(IMPLICIT_ENTRIES_MAX, IMPLICIT_BYTES_MAX)
         if is_complete:
-            return entries
+            return selection
+        entries = selection.entries
         if len(entries) > IMPLICIT_ENTRIES_MAX:
             excess = f"{IMPLICIT_ENTRIES_MAX} files, most of them in {find_fullest(entries)}"
         else:
@@ -136,37 +200,46 @@ def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> l
             f"of them with --project {root}, or none with --project none"
         )
     walk = replace(walk, wants_only_sources=True)
-    entries, is_complete = _take(walk, SOURCES_ENTRIES_MAX, SOURCES_BYTES_MAX)
+    selection, is_complete = walk.take(SOURCES_ENTRIES_MAX, SOURCES_BYTES_MAX)
     sent = "its *.py files" if is_complete else "the *.py files nearest to its top"
     warn_once(
         f"{problem}, so only {sent} are sent; leave files out with .gitignore, or name the "
         "directory to send with project="
     )
-    return [entry for entry in entries if not entry.is_directory]
+    files = [entry for entry in selection.entries if not entry.is_directory]
+    return Selection(files, selection.omissions)
 
 
-def _take(walk: ProjectWalk, entries_max: int, bytes_max: int) -> tuple[list[Entry], bool]:
-    """Return the entries until a limit is exceeded, and whether the walk was completed."""
-    entries = []
-    total_bytes = 0
-    for entry in walk:
-        entries.append(entry)
-        total_bytes += entry.size
-        if len(entries) > entries_max or total_bytes > bytes_max:
-            return entries, False
-    return entries, True
+def is_clutter(name: str) -> bool:
+    """Return whether a file of this name is a by-product of a tool, which no job needs."""
+    return name == "__pycache__" or name in _CLUTTER_NAMES or name.endswith(_CLUTTER_SUFFIXES)
 
 
-def _is_omitted_name(name: str) -> bool:
-    has_affix = name.startswith(_OMITTED_PREFIXES) or name.endswith(_OMITTED_SUFFIXES)
-    return has_affix or name in _OMITTED_NAMES
+def _may_be_secret(child: os.DirEntry[str], tracked: TrackedFiles) -> bool:
+    name = child.name
+    if name.startswith(_SECRET_PREFIXES) or name.endswith(_SECRET_SUFFIXES):
+        # Secrets are committed by mistake, so being tracked clears only a template.
+        return not (name.endswith(_TEMPLATE_SUFFIXES) and child.path in tracked)
+    if name in _SECRET_NAMES:
+        return True
+    is_directory = child.is_dir(follow_symlinks=False)
+    return is_directory and all(_has(child, file) for file in _IDENTITY_FILES)
 
 
-def _is_omitted_directory(path: str) -> bool:
-    def has(name: str) -> bool:
-        return os.path.exists(f"{path}/{name}")
+def _has(directory: os.DirEntry[str], name: str) -> bool:
+    return os.path.exists(f"{directory.path}/{name}")
 
-    return any(map(has, _OMITTED_MARKERS)) or all(map(has, _IDENTITY_FILES))
+
+def _is_submodule(directory: str, root: Path, tracked: TrackedFiles) -> bool:
+    """Return whether an empty directory stands for a submodule."""
+    return (root / ".gitmodules").exists() and directory in tracked
+
+
+def _is_lfs_pointer(entry: Entry) -> bool:
+    if entry.size not in _LFS_POINTER_BYTES:
+        return False
+    with open(entry.path, "rb") as file:
+        return file.read(len(_LFS_HEADER)) == _LFS_HEADER
 
 
 def is_excluded(name: str, patterns: Sequence[str]) -> bool:

@@ -43,7 +43,8 @@ class UploadSink(ApiClient):
     def send(self, fields: dict[str, Any], **options: bool) -> dict[str, str]:
         """Upload the files of a job, and return the text of each file and the target of links."""
         files = {}
-        for uri in upload_files(self, fields, **options):
+        uris, _ = upload_files(self, fields, **options)
+        for uri in uris:
             with tarfile.open(fileobj=io.BytesIO(self.stored[uri["value"]])) as tar:
                 for member in tar:
                     assert member.name not in files

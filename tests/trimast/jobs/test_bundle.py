@@ -23,7 +23,7 @@ def _some_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def bundle_of_job(fields: dict[str, object]) -> bytes:
     sink = UploadSink()
-    (uri,) = upload_files(sink, fields)
+    (uri,), _ = upload_files(sink, fields)
     assert uri["output_file"] == "files.tar.gz"
     return sink.stored[uri["value"]]
 

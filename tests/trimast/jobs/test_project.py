@@ -11,7 +11,7 @@ import pytest
 from tests.harness.clients.python_projects import write_files
 from tests.harness.clients.upload_sink import UploadSink
 from trimast.jobs import packs, progress, project_files
-from trimast.jobs.bundle import collect_entries, upload_files
+from trimast.jobs.bundle import select_files, upload_files
 from trimast.jobs.description import BadDescription
 from trimast.jobs.project import find_project_root
 
@@ -79,12 +79,11 @@ def test_credentials_and_environments_are_sent_only_by_name(root: Path) -> None:
     assert set(sent) == {"main.py", "notes.txt", "sub/.env.local"}
 
 
-def test_links_are_followed_only_by_name(root: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_links_are_followed_only_by_name(root: Path) -> None:
     write("../outside v1/.env")
     os.symlink("../outside", "away")
     os.symlink(root / "v1", "latest")
     assert send(root) == {"latest": "-> v1"}
-    assert "away is a link that leaves the project" in caplog.text
     sent = send(root, files=["away", "latest/.env"])
     assert sent == {"away": "x", "latest": "-> v1", "v1/.env": "x"}
     assert send(root, files=["latest"]) == {"latest/.env": "x"}
@@ -199,5 +198,5 @@ def test_a_terminal_shows_the_progress(
 
 def test_a_map_gets_no_outcomes_of_an_earlier_one(root: Path) -> None:
     write("results.0 results.csv call-counts")
-    entries = collect_entries({"project": str(root), "calls": 1}, is_implicit=True)
+    entries = select_files({"project": str(root), "calls": 1}, is_implicit=True).entries
     assert [entry.name for entry in entries] == ["results.csv"]

@@ -10,10 +10,12 @@ from typing import Any, BinaryIO, Final
 
 import click
 
-from trimast.cli.connection import Target, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
+from trimast.cli.job.dry_run import print_dry_run
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
+from trimast.cli.job.result_files import describe_result_files
 from trimast.cli.job.scripts import PreparedJob, mentions_item, prepare_job
 from trimast.cli.job.spellings import SLURM_TERMS, JobCommand
 from trimast.cli.job.task_input import (
@@ -27,6 +29,8 @@ from trimast.cli.job.task_input import (
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import FILE_NAME_HINT, new_name, validate_utf8
 from trimast.jobs.environment import inherits_environment, is_job_array, stays_in_sandbox
+from trimast.jobs.environments.summary import Summary
+from trimast.jobs.environments.summary_text import describe_summary
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
@@ -41,6 +45,12 @@ _MAPPINGS: Final = {
     for option in JOB_OPTIONS
     if option.parent or option.kind == "mapping"
 }
+_dry_run_option: Final = click.option(
+    "--dry-run",
+    "is_dry_run",
+    is_flag=True,
+    help="Print the job, its files and packages, and what is left out. Send nothing.",
+)
 
 
 def add_job_options(*, finite_only: bool = False) -> Callable[[click.Command], click.Command]:
@@ -101,6 +111,7 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
     help="Update the job only if its modify index is still N. With 0, only create it.",
 )
 @click.option("--owner", metavar="USER", help="Update the job of this user, as an operator.")
+@_dry_run_option
 @masters_options
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
 def submit(
@@ -110,6 +121,7 @@ def submit(
     waits: bool,
     check_index: int | None,
     owner: str | None,
+    is_dry_run: bool,
     command: tuple[str, ...],
     **options: Any,
 ) -> None:
@@ -143,6 +155,9 @@ def submit(
                 "trimast: warning: the command has no {}, so its line is only in $TRIMAST_ITEM",
                 err=True,
             )
+    if is_dry_run:
+        print_dry_run(masters, fields)
+        return
     with cli_errors(), masters.jobs() as client:
         submission = _submit(client, fields, check_index, owner)
         if not waits:
@@ -181,13 +196,21 @@ def _warn_about_slurm(warnings: Sequence[str]) -> None:
 def _note_sandboxed_output(fields: Mapping[str, Any], *, is_local: bool) -> None:
     """Say where a relative `output` is, if the user would look for it in the wrong place."""
     path = str(fields.get("output") or "/")
-    is_here = inherits_environment(fields, is_local=is_local) and not stays_in_sandbox(fields)
-    if not (path[0] == "/" or fields.get("cwd") or is_here):
+    if not (path[0] == "/" or fields.get("cwd") or _runs_here(fields, is_local=is_local)):
         click.echo(
             f"trimast: {printable(path)} will be in the sandbox; get it with `trimast job fetch`."
             " If the agents share this directory, pass --cwd .",
             err=True,
         )
+
+
+def _runs_here(fields: Mapping[str, Any], *, is_local: bool) -> bool:
+    return inherits_environment(fields, is_local=is_local) and not stays_in_sandbox(fields)
+
+
+def _note_result_files(masters: Masters, client: JobApi, name: str) -> None:
+    if line := describe_result_files(masters, client, name):
+        click.echo(f"trimast: {printable(line)}", err=True)
 
 
 def _read_lines(file: BinaryIO) -> list[str]:
@@ -212,7 +235,7 @@ def _submit(
     check_index: int | None = None,
     owner: str | None = None,
 ) -> Submission:
-    submission = client.submit(fields, _print_note, check_index=check_index, owner=owner)
+    submission = client.submit(fields, _print_summary, check_index=check_index, owner=owner)
     name = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)
@@ -225,8 +248,9 @@ def _submit(
     return submission
 
 
-def _print_note(line: str) -> None:
-    click.echo(f"trimast: {printable(line)}", err=True)
+def _print_summary(summary: Summary) -> None:
+    for line in describe_summary(summary):
+        click.echo(f"trimast: {printable(line)}", err=True)
 
 
 def _note_numbering(name: str, fields: Mapping[str, Any]) -> None:
@@ -281,14 +305,17 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
 @click.command(cls=JobCommand, context_settings={"allow_interspersed_args": False})
 @click.option("--tty", "has_terminal", is_flag=True, help="Run in a terminal, as for a shell.")
 @click.option("-n", "--no-stdin", "ignores_stdin", is_flag=True, help="Do not read from stdin.")
+@_dry_run_option
 @masters_options
 @click.option("--json", "as_json", is_flag=True, help="Print the result of the job as JSON.")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
 def run(
+    *,
     target: Target,
     has_terminal: bool,
     ignores_stdin: bool,
     as_json: bool,
+    is_dry_run: bool,
     command: tuple[str, ...],
     **options: Any,
 ) -> None:
@@ -309,9 +336,12 @@ def run(
     fields["env"] = {"PYTHONUNBUFFERED": "1", **fields.get("env", {})}
     if options["name"]:  # Each run is a separate job, even under the same name.
         fields["name"] = new_name([options["name"]])
+    if is_dry_run:
+        print_dry_run(masters, fields)
+        return
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client:
         try:
-            name = client.submit(fields, _print_note)["name"]
+            name = client.submit(fields, _print_summary)["name"]
         except KeyboardInterrupt:
             with suppress(Failed), cli_errors():  # The masters may not have the job yet.
                 client.cancel(fields["name"], "interrupted")
@@ -322,6 +352,8 @@ def run(
         exit_code = watch.wait()
         if as_json:
             print(json.dumps(watch.ended))
+        elif not _runs_here(fields, is_local=masters.is_local):
+            _note_result_files(masters, client, name)
     click.get_current_context().exit(exit_code)
 
 

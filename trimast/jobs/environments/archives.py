@@ -27,6 +27,7 @@ class Archive(NamedTuple):
         import_paths: The directories with the project's own packages, relative to the project.
         built_directories: The packages that are wheels, and must not be imported from their source.
         expires_at_s: In seconds since the Unix epoch; None if it does not expire.
+        packages, is_locked: See `Summary`.
     """
 
     data: bytes
@@ -36,6 +37,8 @@ class Archive(NamedTuple):
     built_directories: list[str]
     fingerprints: list[Fingerprint]
     expires_at_s: float | None
+    packages: list[str]
+    is_locked: bool
 
     def is_current(self) -> bool:
         if self.expires_at_s is not None:
@@ -84,6 +87,8 @@ def _resolve(request: Request) -> Archive:
         built_directories=contents.built_directories,
         fingerprints=contents.fingerprints,
         expires_at_s=expires_at_s,
+        packages=contents.list_packages(),
+        is_locked=contents.is_locked,
     )
 
 

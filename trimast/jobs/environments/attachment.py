@@ -20,6 +20,7 @@ from trimast.jobs.environment import (
 )
 from trimast.jobs.environments.layout import find_start_directory, find_task_path
 from trimast.jobs.environments.sources import Sources
+from trimast.jobs.environments.summary import Selection, Summary, summarize
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.net.api_client import ApiClient
 
@@ -29,8 +30,8 @@ if TYPE_CHECKING:
 
 def attach_sources(
     api: ApiClient, fields: Mapping[str, Any], sources: Sources, *, is_local: bool
-) -> dict[str, Any]:
-    """Upload what a job with a command needs, and return the job as the masters take it.
+) -> tuple[dict[str, Any], Summary]:
+    """Upload what a job with a command needs. Return it as the masters take it, and its summary.
 
     Raises:
         BadDescription, ClusterError
@@ -53,10 +54,15 @@ def attach_sources(
         )
         archive = obtain_archive(request)
     job = _add_script(fields, sources, is_local=is_local)
-    job = attach_files(api, job, sources.project, is_local=is_local, is_engine=False)
+    job, selection = attach_files(api, job, sources.project, is_local=is_local, is_engine=False)
     if archive is not None:
         job = attach_environment(api, job, archive)
-    return dict(resolve_client_fields(job, is_local=is_local))
+    summary = summarize(sources, selection, archive)
+    if sources.project is not None and not fields.get("image"):
+        from trimast.jobs.environments.own_environment import list_environments
+
+        summary = summary.compared_with(list_environments(sources.project))
+    return dict(resolve_client_fields(job, is_local=is_local)), summary
 
 
 def attach_files(
@@ -66,19 +72,19 @@ def attach_files(
     *,
     is_local: bool,
     is_engine: bool,
-) -> dict[str, Any]:
-    """Upload the project and the `files` of a job, and return the job with their `uris`."""
+) -> tuple[dict[str, Any], Selection]:
+    """Upload the project and the `files` of a job. Return it with their `uris`, and the files."""
     job = dict(fields)
     files = as_list(fields.get("files"))
     if project is None and not files:
-        return job
+        return job, Selection()
     from trimast.jobs.bundle import upload_files
 
-    selection = {name: value for name, value in fields.items() if name != "project"}
+    request = {name: value for name, value in fields.items() if name != "project"}
     if project is not None:
-        selection["project"] = str(project)
+        request["project"] = str(project)
     is_implicit = project is not None and not fields.get("project")
-    uris = upload_files(api, selection, is_implicit=is_implicit, is_engine=is_engine)
+    uris, selection = upload_files(api, request, is_implicit=is_implicit, is_engine=is_engine)
     start = find_start_directory(fields, project)
     if start != "." and not inherits_environment(fields, is_local=is_local):
         job["cwd"] = escape_placeholders(fields, start)
@@ -86,7 +92,7 @@ def attach_files(
     job["uris"] = [*(fields.get("uris") or ()), *uris]
     if volumes := fields.get("volumes"):
         job["volumes"] = [_mark_if_sent(volume, files) for volume in volumes]
-    return job
+    return job, selection
 
 
 def attach_environment(

@@ -79,6 +79,22 @@ class Contents:
     def format_pins(self) -> str:
         return "".join(f"{pin}\n" for name in sorted(self.pins) for pin in self.pins[name])
 
+    def list_packages(self) -> list[str]:
+        """Return what an agent with the platform of this machine installs; see `Summary`."""
+        platform = {"extra": ""}
+        if self.python[:1].isdecimal():
+            platform["python_version"] = ".".join(self.python.split(".")[:2])
+            platform["python_full_version"] = self.python
+        packages = {}
+        for name, pins in self.pins.items():
+            for pin in pins:
+                marker = pin.requirement.marker
+                if marker is None or marker.evaluate(platform):
+                    packages[name] = f"{name}{pin.requirement.specifier}"
+        for name, wheel in self.wheels.items():
+            packages[name] = f"{name}=={wheel.filename.split('-')[1]}"
+        return [packages[name] for name in sorted(packages)]
+
     def pack(self) -> bytes:
         """Return the archive. Equal contents give equal bytes, so that agents build them once."""
         files = {f"wheels/{wheel.filename}": wheel.data for wheel in self.wheels.values()}

@@ -147,21 +147,6 @@ def is_environment_optional(fields: Mapping[str, Any]) -> bool:
     return not (asks_for_environment(fields) or has_project(fields))
 
 
-def describe_defaults(fields: Mapping[str, Any], sources: Sources) -> str | None:
-    """Return a line about the sources that the user has not named, if there are any."""
-    actions = []
-    options = []
-    if sources.project is not None and not fields.get("project"):
-        actions.append(f"sending the project {sources.project}")
-        options.append("--project none")
-    if sources.requirements and not fields.get("requirements"):
-        actions.append(f"using the packages of {os.path.relpath(sources.requirements[0])}")
-        options.append("--requirements none")
-    if not actions:
-        return None
-    return f"{' and '.join(actions)}; to turn this off: {' '.join(options)}"
-
-
 def _choose_requirements(
     fields: Mapping[str, Any], default: Path | str | None
 ) -> tuple[str, ...] | None:

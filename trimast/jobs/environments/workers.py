@@ -16,6 +16,8 @@ from trimast.jobs.environments.declarations import CURRENT, PrivatePackage, Unsa
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
 from trimast.jobs.environments.sources import asks_for_environment, choose_for_engine
+from trimast.jobs.environments.summary import summarize
+from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.project_files import warn_once
 from trimast.net.errors import InvalidRequest
 
@@ -93,7 +95,9 @@ def prepare_workers(
         archive = _obtain_optional(request) if is_optional else obtain_archive(request)
 
     try:
-        job = attach_files(cluster.api, fields, sources.project, is_local=is_local, is_engine=True)
+        job, selection = attach_files(
+            cluster.api, fields, sources.project, is_local=is_local, is_engine=True
+        )
     except (BadDescription, InvalidRequest) as error:
         if sources.project is None or has_project(fields):
             raise
@@ -101,6 +105,10 @@ def prepare_workers(
         setup = prepare_workers(cluster, fields, python=python, needs=needs, sends_project=False)
         warn_once(f"the agents must share {sources.project}, which cannot be sent; {error}")
         return setup
+    summary = summarize(sources, selection, archive)
+    if archive is not None and is_optional and sources.requirements != (CURRENT,):
+        summary = summary.compared_with([Path(sys.prefix)])
+    warn_about_differences(summary)
     import_paths = _list_import_paths(sources.project, main, archive)
     if archive is not None:
         archive = archive._replace(import_paths=list(import_paths))

@@ -15,7 +15,7 @@ from tests.harness.agent.fetcher_rig import Rig, fetching
 from tests.harness.agent.hostile_archives import a_file, tar
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.auth.authority import Authority
-from trimast.jobs.bundle import collect_entries
+from trimast.jobs.bundle import select_files
 from trimast.jobs.packs import divide, prepare_pack
 from trimast.model.command import Uri
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind
@@ -238,7 +238,7 @@ def test_uploaded_files_keep_their_modes_and_times(
         return [(path.stat().st_mode, path.stat().st_mtime) for path in paths]
 
     async def story(rig: Rig) -> None:
-        for pack in divide(collect_entries({"files": str(source)})):
+        for pack in divide(select_files({"files": str(source)}).entries):
             upload = prepare_pack(pack, lambda _: None, may_recall=False)
             rig.content[upload.sha256] = b"".join(upload.read())
             await rig.fetch(Uri(upload.uri, output_file="a.tar", cache=True))

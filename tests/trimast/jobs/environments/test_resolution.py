@@ -289,5 +289,15 @@ def test_an_archive_expires_whichever_way_the_clock_moves(
     lifetimes: float, is_current: bool
 ) -> None:
     expires_at_s = time.time() + lifetimes * archives.LIFETIME_S
-    archive = archives.Archive(b"", "", "", [], [], fingerprints=[], expires_at_s=expires_at_s)
+    archive = archives.Archive(
+        b"",
+        "",
+        "",
+        [],
+        [],
+        fingerprints=[],
+        expires_at_s=expires_at_s,
+        packages=[],
+        is_locked=False,
+    )
     assert archive.is_current() is is_current

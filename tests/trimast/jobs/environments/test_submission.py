@@ -62,11 +62,9 @@ def main(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_script_runs_in_the_same_subdirectory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir("tools")
     api = AcceptingApi()
-    notes: list[str] = []
-    JobApi(api).submit({"command": ["./train.py", "1"]}, notes.append)
+    JobApi(api).submit({"command": ["./train.py", "1"]})
     assert (api.job["command"], api.job["cwd"]) == (["python3", "train.py", "1"], "tools")
     assert api.job["environment"]["import_paths"] == ["src"]
-    assert notes[0].endswith("--project none --requirements none")
 
 
 def test_an_environment_does_not_move_a_shared_directory(project: Path) -> None:

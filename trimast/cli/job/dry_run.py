@@ -1,0 +1,66 @@
+"""`--dry-run`: prepares a job as a submission does, and prints it instead of sending anything."""
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from trimast.cli.connection import Masters
+from trimast.cli.errors import cli_errors
+from trimast.jobs.api import JobApi, has_finished
+from trimast.jobs.environment import inherits_environment
+from trimast.jobs.environments.summary_text import describe_summary
+from trimast.model.strings import printable
+from trimast.net.api_client import ApiClient, Document
+from trimast.net.errors import ClusterError, NotFound
+from trimast.net.uploads import Upload
+
+LOOKUP_TIMEOUT_S: Final = 2.0
+
+
+class _ReadOnlyClient(ApiClient):
+    """Forwards queries and discards uploads. It has no address to which it could write."""
+
+    def __init__(self, api: ApiClient) -> None:
+        super().__init__([], 0)
+        self._api = api
+
+    def query(self, path: str, body: Document, /, **query: Any) -> Document:
+        return self._api.query(path, body, **query)
+
+    def upload_all(
+        self, uploads: Sequence[Upload], on_progress: Callable[[int], None] = lambda _bytes: None
+    ) -> None:
+        pass
+
+
+def print_dry_run(masters: Masters, fields: Mapping[str, Any]) -> None:
+    """Print the summary of a job, all its files and packages, and the job itself. Raises Failed."""
+    with cli_errors(), masters.api() as api:
+        job, summary = JobApi(_ReadOnlyClient(api), is_local=masters.is_local).prepare(fields)
+        target = _describe_target(JobApi(api.limited_to(LOOKUP_TIMEOUT_S)), job["name"])
+    lines = [
+        "dry run: nothing is uploaded or submitted",
+        f"cluster: {masters.name or ','.join(masters.addresses)}; {target}",
+        *describe_summary(summary, limit=None),
+    ]
+    if summary.files:
+        lines += ["", "files to send:", *(f"  {file.name}" for file in summary.files)]
+    if summary.packages:
+        lines += ["", "packages to install:", *(f"  {package}" for package in summary.packages)]
+    if inherits_environment(fields, is_local=masters.is_local):
+        # The variables of the shell may hold secrets, and this output is likely to be shared.
+        job["env"] = dict.fromkeys(job["env"], "(inherited)") | (fields.get("env") or {})
+    print("\n".join(map(printable, lines)))
+    print(f"\njob:\n{json.dumps(job, indent=2)}")
+
+
+def _describe_target(client: JobApi, name: str) -> str:
+    try:
+        existing = client.show(name)["job"]
+    except NotFound:
+        return f"{name} would be a new job"
+    except ClusterError as error:
+        return f"cannot tell whether {name} exists: {error}"
+    if has_finished(existing):
+        return f"{name} would replace a finished job"
+    return f"{name} exists already, and is {existing['state']}"

@@ -1,0 +1,118 @@
+"""Finds the environment in which the user runs a project, and compares it with that of a job.
+
+This is on the path of every submission, so it reads directories and starts no interpreter.
+"""
+
+import os
+import re
+from base64 import urlsafe_b64encode
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from trimast.jobs.environments.declarations import normalize_name
+
+_TOOLS: Final = ("pip", "setuptools", "trimast", "uv", "wheel")
+"""Environments have these packages although the project does not use them."""
+_DEPENDENCY: Final = re.compile(r"Requires-Dist: ([\w.-]+)")
+
+
+class Comparison(NamedTuple):
+    """The differences between an environment of the user and that of a job.
+
+    Attributes:
+        python: The user's minor version, such as "3.12".
+        changed: The name, the user's version and the job's version of each package that differs.
+    """
+
+    directory: Path
+    python: str
+    changed: list[tuple[str, str, str]]
+    only_here: list[str]
+    only_in_job: list[str]
+
+    @property
+    def has_other_packages(self) -> bool:
+        return bool(self.changed or self.only_here or self.only_in_job)
+
+
+def list_environments(project: Path) -> Iterator[Path]:
+    """Yield the directories that may be the user's environment of a project, likeliest first."""
+    active = os.environ.get("VIRTUAL_ENV") or os.environ.get("CONDA_PREFIX")
+    if active and Path(active).is_relative_to(project):
+        yield Path(active)
+    yield project / os.environ.get("UV_PROJECT_ENVIRONMENT", ".venv")
+    yield from sorted(marker.parent for marker in project.glob("*/pyvenv.cfg"))
+    # Poetry and Pipenv keep environments elsewhere, under a digest of the project's path.
+    if (project / "poetry.lock").exists():
+        cache = os.environ.get("XDG_CACHE_HOME", "~/.cache")
+        cache = os.environ.get("POETRY_CACHE_DIR", f"{cache}/pypoetry")
+        parent = os.environ.get("POETRY_VIRTUALENVS_PATH", f"{cache}/virtualenvs")
+        yield from _find_by_digest(parent, project)
+    if (project / "Pipfile").exists():
+        data = os.environ.get("XDG_DATA_HOME", "~/.local/share")
+        parent = os.environ.get("WORKON_HOME", f"{data}/virtualenvs")
+        yield from _find_by_digest(parent, project / "Pipfile")
+    if active:
+        yield Path(active)
+
+
+def compare_environment(directory: Path, packages: Sequence[str]) -> Comparison | None:
+    """Compare an environment with `Summary.packages`. Return None if there is no environment."""
+    site = max(directory.glob("lib/python3.*/site-packages"), default=None)
+    if site is None:
+        return None
+    records = {
+        normalize_name(path.stem.partition("-")[0]): path for path in site.glob("*.dist-info")
+    }
+    versions = {}
+    for package in packages:
+        name, _, version = package.partition("==")
+        versions[name] = version
+    changed = []
+    for name in sorted(records.keys() & versions.keys()):
+        installed = records[name].stem.partition("-")[2]
+        if versions[name] and not _is_same_version(installed, versions[name]):
+            changed.append((name, installed, versions[name]))
+    only_here = records.keys() - versions.keys() - set(_TOOLS)
+    if only_here:
+        only_here -= _list_dependencies("trimast", records)
+    return Comparison(
+        directory=directory,
+        python=site.resolve().parent.name.removeprefix("python"),
+        changed=changed,
+        only_here=sorted(only_here),
+        only_in_job=sorted(versions.keys() - records.keys() - set(_TOOLS)),
+    )
+
+
+def _find_by_digest(parent: str, path: Path) -> list[Path]:
+    digest = urlsafe_b64encode(sha256(os.fsencode(path)).digest()).decode()[:8]
+    return sorted(Path(os.path.expanduser(parent)).glob(f"*-{digest}*"), reverse=True)
+
+
+def _is_same_version(first: str, second: str) -> bool:
+    if first == second:
+        return True
+    from packaging.utils import canonicalize_version  # It is slow to import.
+
+    return canonicalize_version(first) == canonicalize_version(second)
+
+
+def _list_dependencies(package: str, records: Mapping[str, Path]) -> set[str]:
+    """Return an installed package and all that it requires, without extras."""
+    found = set[str]()
+    pending = [package]
+    while pending:
+        name = pending.pop()
+        if name in found or name not in records:
+            continue
+        found.add(name)
+        with suppress(OSError):
+            metadata = (records[name] / "METADATA").read_text("utf-8", errors="replace")
+            headers = metadata.partition("\n\n")[0].splitlines()
+            matches = (_DEPENDENCY.match(line) for line in headers if "extra ==" not in line)
+            pending += [normalize_name(match[1]) for match in matches if match]
+    return found

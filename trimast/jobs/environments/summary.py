@@ -1,0 +1,102 @@
+"""The value that describes a submission: its files, omissions, packages and Python.
+
+`attach_sources` and `prepare_workers` each build one with `summarize`.
+"""
+
+import os
+from collections.abc import Iterable, Sequence
+from enum import Enum
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from trimast.jobs.environments.sources import Sources
+
+if TYPE_CHECKING:  # Every submission imports this module, and these are slow to import.
+    from trimast.jobs.environments.archives import Archive
+    from trimast.jobs.environments.own_environment import Comparison
+    from trimast.jobs.packs import Entry
+
+
+class Cause(Enum):
+    """The reason why a job lacks something of its project. The values are shown to the user."""
+
+    IGNORED = "ignored by Git"
+    SECRET = "may be secret"
+    OUTSIDE = "link that leaves the project"
+    UNREADABLE = "not readable"
+    COLLISION = "name taken in the sandbox"
+    LFS_POINTER = "only a Git LFS pointer"
+    EMPTY_SUBMODULE = "submodule not checked out"
+
+
+class Omission(NamedTuple):
+    """A file or a whole directory that a job lacks, with its absolute path on this machine."""
+
+    path: str
+    cause: Cause
+
+
+class Selection(NamedTuple):
+    """The files that travel with a job, and those of its project that do not.
+
+    Attributes:
+        omissions: They include neither caches nor what the user has excluded.
+    """
+
+    entries: Sequence["Entry"] = ()
+    omissions: Sequence[Omission] = ()
+
+
+class Summary(NamedTuple):
+    """What a job gets from this machine.
+
+    Attributes:
+        project: The directory that is sent.
+        files: The files and links that are sent, sorted by name, without directories.
+        requirements: The sources of the versions, such as "uv.lock"; None without an environment.
+        packages: Each as `name==version`, or else as `name`, for the platform of this machine.
+        python: The version of Python, or a range; "" for any.
+        is_locked: The versions were given, and not chosen at the submission.
+        comparison: The differences from the user's own environment, if one was found.
+    """
+
+    project: Path | None = None
+    files: Sequence["Entry"] = ()
+    omissions: Sequence[Omission] = ()
+    requirements: Sequence[str] | None = None
+    packages: Sequence[str] = ()
+    python: str = ""
+    is_locked: bool = True
+    comparison: "Comparison | None" = None
+
+    def compared_with(self, environments: Iterable[Path]) -> "Summary":
+        """Return the summary with a comparison to the first of these environments that exists."""
+        from trimast.jobs.environments.own_environment import compare_environment
+
+        comparisons = (compare_environment(path, self.packages) for path in environments)
+        try:
+            return self._replace(comparison=next(filter(None, comparisons), None))
+        except OSError:  # The user cannot run an environment that is not readable.
+            return self
+
+
+def summarize(sources: Sources, selection: Selection, archive: "Archive | None") -> Summary:
+    """Return the summary of a job for which these files and this environment were uploaded."""
+    files = sorted(entry for entry in selection.entries if not entry.is_directory)
+    summary = Summary(sources.project, files, selection.omissions)
+    if archive is None:
+        return summary
+    requirements = [_shorten(entry) for entry in sources.requirements or ()]
+    return summary._replace(
+        requirements=requirements,
+        packages=archive.packages,
+        python=archive.python,
+        is_locked=archive.is_locked,
+    )
+
+
+def _shorten(requirement: str) -> str:
+    """Make a path relative, and hide a URL, which may contain credentials."""
+    if "://" in requirement:
+        return "a URL"
+    return os.path.relpath(requirement) if os.path.isabs(requirement) else requirement

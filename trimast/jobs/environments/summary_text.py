@@ -1,0 +1,157 @@
+"""Tells the user what a job gets, and how that differs from what is on this machine."""
+
+import os
+import shlex
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from trimast.jobs.environments.summary import Cause, Omission, Summary
+from trimast.model.strings import pluralize, printable
+from trimast.model.units import format_mib
+
+NAMES_SHOWN: Final = 5
+_ADDED_BY_NAME: Final = (Cause.IGNORED, Cause.SECRET, Cause.OUTSIDE)
+_COMMANDS: Final = {
+    Cause.LFS_POINTER: "git lfs pull",
+    Cause.EMPTY_SUBMODULE: "git submodule update --init",
+}
+
+
+def describe_summary(summary: Summary, limit: int | None = NAMES_SHOWN) -> list[str]:
+    """Return up to three lines: the files, the packages, and what is left out.
+
+    Args:
+        limit: The number of names in each list, or None for all.
+    """
+    lines = []
+    if summary.project is not None:
+        count = pluralize(len(summary.files), "file")
+        size = format_mib(sum(file.size for file in summary.files))
+        lines.append(f"project: {summary.project} ({count}, {size}); to send none: --project none")
+    if summary.requirements is not None or _has_other_environment(summary):
+        lines.append(_describe_packages(summary, limit, is_python=False))
+    if summary.omissions:
+        lines.append(_describe_omissions(summary, limit, is_python=False))
+    return lines
+
+
+def warn_about_differences(summary: Summary) -> None:
+    """Warn a Python program, once, if its job lacks files or gets other packages."""
+    lines = []
+    if _has_other_environment(summary):
+        lines.append(_describe_packages(summary, NAMES_SHOWN, is_python=True))
+    if summary.omissions:
+        lines.append(_describe_omissions(summary, NAMES_SHOWN, is_python=True))
+    for line in lines:
+        from trimast.jobs.project_files import warn_once  # It is slow to import.
+
+        warn_once(printable(line))
+
+
+def join_names(names: Sequence[str], limit: int | None = NAMES_SHOWN) -> str:
+    """Return a phrase such as "a, b and 3 more"."""
+    shown = names[:limit]
+    if len(shown) == len(names):
+        return ", ".join(shown)
+    return f"{', '.join(shown)} and {len(names) - len(shown)} more"
+
+
+def _has_other_environment(summary: Summary) -> bool:
+    comparison = summary.comparison
+    if comparison is None:
+        return False
+    minor = _find_minor_version(summary.python)
+    return comparison.has_other_packages or minor not in (None, comparison.python)
+
+
+def _find_minor_version(python: str) -> str | None:
+    """Return None for a range, from which each agent chooses."""
+    if not python[:1].isdecimal():
+        return None
+    return ".".join(python.split(".")[:2])
+
+
+def _describe_packages(summary: Summary, limit: int | None, *, is_python: bool) -> str:
+    if summary.requirements is None:
+        parts = ["packages: those of the agent"]
+    else:
+        source = join_names(summary.requirements, limit) or "no requirements"
+        if not summary.is_locked:
+            source += " (not locked)"
+        python = summary.python or "of the agent"
+        parts = [f"packages: {len(summary.packages)} from {source}, with Python {python}"]
+    comparison = summary.comparison
+    if comparison is None:
+        return parts[0]
+    place = _format_path(str(comparison.directory), summary.project)
+    if _find_minor_version(summary.python) != comparison.python:
+        option = f"--python-version {comparison.python}"
+        if is_python:
+            option = f"python_version={comparison.python!r}"
+        parts.append(f"{place} has Python {comparison.python} ({option})")
+    if comparison.changed:
+        changes = [f"{name} {here} (job: {there})" for name, here, there in comparison.changed]
+        parts.append(f"{place} differs: {join_names(changes, limit)}")
+    if comparison.only_here:
+        option = "requirements=" if is_python else "--requirements"
+        parts.append(f"only in {place}: {join_names(comparison.only_here, limit)} (see {option})")
+    if comparison.only_in_job:
+        parts.append(f"not in {place}: {join_names(comparison.only_in_job, limit)}")
+    return "; ".join(parts)
+
+
+def _describe_omissions(summary: Summary, limit: int | None, *, is_python: bool) -> str:
+    groups = []
+    additions = []
+    remedies = []
+    is_shortened = False
+    for cause in Cause:
+        paths = [omission.path for omission in summary.omissions if omission.cause is cause]
+        if not paths:
+            continue
+        labels = {path: os.path.relpath(path) for path in paths}
+        if cause is Cause.IGNORED and limit is not None and len(paths) > limit:
+            labels = _group_by_directory(paths, summary)
+        groups.append(f"{join_names(list(labels.values()), limit)} ({cause.value})")
+        shown = list(labels)[:limit]
+        is_shortened |= len(shown) < len(labels)
+        if cause in _ADDED_BY_NAME:
+            additions += [os.path.relpath(path) for path in shown if os.path.exists(path)]
+        elif cause in _COMMANDS:
+            remedies.append(f"run `{_COMMANDS[cause]}`")
+    if is_shortened and not is_python:
+        remedies.append("--dry-run lists all")
+    if additions and is_python:
+        remedies.append(f"to add: files={additions}")
+    elif additions:
+        remedies.append("to add: " + " ".join(f"--file {shlex.quote(path)}" for path in additions))
+    return f"left out: {'; '.join([*groups, *remedies])}"
+
+
+def _group_by_directory(paths: Sequence[str], summary: Summary) -> dict[str, str]:
+    """Return a label for each path to add, with one directory in the place of several siblings."""
+    counts = Counter(map(os.path.dirname, paths))
+    others = [omission for omission in summary.omissions if omission.cause is not Cause.IGNORED]
+    labels = {}
+    # Directories come first, because they are more likely to hold data than stray files are.
+    for path in sorted(paths, key=os.path.isfile):
+        parent = os.path.dirname(path)
+        # Adding the whole directory would also send its secrets, or the project's .git.
+        can_add_parent = parent != str(summary.project) and not _contains_any(parent, others)
+        if counts[parent] > 1 and can_add_parent:
+            labels[parent] = f"{counts[parent]} entries of {os.path.relpath(parent)}"
+        else:
+            labels[path] = os.path.relpath(path)
+    return labels
+
+
+def _contains_any(directory: str, omissions: Sequence[Omission]) -> bool:
+    return any(omission.path.startswith(f"{directory}/") for omission in omissions)
+
+
+def _format_path(path: str, project: Path | None) -> str:
+    if project is not None and Path(path).is_relative_to(project):
+        return os.path.relpath(path)
+    return path
