@@ -40,6 +40,14 @@ def test_commands_run_with_their_packages_and_failures_are_explained(
         result = trimast(line)
         assert result.stdout == f"beta {version}\n", result.stderr
 
+    Path("first.sh").write_text("uv run train.py >state/out && cp state/out out")
+    first = trimast(
+        "submit --wait --clean --name first --volume v:state:10M --outputs out first.sh"
+    )
+    assert first.returncode == 0, first.stderr
+    second = trimast("run --clean --input-from first cat inputs/first/0/tools/out")
+    assert second.stdout == "beta 1.0\n", second.stderr
+
     conflict = trimast("run --requirements alpha --requirements beta>=2 true")
     assert conflict.returncode == 2
     assert "No solution found" in conflict.stderr

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from trimast.jobs import packs
 from trimast.jobs.description import BadDescription, as_list
-from trimast.jobs.environments.layout import find_base
+from trimast.jobs.environments.layout import check_reserved_paths, find_base
 from trimast.jobs.environments.summary import Cause, Omission, Selection
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
@@ -148,6 +148,7 @@ def select_files(
             raise BadDescription(f"project: {problem}; rename it, or {_EXCLUDE}")
     entries.update((entry.name, entry) for entry in named)
     _check_count(entries.values())
+    check_reserved_paths(fields, given, entries.keys())
     return Selection(list(entries.values()), omissions)
 
 

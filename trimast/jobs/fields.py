@@ -228,7 +228,7 @@ class _CommonFields(TypedDict, total=False):
     """Names or paths to leave out of uploaded directories, such as `.git` or `*.pyc`."""
     project: str | None
     """Directory to upload as the root of each sandbox, less what `.gitignore` names; or `none`.
-    Default: the project of a Python script."""
+    Default: the project of the current directory."""
     requirements: str | Sequence[str] | None
     """Python packages to install on the agents: a requirement such as `numpy>=2`, a file
     (requirements.txt, pyproject.toml, a lock or a script), `current` or `none`. Default: those of

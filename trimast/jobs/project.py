@@ -6,18 +6,41 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-_MARKERS: Final = ("uv.lock", "pyproject.toml", ".git")
-"""The lock comes first, because each member of a workspace has its own pyproject.toml."""
+from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.declarations import PYPROJECT, read_text, read_toml
+
+_MARKERS: Final = (
+    ("uv.lock",),
+    ("pyproject.toml", "Pipfile", "Pipfile.lock", "pylock.toml", "pixi.toml"),
+    (".git",),
+    ("requirements.txt", "setup.py", "environment.yml", "environment.yaml"),
+)
+"""The files that mark the root of a project, by rank.
+
+Each member of a workspace has its own pyproject.toml, and docs/ often has a requirements.txt.
+"""
 
 
 def find_project_root(start: Path) -> Path | None:
-    """Return the nearest directory with a uv.lock, else a pyproject.toml, else a .git."""
+    """Return the nearest directory with a marker of the highest rank, unless it has opted out."""
     directories = list_enclosing_directories(start)
-    for marker in _MARKERS:
+    for markers in _MARKERS:
         for directory in directories:
-            if os.path.exists(directory / marker):
-                return directory
+            if any(os.path.exists(directory / marker) for marker in markers):
+                return directory if _is_managed(directory) else None
     return None
+
+
+def _is_managed(root: Path) -> bool:
+    if "tool.trimast" not in read_text(root / PYPROJECT):
+        return True  # Every submission comes here, and the TOML parser is slow to import.
+    settings = read_toml(root / PYPROJECT).get("tool", {}).get("trimast", {})
+    managed = settings.get("managed", True)
+    if not isinstance(managed, bool):
+        raise BadDescription(
+            f"{root / PYPROJECT}: tool.trimast.managed must be true or false, not {managed!r}"
+        )
+    return managed
 
 
 def list_enclosing_directories(start: Path) -> list[Path]:

@@ -9,7 +9,7 @@ from trimast.jobs.description import BadDescription
 
 DIRECTIVE: Final = "#SBATCH"
 _HEAD_BYTES: Final = 256 * 1024
-_SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
+SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
 
 
 def refuse_directives(fields: Mapping[str, Any]) -> None:
@@ -39,7 +39,7 @@ def read_job_script(path: str, fields: Mapping[str, Any]) -> str:
 
 def find_script(command: Sequence[str]) -> int:
     """Return the position of the script in a command such as `bash -l job.sh`, and otherwise 0."""
-    if os.path.basename(command[0]) not in _SHELLS:
+    if os.path.basename(command[0]) not in SHELLS:
         return 0
     words = enumerate(command[1:], 1)
     for position, word in words:

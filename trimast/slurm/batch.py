@@ -199,9 +199,17 @@ class BatchJob:
             return not stays_in_sandbox(fields)
         return "cwd" in fields and not brings_files(fields)
 
+    def _find_submit_directory(self) -> str:
+        """Return an absolute path, "." for the start directory, or "" for the sandbox."""
+        if self._shares_directory():
+            return os.getcwd()
+        if "cwd" in self.fields or "image" in self.fields:
+            return ""
+        return "."
+
     def _describe_job(self) -> dict[str, str]:
         variables = {"SLURM_JOB_NAME": self._job_name, "SLURM_SUBMIT_HOST": os.uname().nodename}
-        variables["SLURM_SUBMIT_DIR"] = os.getcwd() if self._shares_directory() else ""
+        variables["SLURM_SUBMIT_DIR"] = self._find_submit_directory()
         for name, variable in _ECHOED_OPTIONS.items():
             if term := self._request.find(name):
                 variables[variable] = term.value

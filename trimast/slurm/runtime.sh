@@ -110,6 +110,7 @@ _export_job_variables() {
     export SLURM_JOB_NODELIST=$_node SLURM_NODELIST=$_node SLURM_JOB_NUM_NODES=1 SLURM_NNODES=1
     export SLURM_NODEID=0 SLURM_PROCID=0 SLURM_LOCALID=0 SLURM_GTIDS=0
     export SLURM_JOB_UID=$UID SLURM_JOB_USER=${USER:-$(id -un 2>/dev/null)}
+    [[ $SLURM_SUBMIT_DIR != . ]] || SLURM_SUBMIT_DIR=$PWD
     export SLURM_SUBMIT_DIR=${SLURM_SUBMIT_DIR:-$MESOS_SANDBOX} SLURM_TMPDIR=$_state/tmp
     [[ -z $SLURM_GPUS ]] || export SLURM_JOB_GPUS=$TRIMAST_GPUS
     # The mpiexec of MPICH and of Intel MPI would otherwise ask Slurm to start its processes.
@@ -142,6 +143,9 @@ _install_commands() {
     # A login shell resets PATH before it reads BASH_ENV, and a script may reset it later.
     {
         [[ ! -r $BASH_ENV ]] || printf 'source %q\n' "$BASH_ENV"
+        if [[ $TRIMAST_PYTHON ]]; then
+            printf '[[ $PATH == *%q* ]] || PATH=%q:$PATH\n' "$VIRTUAL_ENV" "$MESOS_SANDBOX/.trimast-bin:$VIRTUAL_ENV/bin"
+        fi
         echo '[[ $PATH == *"$TRIMAST_SLURM_STATE/bin"* ]] || PATH=$TRIMAST_SLURM_STATE/bin:$PATH'
         echo 'command_not_found_handle() {'
         echo '    [[ ! -x $TRIMAST_SLURM_STATE/bin/$1 ]] || exec "$TRIMAST_SLURM_STATE/bin/$@"'

@@ -161,7 +161,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             sources["project"] = settings.project
         shared = self.workflow.storage_settings.shared_fs_usage
         if not sources and SharedFSUsage.SOFTWARE_DEPLOYMENT not in shared:
-            return fields  # The user relies on a Snakemake that is installed on the agents.
+            # The user relies on a Snakemake that is installed on the agents.
+            return fields | {"project": "none", "requirements": "none"}
         setup = prepare_workers(
             connect(()), fields | sources, python=None, needs=["snakemake"], sends_project=False
         )

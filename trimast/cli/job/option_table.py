@@ -440,7 +440,7 @@ JOB_OPTIONS: Final = (
         "--project",
         "project",
         "Directory to upload as the root of each sandbox, less what .gitignore names; or none."
-        "  [default: the project of a Python script]",
+        "  [default: the project of the current directory]",
         metavar="DIRECTORY",
     ),
     JobOption(

@@ -3,6 +3,7 @@
 import os
 import shlex
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from trimast.jobs.environment import (
@@ -11,6 +12,7 @@ from trimast.jobs.environment import (
     resolve_cwd,
     stays_in_sandbox,
 )
+from trimast.jobs.environments.launchers import split_shell_words
 from trimast.jobs.environments.layout import find_sandbox_path, find_task_path
 from trimast.jobs.environments.programs import is_on_path, names_python
 from trimast.jobs.environments.sources import Sources, choose_for_command, choose_from_fields
@@ -73,14 +75,35 @@ def prepare_job(
     batch = BatchJob(script, terms, fields, is_local=is_local)
     if script.is_for_sbatch and not is_interactive:
         batch.add_default_output()
+    sources = choose_from_fields(batch.fields, is_local=is_local)
+    if sources.project is None and not inherits_environment(batch.fields, is_local=is_local):
+        batch.warnings += _describe_unsent_files(script, batch.fields)
     if script.is_for_sbatch and script.can_be_copied:
-        sources = choose_from_fields(fields)
         interpreter = command[:position] or _choose_interpreter(script.path, script.text, sources)
         job = {**batch.fields, "command": [*interpreter, *command[position:]]}
         job = batch.wrap(job, script_position=len(interpreter))
     else:
         job = batch.wrap(with_script(batch.fields, is_local=is_local), script_position=None)
     return PreparedJob(job, batch.warnings, batch.fields.get("output", ""), batch.waits)
+
+
+def _describe_unsent_files(script: Script, fields: Mapping[str, Any]) -> list[str]:
+    """Warn about files that a batch script names. Few scripts fail if one of their steps does."""
+    if any(fields.get(name) for name in ("cwd", "image", "uris")):
+        return []
+    sent = [os.path.abspath(path) for path in (script.path, *fields.get("files", ()))]
+    words = split_shell_words("\n".join([script.text, *fields["command"]]))
+    unsent = [
+        word
+        for word in dict.fromkeys(words)
+        if os.path.isfile(word)
+        and not os.path.isabs(word)
+        and not any(map(Path(os.path.abspath(word)).is_relative_to, sent))
+    ]
+    if not unsent:
+        return []
+    remedy = "pass --project . to send this directory, or --cwd . if the agents share it"
+    return [f"{', '.join(unsent)}: not sent with the job; {remedy}"]
 
 
 def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
@@ -102,7 +125,7 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     is_visible = inherits_environment(fields, is_local=is_local)
     if not is_visible and _may_exist_on_agent(program, fields):
         return job
-    sources = choose_from_fields(fields)
+    sources = choose_from_fields(fields, is_local=is_local)
     interpreter = _choose_interpreter(program, text, sources)
     path = os.path.abspath(program)
     if is_visible:

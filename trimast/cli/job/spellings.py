@@ -1,6 +1,8 @@
 """Lets `trimast submit` and `trimast run` accept the options of Slurm and Docker."""
 
+import shlex
 from collections.abc import Mapping, Sequence
+from itertools import takewhile
 from typing import Final
 
 import click
@@ -73,7 +75,7 @@ def translate(
 
     Args:
         options: See `list_options`.
-        is_interspersed: Options may follow the command, unless `--` precedes it.
+        is_interspersed: Options may follow a job file, as for `submit`.
 
     Raises:
         NoEquivalent
@@ -82,22 +84,26 @@ def translate(
     translated = []
     terms = []
     has_command = False
+    has_unknown_option = False
     while left and left[0] != "--" and (is_interspersed or left[0].startswith("-")):
         argument = left.pop(0)
         if not argument.startswith("-"):
+            # After an unknown option, this word may be its value.
+            if not (has_command or has_unknown_option or argument.endswith(".toml")):
+                left = ["--", *_read_command([argument, *left], options)]
+                break
             has_command = True
             translated.append(argument)
             continue
         spelling, values = _split(argument)
         name = _disambiguate(spelling, "".join(values or left[:1]))
-        if has_command and not (spelling.startswith("--") and _may_follow_command(name, options)):
-            raise NoEquivalent(f"{argument} follows the command: put -- before the command")
         if name in _DEFAULTS:
             continue
         if name not in options:
             _check_remedies(name)
             matches = match_options(name)
             if len(matches) != 1:
+                has_unknown_option = True
                 translated.append(argument)
                 continue
             name = matches[0].flag
@@ -112,6 +118,40 @@ def translate(
             raise NoEquivalent("--wrap cannot be combined with a command")
         left = ["--", "sh", "-c", wrapped[-1]]
     return [*translated, *left], terms
+
+
+def _read_command(words: list[str], options: Mapping[str, bool]) -> list[str]:
+    """Return a command that no `--` precedes. Its options are its own.
+
+    Raises:
+        NoEquivalent: Release 1.1 took one of these options for the job.
+    """
+    head = list(takewhile(lambda word: word != "--", words))
+    job_options = []
+    command = []
+    left = list(head)
+    while left:
+        word = left.pop(0)
+        spelling, values = _split(word)
+        name = _OWN_NAMES.get(spelling, spelling)
+        if not (word.startswith("--") and _is_job_option(name, options)):
+            command.append(word)
+            continue
+        job_options.append(word)
+        slurm_takes_value = any(option.argument == ":" for option in match_options(name))
+        if options.get(name, slurm_takes_value) and not values and left:
+            job_options.append(left.pop(0))
+    tail = words[len(head) + 1 :]
+    if job_options:
+        for_job = shlex.join([*job_options, "--", *command, *tail])
+        raise NoEquivalent(
+            f"{job_options[0]} follows the command, so it is ambiguous; write one of these:\n"
+            f"  for the job:      trimast submit {for_job}\n"
+            f"  for the command:  trimast submit -- {shlex.join(words)}"
+        )
+    if any(word.startswith("-") for word in head):
+        return words
+    return [*head, *tail]  # As in `submit job.sh -- --count 3`.
 
 
 def _split(argument: str) -> tuple[str, list[str]]:
@@ -138,7 +178,7 @@ def _disambiguate(name: str, value: str) -> str:
     return _OWN_NAMES.get(name, name)
 
 
-def _may_follow_command(name: str, options: Mapping[str, bool]) -> bool:
+def _is_job_option(name: str, options: Mapping[str, bool]) -> bool:
     """Return False for options such as `--verbose`, which are probably meant for the command."""
     if name in options or name in _DEFAULTS:
         return True

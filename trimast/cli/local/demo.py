@@ -177,7 +177,8 @@ async def run_demo(directory: Path, console: Console) -> Result:
     start_s = time.monotonic()
     api = ApiClient(list(cluster.http_addresses.values()), WAIT_S)
     with api:
-        await asyncio.to_thread(JobApi(api).submit, word_count(packages, ledger))
+        fields = {**word_count(packages, ledger), "project": "none", "requirements": "none"}
+        await asyncio.to_thread(JobApi(api).submit, fields)
     # No client is connected from here on; the masters do the rest.
     console.print(
         f"submitted a job that counts the words of Python's standard library: "

@@ -247,8 +247,6 @@ def _submit(
         raise BadDescription(f"chunk: must be a whole number of at least {fewest}, not {chunk!r}")
     fields |= {"cpus": cpus, "oom_policy": "continue"}
     check_description({**fields, "command": START})
-    if isinstance(fields.get("outputs"), list) and fields["outputs"]:
-        fields["outputs"] = [*fields["outputs"], f"{RESULTS}*"]
     size = {name: fields[name] for name in SIZE_FIELDS if fields.get(name) is not None}
     spec = load_spec(
         JobSpec, {"command": START, "retries": retries, "time_limit": time_limit, **size}
@@ -274,7 +272,11 @@ def _submit(
         time_limit_s=time_limit_s,
         sends_code=fields.get("project") != NONE,
     )
-    submission = cluster.submit(_upload(cluster, fields, python, pack))
+    body = _upload(cluster, fields, python, pack)
+    if isinstance(body.get("outputs"), list) and body["outputs"]:
+        # Outcomes are at the top of the sandbox, wherever the worker starts.
+        body["outputs"] = [*body["outputs"], f"{RESULTS}*"]
+    submission = cluster.submit(body)
     warn_about(submission)
     job = Job(submission["name"], as_addresses(masters), submission["index"])
     return job, Receiver(cluster, job, len(items), count, waves)

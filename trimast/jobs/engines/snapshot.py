@@ -10,8 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.jobs.engines.bootstrap import BYTES_AS_TEXT, ModuleCopy
-from trimast.jobs.environments.programs import find_main_program, is_installed
-from trimast.jobs.project import find_project_root
+from trimast.jobs.environments.programs import find_main_program, find_program_root, is_installed
 
 UNUSED_BYTES_MAX: Final = 2 << 20
 """The limit for packages that the caller has not imported, although its function may."""
@@ -22,7 +21,7 @@ def snapshot_modules() -> dict[str, ModuleCopy]:
     main = find_main_program()
     if main is None:
         return {}
-    root = find_project_root(main.directory) or main.directory
+    root = find_program_root(main)
     search_path = [str(main.directory), *map(os.path.realpath, sys.path)]
     directories = [entry for entry in search_path if _is_in_project(entry, root)]
     modules = {}

@@ -3,22 +3,27 @@
 Every submission passes through here, so slow modules are imported only for jobs that need them.
 """
 
-import io
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from trimast.jobs.description import BadDescription, as_list
 from trimast.jobs.environment import (
-    escape_placeholders,
     inherits_environment,
     is_long_lived,
     list_task_uris,
     resolve_client_fields,
     stays_in_sandbox,
 )
-from trimast.jobs.environments.layout import find_start_directory, find_task_path
+from trimast.jobs.environments.launchers import find_foreign_python, plan_shims, put_shims_on_path
+from trimast.jobs.environments.layout import (
+    find_extracted_uris,
+    find_start_directory,
+    find_task_path,
+    pack_scaffold,
+    translate_paths,
+)
 from trimast.jobs.environments.sources import Sources
 from trimast.jobs.environments.summary import Selection, Summary, summarize
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
@@ -54,7 +59,15 @@ def attach_sources(
         )
         archive = obtain_archive(request)
     job = _add_script(fields, sources, is_local=is_local)
-    job, selection = attach_files(api, job, sources.project, is_local=is_local, is_engine=False)
+    shims = {}
+    if archive is not None and not inherits_environment(fields, is_local=is_local):
+        _warn_about_foreign_python(job["command"])
+        if sources.project is not None:
+            shims = plan_shims(job["command"], sources.project)
+            job["command"] = put_shims_on_path(job["command"], shims)
+    job, selection = attach_files(
+        api, job, sources.project, is_local=is_local, is_engine=False, shims=shims
+    )
     if archive is not None:
         job = attach_environment(api, job, archive)
     summary = summarize(sources, selection, archive)
@@ -72,6 +85,7 @@ def attach_files(
     *,
     is_local: bool,
     is_engine: bool,
+    shims: Mapping[str, str] | None = None,
 ) -> tuple[dict[str, Any], Selection]:
     """Upload the project and the `files` of a job. Return it with their `uris`, and the files."""
     job = dict(fields)
@@ -85,10 +99,12 @@ def attach_files(
         request["project"] = str(project)
     is_implicit = project is not None and not fields.get("project")
     uris, selection = upload_files(api, request, is_implicit=is_implicit, is_engine=is_engine)
-    start = find_start_directory(fields, project)
-    if start != "." and not inherits_environment(fields, is_local=is_local):
-        job["cwd"] = escape_placeholders(fields, start)
-        uris = [_upload_directory(api, start), *uris]
+    if not inherits_environment(fields, is_local=is_local):
+        job |= translate_paths(fields, project)
+        _warn_about_archives(fields, project)
+        if scaffold := pack_scaffold(fields, project, shims or {}):
+            uri = {"value": api.upload(scaffold), "output_file": ".trimast-cwd.tar", "cache": True}
+            uris = [uri, *uris]
     job["uris"] = [*(fields.get("uris") or ()), *uris]
     if volumes := fields.get("volumes"):
         job["volumes"] = [_mark_if_sent(volume, files) for volume in volumes]
@@ -123,10 +139,12 @@ def detach_environment(fields: Mapping[str, Any]) -> dict[str, Any]:
 def _add_script(fields: Mapping[str, Any], sources: Sources, *, is_local: bool) -> dict[str, Any]:
     """Return a job that finds its Python script, and runs it with the `python3` on its PATH."""
     job = dict(fields)
+    if sources.command is not None:
+        job["command"] = sources.command
     position = sources.script_position
     if position is None:
         return job
-    command = fields["command"]
+    command = job["command"]
     script = command[position]
     if not inherits_environment(fields, is_local=is_local):
         job["files"] = [*as_list(fields.get("files")), script]  # .gitignore may name it.
@@ -138,18 +156,24 @@ def _add_script(fields: Mapping[str, Any], sources: Sources, *, is_local: bool) 
     return job
 
 
-def _upload_directory(api: ApiClient, path: str) -> dict[str, Any]:
-    """Return a URI that creates a directory, which the project lacks if .gitignore names it."""
-    import tarfile
+def _warn_about_foreign_python(command: str | Sequence[str]) -> None:
+    from trimast.jobs.project_files import warn_once
 
-    member = tarfile.TarInfo(path)
-    member.type = tarfile.DIRTYPE
-    member.mode = 0o755
-    archive = io.BytesIO()
-    with tarfile.open(fileobj=archive, mode="w") as tar:
-        tar.addfile(member)
-    uri = api.upload(archive.getvalue())
-    return {"value": uri, "output_file": ".trimast-cwd.tar", "cache": True}
+    if words := find_foreign_python(command):
+        warn_once(
+            f"`{words}` may select a Python of the agent, which lacks the job's packages; run plain"
+            " `python3` to get them, or pass --requirements none"
+        )
+
+
+def _warn_about_archives(fields: Mapping[str, Any], project: Path | None) -> None:
+    from trimast.jobs.project_files import warn_once
+
+    start = find_start_directory(fields, project)
+    if start == ".":
+        return
+    for name in find_extracted_uris(fields):
+        warn_once(f"{name} is extracted in $MESOS_SANDBOX, but the task starts below, in {start}")
 
 
 def _mark_if_sent(volume: str, files: Iterable[str]) -> str:

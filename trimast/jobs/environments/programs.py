@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from trimast.jobs.environments.declarations import PYPROJECT, read_text, read_toml
+from trimast.jobs.project import can_be_project, find_project_root
 from trimast.jobs.script_files import read_script
 
 _PYTHONS: Final = ("python", "python3")
@@ -48,29 +48,6 @@ def names_python(interpreter: str) -> bool:
     return any(program == "uv" or program.startswith("python") for program in programs)
 
 
-def find_project_code(command: Sequence[str]) -> Path | None:
-    """Return the module of the current project that a command runs, if it runs one.
-
-    For an entry point, this is the pyproject.toml that declares it.
-    """
-    try:
-        here = Path.cwd()
-    except FileNotFoundError:
-        return None
-    directories = (here, *here.parents)
-    project = next((path for path in directories if os.path.isfile(path / PYPROJECT)), None)
-    if project is None or not command:
-        return None
-    if command[0] not in _PYTHONS and _is_entry_point(command[0], project / PYPROJECT):
-        return project / PYPROJECT
-    position = _find_python_argument(command)
-    if position is None or command[position] != "-m" or position + 1 == len(command):
-        return None
-    name = command[position + 1].partition(".")[0]
-    modules = (find_module(path, name) for path in (here, project, project / "src"))
-    return next(filter(None, modules), None)
-
-
 def find_module(directory: Path, name: str) -> Path | None:
     if os.path.isdir(directory / name):
         return directory / name
@@ -91,6 +68,25 @@ def find_main_program() -> MainProgram | None:
     spec = getattr(main, "__spec__", None)
     package_depth = 0 if spec is None else spec.name.count(".")  # As in `python -m lab.train`.
     return MainProgram(script.parents[package_depth], script)
+
+
+def find_program_root(main: MainProgram) -> Path:
+    """Return the project of a program, or else the directory that has its modules.
+
+    That directory covers entries of `sys.path` such as ".." and "../lib".
+    """
+    if project := find_project_root(main.directory):
+        return project
+    root = main.directory
+    for entry in sys.path:
+        directory = Path(os.path.realpath(entry))
+        common = Path(os.path.commonpath([root, directory]))
+        is_near = common in (directory, directory.parent) and can_be_project(common)
+        if not is_near or not os.path.isdir(directory) or is_installed(directory):
+            continue
+        if find_project_root(directory) is None:  # Another project travels as a package.
+            root = common
+    return root
 
 
 def is_installed(path: Path) -> bool:
@@ -122,11 +118,3 @@ def _is_portable_script(path: str) -> bool:
     names = (word.removeprefix("/usr/bin/").removeprefix("/bin/") for word in words)
     program = next((name for name in names if name not in ("env", "-S")), "")
     return program in (*_PYTHONS, "uv")
-
-
-def _is_entry_point(program: str, pyproject: Path) -> bool:
-    # Every command comes here, so the slow TOML parser runs only if some key has this name.
-    keys = (line.partition("=")[0].strip(" \t\"'") for line in read_text(pyproject).splitlines())
-    if not {program, "scripts", f"scripts.{program}"}.intersection(keys):
-        return False
-    return program in read_toml(pyproject).get("project", {}).get("scripts", {})

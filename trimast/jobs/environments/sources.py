@@ -1,4 +1,4 @@
-"""Chooses the project and the requirements of a job. These are the rules of docs/environments.md.
+"""Chooses the project and the requirements of a job. This is the rule of docs/environments.md.
 
 Every submission passes through here, so slow modules are imported only for jobs that need them.
 """
@@ -6,7 +6,7 @@ Every submission passes through here, so slow modules are imported only for jobs
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from trimast.jobs.description import NONE, BadDescription, as_list
 from trimast.jobs.environment import has_project, inherits_environment
@@ -14,24 +14,14 @@ from trimast.jobs.environments.declarations import (
     CURRENT,
     LOCK,
     PYPROJECT,
-    REQUIREMENTS,
-    declares_project,
+    find_declaration,
+    is_lock,
     read_inline_metadata,
 )
-from trimast.jobs.environments.layout import moves_files
-from trimast.jobs.environments.programs import MainProgram, find_project_code, find_python_script
+from trimast.jobs.environments.launchers import strip_launcher
+from trimast.jobs.environments.programs import MainProgram, find_program_root, find_python_script
+from trimast.jobs.project import find_project_root
 from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
-
-_INTERPRETER_VARIABLES: Final = (
-    "CONDA_PREFIX",
-    "HOME",
-    "PATH",
-    "PYTHONHOME",
-    "PYTHONPATH",
-    "PYTHONUSERBASE",
-    "VIRTUAL_ENV",
-)
-"""A job that sets one of these gets its interpreter or its packages from a place on the agents."""
 
 
 class Sources(NamedTuple):
@@ -41,52 +31,62 @@ class Sources(NamedTuple):
         project: The directory to upload.
         requirements: Entries as in the field of that name, or None for no environment.
         script_position: The word of the command that is a Python script to send along.
+        command: The command without its launcher, such as `uv run`, if it had one.
     """
 
     project: Path | None = None
     requirements: tuple[str, ...] | None = None
     script_position: int | None = None
+    command: list[str] | None = None
 
 
 def choose_for_command(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
     """Return the sources of a job with a command. Raises BadDescription."""
     inherits = inherits_environment(fields, is_local=is_local)
-    command = fields.get("command") or ()
-    if isinstance(command, str) or any(fields.get(name) for name in ("image", "cwd", "uris")):
-        command = ()  # Its words need not name files of this machine.
-    if _selects_interpreter(fields) and not (asks_for_environment(fields) or has_project(fields)):
-        command = ()
+    is_placed = any(fields.get(name) for name in ("cwd", "image", "environment"))
+    has_default = not (inherits or is_placed)
+    here = _find_current_directory()
+    root = _read_project(fields)
+    if root is None and has_default:
+        root = find_project_root(here)
+
+    given = fields.get("command") or []
+    if isinstance(given, str) or is_placed:
+        given = []  # Its words need not name files of this machine.
+    command = list(given) if inherits else strip_launcher(given, root)
     position = find_python_script(command)
-    if position is not None and not inherits and _may_be_shared(command[position], position):
-        position = None
     script = None
     if position is not None:
         script = Path(os.path.abspath(command[position]))
+        is_in_project = root is not None and script.is_relative_to(root)
+        if not (inherits or is_in_project) and _may_be_shared(command[position], position):
+            script = position = None
+    if root is None and has_default and script is not None:
+        root = _find_script_project(script, fields)
 
-    project = _read_project(fields)
     declaration = None
     if script is not None and read_inline_metadata(script) is not None:
         if not inherits or asks_for_environment(fields) or not _runs_here(script):
             declaration = script
-    elif project is not None:
-        declaration = _find_declaration(project, project) or _find_requirements_file(project)
-    elif not inherits and (code := script or find_project_code(command)):
-        start = Path.cwd() if script is None else script.parent
-        root = _find_root(start)
-        if root is not None and not (_is_in_files(code, fields) or moves_files(fields, root)):
-            declaration = _find_declaration(start, root)
-        if declaration is not None and fields.get("project") != NONE:
-            project = root
+    elif root is not None:
+        declaration = _find_default(fields, here, root)
+        if script is not None and (declaration is None or not here.is_relative_to(root)):
+            declaration = _find_default(fields, script.parent, root)
 
+    project = None if fields.get("project") == NONE else root
     requirements = _choose_requirements(fields, declaration)
     if project is None and requirements is None:
         return Sources()
-    return Sources(project, requirements, position)
+    if command == list(given):
+        return Sources(project, requirements, position)
+    if requirements is None:
+        return Sources(project)  # No environment replaces the launcher, so the agents need it.
+    return Sources(project, requirements, position, command)
 
 
-def choose_from_fields(fields: Mapping[str, Any]) -> Sources:
+def choose_from_fields(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
     """Return the sources that a job has whatever its command is. Raises BadDescription."""
-    return choose_for_command({**fields, "command": None}, is_local=False)
+    return choose_for_command({**fields, "command": None}, is_local=is_local)
 
 
 def choose_for_engine(
@@ -112,23 +112,21 @@ def choose_for_engine(
     if inherits_environment(fields, is_local=is_local) and not is_asked:
         return Sources()
 
-    project = _read_project(fields)
-    declaration = None
-    if project is not None:
-        declaration = _find_declaration(project, project) or _find_requirements_file(project)
-    elif main is not None:
-        root = _find_root(main.directory) or main.directory
-        # Without a lock, the installed versions are a better match for the caller's pickles.
-        if (root / LOCK).is_file():
-            declaration = _find_declaration(main.directory, root)
-        if sends_project and fields.get("project") != NONE:
-            project = root
-            here = Path.cwd()
-            is_between = here.is_relative_to(root) and main.directory.is_relative_to(here)
-            if is_between and moves_files(fields, root):
-                project = here
+    start = _find_current_directory() if main is None else main.directory
+    root = _read_project(fields)
+    if root is None:
+        root = find_project_root(start) if main is None else find_program_root(main)
+    is_sent = has_project(fields) or (sends_project and fields.get("project") != NONE)
+    project = root if is_sent else None
     if has_python:
         return Sources(project)
+    declaration = None
+    if root is not None:
+        declaration = _find_default(fields, start, root)
+        # Without a lock, the installed versions are a better match for the caller's pickles.
+        is_locked = (root / LOCK).is_file() or (declaration is not None and is_lock(declaration))
+        if not (is_locked or has_project(fields)):
+            declaration = None
     if main is not None and main.script and read_inline_metadata(main.script) is not None:
         declaration = main.script
     return Sources(project, _choose_requirements(fields, declaration or CURRENT))
@@ -184,14 +182,20 @@ def _read_project(fields: Mapping[str, Any]) -> Path | None:
     return Path(path)
 
 
-def _selects_interpreter(fields: Mapping[str, Any]) -> bool:
-    variables = fields.get("env") or {}
-    return any(name in variables for name in _INTERPRETER_VARIABLES)
+def _find_current_directory() -> Path:
+    try:
+        return Path.cwd()
+    except FileNotFoundError:
+        return Path("/")  # A deleted directory is in no project.
 
 
-def _is_in_files(code: Path, fields: Mapping[str, Any]) -> bool:
-    """Return whether the user sends the code by name, and so has chosen what the job needs."""
-    return any(code.is_relative_to(os.path.abspath(file)) for file in as_list(fields.get("files")))
+def _find_script_project(script: Path, fields: Mapping[str, Any]) -> Path | None:
+    """Return the project of a script that is run from outside, unless it would move `files`."""
+    root = find_project_root(script.parent)
+    files = (Path(os.path.abspath(file)) for file in as_list(fields.get("files")))
+    if root is None or any(file.is_relative_to(root) or file in root.parents for file in files):
+        return None
+    return root
 
 
 def _may_be_shared(script: str, position: int) -> bool:
@@ -199,27 +203,20 @@ def _may_be_shared(script: str, position: int) -> bool:
     return os.path.isabs(script) and (position > 0 or os.access(script, os.X_OK))
 
 
-def _find_declaration(start: Path, root: Path) -> Path | None:
-    """Return the nearest lock file or pyproject.toml, which in a workspace is that of a member."""
-    for directory in (start, *start.parents):
-        if not directory.is_relative_to(root):
-            break
-        if (directory / LOCK).is_file():
-            return directory / LOCK
-        if declares_project(directory):
-            return directory / PYPROJECT
-    return None
+def _find_default(fields: Mapping[str, Any], start: Path, root: Path) -> Path | None:
+    """Return the file that declares the packages for a directory, unless the job names its own.
 
-
-def _find_requirements_file(project: Path) -> Path | None:
-    path = project / REQUIREMENTS
-    return path if path.is_file() else None
-
-
-def _find_root(start: Path) -> Path | None:
-    from trimast.jobs.project import find_project_root
-
-    return find_project_root(start)
+    A directory with a lock or pyproject.toml takes precedence over a nearer docs/requirements.txt.
+    """
+    if fields.get("requirements") or fields.get("image"):
+        return None
+    directories = [path for path in (start, *start.parents) if path.is_relative_to(root)]
+    nearest = None
+    for declaration in filter(None, map(find_declaration, directories or [root])):
+        if declaration.with_name(PYPROJECT).is_file() or is_lock(declaration):
+            return declaration
+        nearest = nearest or declaration
+    return nearest
 
 
 def _runs_here(script: Path) -> bool:

@@ -112,7 +112,9 @@ def prepare_workers(
     import_paths = _list_import_paths(sources.project, main, archive)
     if archive is not None:
         archive = archive._replace(import_paths=list(import_paths))
-        if is_optional:
+        # An interpreter of the system has the same path on all machines, but other packages.
+        may_be_shared = sys.prefix != sys.base_prefix or sources.requirements == (CURRENT,)
+        if is_optional and may_be_shared:
             job = _attach_optional(cluster, job, archive, module=needs[0].replace("-", "_"))
         else:
             job = attach_environment(cluster.api, job, archive)

@@ -618,7 +618,7 @@ class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
             "Directory to upload as the root of each sandbox, less what `.gitignore` names; or"
             " `none`.",
             metavar="DIRECTORY",
-            unset="the project of a Python script",
+            unset="the project of the current directory",
         ),
     ] = None
     requirements: Annotated[

@@ -13,7 +13,7 @@ from trimast.net.api_client import ApiClient
 
 def call(leader: FakeMaster, command: str, responses: dict[str, Any]) -> Result:
     leader.api.responses |= responses
-    return CliRunner().invoke(cli, [*command.split(), "--master", leader.address])
+    return CliRunner().invoke(cli, command.split(), env={"TRIMAST_MASTERS": leader.address})
 
 
 @told

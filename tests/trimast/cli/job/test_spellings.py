@@ -89,8 +89,15 @@ def test_a_local_job_in_its_sandbox_finds_its_script(script: str, field: str) ->
 
 @pytest.mark.parametrize("option", ["--seed", "--verbose", "--out"])
 def test_an_unknown_option_after_the_command_is_taken_for_one_of_the_command(option: str) -> None:
-    with pytest.raises(NoEquivalent, match="put -- before the command"):
-        translate(["job.sh", option, "3"], list_options(submit), is_interspersed=True)
+    assert prepare_submission("train", option, "3").fields["command"] == ["train", option, "3"]
+
+
+@pytest.mark.parametrize("option", ["--time 100", "--count=3", "--wait", "--mem 1G"])
+def test_an_option_of_ours_after_the_command_is_refused_with_both_spellings(option: str) -> None:
+    with pytest.raises(NoEquivalent) as caught:
+        translate(f"train.py {option} a".split(), list_options(submit), is_interspersed=True)
+    assert f"submit {option} -- train.py a" in str(caught.value)
+    assert f"submit -- train.py {option} a" in str(caught.value)
 
 
 def test_a_job_that_ignores_its_items_is_recognized(script: str) -> None:

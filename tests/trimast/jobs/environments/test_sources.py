@@ -26,10 +26,11 @@ def choose(line: str, *, is_local: bool = False) -> str:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("inline.py", "none inline.py"),
-        ("-- python -u inline.py", "none inline.py"),
+        ("inline.py", ". inline.py"),
+        ("-- python -u inline.py", ". inline.py"),
         ("tools/train.py", ". pyproject.toml"),
         ("-- python3 -m lab.train", ". pyproject.toml"),
+        ("uv run inline.py", ". inline.py"),
         ("lab-tool", ". pyproject.toml"),
         ("--project . hostname", ". pyproject.toml"),
         ("--project . inline.py", ". inline.py"),
@@ -37,18 +38,18 @@ def choose(line: str, *, is_local: bool = False) -> str:
         ("--project none tools/train.py", "none pyproject.toml"),
         ("--requirements beta tools/train.py", ". beta"),
         ("--project none --requirements none tools/train.py", "none none"),
-        ("hostname", "none none"),
-        ("-- python3 -c pass", "none none"),
-        ("-- python3 -m http.server", "none none"),
+        ("hostname", ". pyproject.toml"),
+        ("-- python3 -c pass", ". pyproject.toml"),
+        ("-- python3 -m http.server", ". pyproject.toml"),
         ("--cwd . tools/train.py", "none none"),
-        ("--env PATH=/shared/bin tools/train.py", "none none"),
-        ("--env PYTHONPATH=/shared inline.py", "none none"),
+        ("--env PATH=/shared/bin tools/train.py", ". pyproject.toml"),
+        ("--env PYTHONPATH=/shared inline.py", ". inline.py"),
         ("--env PATH=/shared/bin --requirements beta tools/train.py", ". beta"),
-        ("--file tools -- python3 tools/train.py", "none none"),
-        ("--file . -- python3 -m lab.train", "none none"),
+        ("--file tools -- python3 tools/train.py", ". pyproject.toml"),
+        ("--file . -- python3 -m lab.train", ". pyproject.toml"),
         ("--image alpine inline.py", "none none"),
-        ("/shared/bin/python tools/train.py", "none none"),
-        ("python3 {}/tools/train.py", "none none"),
+        ("/shared/bin/python tools/train.py", ". pyproject.toml"),
+        ("python3 {}/tools/train.py", ". pyproject.toml"),
     ],
 )
 def test_the_defaults_of_a_command(project: Path, line: str, expected: str) -> None:
@@ -58,13 +59,13 @@ def test_the_defaults_of_a_command(project: Path, line: str, expected: str) -> N
 @pytest.mark.parametrize(
     ("head", "expected"),
     [
-        ("#!/usr/bin/env -S uv run --script", "none tool"),
-        ("#!/usr/bin/python3", "none tool"),
-        ("#!/usr/bin/env -S conda run -n lab python", "none none"),
-        ("#!/usr/bin/env /shared/venv/bin/python", "none none"),
-        ("#!/usr/bin/python2", "none none"),
-        ("#!/shared/venv/bin/python", "none none"),
-        ("#!/usr/bin/python3\n#SBATCH --time=5", "none none"),
+        ("#!/usr/bin/env -S uv run --script", ". tool"),
+        ("#!/usr/bin/python3", ". tool"),
+        ("#!/usr/bin/env -S conda run -n lab python", ". tool"),
+        ("#!/usr/bin/env /shared/venv/bin/python", ". tool"),
+        ("#!/usr/bin/python2", ". tool"),
+        ("#!/shared/venv/bin/python", ". tool"),
+        ("#!/usr/bin/python3\n#SBATCH --time=5", ". pyproject.toml"),
     ],
 )
 def test_the_first_lines_of_a_script_count(project: Path, head: str, expected: str) -> None:
@@ -80,18 +81,47 @@ def test_a_local_cluster_builds_only_what_is_missing(project: Path) -> None:
     assert choose_for_command({"command": ["inline.py"]}, is_local=True).requirements
 
 
-def test_a_default_project_moves_no_files(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_requirements_file_counts_unless_the_project_declares_its_packages(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir("tools")
-    Path("model.bin").touch()
-    assert choose("--file model.bin train.py") == ".. ../pyproject.toml"
-    assert choose("--file ../inline.py train.py") == "none none"
+    Path("requirements.txt").write_text("beta==1.0")
+    assert choose("hostname") == ".. ../pyproject.toml"
+    (project / "pyproject.toml").unlink()
+    assert choose("hostname") == ". requirements.txt"
+    (project / ".git").mkdir()
+    assert choose("hostname") == ".. requirements.txt"
+
+
+def test_this_checkout_has_opted_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(Path(__file__).parent)
+    assert choose("hostname") == "none none"
+
+
+@pytest.mark.parametrize("entry", ["..", "../src"])
+def test_an_engine_outside_a_project_gets_what_it_imports(
+    project: Path, monkeypatch: pytest.MonkeyPatch, entry: str
+) -> None:
+    (project / "pyproject.toml").unlink()
+    monkeypatch.chdir("tools")
+    monkeypatch.syspath_prepend(entry)
+    main = MainProgram(project / "tools", None)
+    sources = choose_for_engine({}, main, is_local=False, has_python=False, sends_project=True)
+    assert sources.project == project
+
+
+def test_a_batch_script_outside_a_project_is_told_what_it_lacks(project: Path) -> None:
+    (project / "pyproject.toml").unlink()
+    Path("job.sbatch").write_text("#!/bin/sh\npython3 tools/train.py\necho done\n")
+    warnings = prepare_submission("job.sbatch", is_local=False).warnings
+    assert "tools/train.py: not sent" in str(warnings)
 
 
 def test_a_shell_script_is_found_in_its_project(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir("tools")
     Path("job.sh").write_text("true")
     job = prepare_submission("--project", "..", "--outputs", "a", "job.sh")
-    assert job.fields["command"] == ["/bin/sh", "tools/job.sh"]
+    assert job.fields["command"] == ["/bin/sh", "job.sh"]
 
 
 @pytest.mark.parametrize(
@@ -118,7 +148,7 @@ def test_the_defaults_of_an_engine(project: Path) -> None:
     (project / "uv.lock").touch()
     assert choose_for(notebook) == ". uv.lock"
     assert choose_for(MainProgram(project, project / "inline.py")) == ". inline.py"
-    assert choose_for(None) == "none current"
+    assert choose_for(None) == ". uv.lock"
     assert choose_for(notebook, has_python=True) == ". none"
     assert choose_for(notebook, sends_project=False) == "none uv.lock"
     assert choose_for(notebook, is_local=True) == "none none"

@@ -75,7 +75,7 @@ def test_an_environment_does_not_move_a_shared_directory(project: Path) -> None:
 
 def test_exclude_needs_something_to_upload() -> None:
     with pytest.raises(BadDescription, match="needs --file or --project"):
-        JobApi(AcceptingApi()).submit({"command": "true", "exclude": ["node1"]})
+        JobApi(AcceptingApi()).submit({"command": "true", "cwd": ".", "exclude": ["node1"]})
 
 
 def test_masters_of_release_1_0_still_take_what_they_took() -> None:

@@ -1,0 +1,139 @@
+"""Makes `uv run`, `.venv/bin/python` and the like stand for the environment of a job.
+
+Agents have neither these tools nor the user's virtual environment, and the job's environment is
+already active. So a launcher is removed from a command, and replaced by a shim for a shell script.
+"""
+
+import os
+import re
+from collections.abc import Sequence
+from itertools import dropwhile, pairwise
+from pathlib import Path
+from typing import Final
+
+from trimast.jobs.description import BadDescription
+from trimast.jobs.script_files import SHELLS, is_comment_or_empty, read_script
+
+_TOOLS: Final = ("uv", "poetry", "pdm", "pipenv")
+_CONDA_TOOLS: Final = ("conda", "mamba", "micromamba", "pixi")
+_NEUTRAL_OPTIONS: Final = ("--", "--active", "--frozen", "--locked", "--no-sync", "--quiet", "-q")
+"""The options of `uv run` that select no other packages."""
+_SHIM_DIRECTORY: Final = ".trimast-bin"
+_EXTEND_PATH: Final = f'export PATH="$MESOS_SANDBOX/{_SHIM_DIRECTORY}:$PATH"'
+_PROGRAM_SHIM: Final = '#!/bin/sh\nexec "$VIRTUAL_ENV/bin/${0##*/}" "$@"\n'
+_ACTIVATE_SHIM: Final = 'PATH="$VIRTUAL_ENV/bin:$PATH"\ndeactivate() { :; }\n'
+_TOOL_SHIM: Final = f"""#!/bin/sh
+action=$1
+shift
+while :; do case $1 in {"|".join(_NEUTRAL_OPTIONS)}) shift ;; *) break ;; esac; done
+case $action:$1 in
+sync: | install:) exit ;;
+run:-m | run:*.py) exec "$TRIMAST_PYTHON" "$@" ;;
+run:[!-]*) exec "$@" ;;
+esac
+echo "trimast: ${{0##*/}} $action $1: to use the agent's own tool, pass --requirements none" >&2
+exit 2
+"""
+
+
+def strip_launcher(command: Sequence[str], project: Path | None) -> list[str]:
+    """Return a command as one would type it in the activated environment of a project."""
+    words = list(command)
+    if words[1:2] == ["run"] and os.path.basename(words[0]) in _TOOLS:
+        launched = _skip_neutral_options(words[2:])
+        if launched[:1] == ["-m"]:
+            return ["python3", *launched]
+        if launched and not launched[0].startswith("-"):
+            words = launched
+    if words and project is not None and "/bin/" in words[0]:
+        program = Path(os.path.abspath(words[0]))
+        if _is_project_venv(program.parent.parent, project):
+            words[0] = program.name
+    return words
+
+
+def plan_shims(command: str | Sequence[str], project: Path) -> dict[str, str]:
+    """Return the shims that a command needs, as scripts by their paths in the sandbox.
+
+    Raises:
+        BadDescription: A launcher has an option that may select other packages.
+    """
+    shims = {}
+    words = _list_shell_words(command)
+    for position, word in enumerate(words):
+        if word in _TOOLS and words[position + 1 : position + 2] == ["run"]:
+            _check_options(word, words[position + 2 :])
+            shims[f"{_SHIM_DIRECTORY}/{word}"] = _TOOL_SHIM
+        directory, _, program = word.rpartition("/bin/")
+        if not directory or not program:
+            continue
+        # The path may begin with a variable, as in $SLURM_SUBMIT_DIR/.venv.
+        for venv in (Path(os.path.abspath(directory)), project / os.path.basename(directory)):
+            if _is_project_venv(venv, project):
+                shim = _ACTIVATE_SHIM if program == "activate" else _PROGRAM_SHIM
+                shims[f"{venv.relative_to(project)}/bin/{program}"] = shim
+    return shims
+
+
+def put_shims_on_path(command: str | Sequence[str], shims: dict[str, str]) -> str | Sequence[str]:
+    """Return a command that finds the shims of tools, if there are any."""
+    if _TOOL_SHIM not in shims.values():
+        return command
+    if isinstance(command, str):
+        return f"{_EXTEND_PATH}\n{command}"
+    return ["/bin/sh", "-c", f'{_EXTEND_PATH}; exec "$@"', "sh", *command]
+
+
+def find_foreign_python(command: str | Sequence[str]) -> str | None:
+    """Return the part of a command that may select an interpreter of the agent, if any."""
+    words = _list_shell_words(command)
+    for word, following in pairwise([*words, ""]):
+        is_login_shell = os.path.basename(word) in SHELLS and following in ("-l", "-lc", "--login")
+        # The runtime for Slurm scripts repairs the PATH that a login shell resets.
+        resets_path = is_login_shell and "$TRIMAST_SLURM_RUNTIME" not in words
+        if resets_path or (word in _CONDA_TOOLS and following in ("activate", "run")):
+            return f"{word} {following}"
+        is_python = re.fullmatch(r"python[0-9.]{0,5}|activate", os.path.basename(word))
+        is_absolute = word.startswith(("/", "~", "$HOME")) and "/bin/" in word
+        if is_python and (is_absolute or word.startswith("python3.")):
+            return word
+    return None
+
+
+def split_shell_words(text: str) -> list[str]:
+    """Return roughly the words of a shell script, including those inside quotes."""
+    lines = (line for line in text.splitlines() if not is_comment_or_empty(line))
+    return re.findall(r"""[^\s;&|()<>"'`=\\]+""", "\n".join(lines))
+
+
+def _list_shell_words(command: str | Sequence[str]) -> list[str]:
+    """Return the words of a command, and of the shell scripts that it names."""
+    text = command if isinstance(command, str) else "\n".join(command)
+    words = split_shell_words(text)
+    for path in dict.fromkeys(words):
+        script = read_script(path)
+        shebang = script.partition("\n")[0].removeprefix("#!")
+        names_shell = any(os.path.basename(word) in SHELLS for word in shebang.split())
+        if names_shell or path.endswith((".sh", ".sbatch", ".slurm")):
+            words += split_shell_words(script)
+    return words
+
+
+def _skip_neutral_options(words: list[str]) -> list[str]:
+    return list(dropwhile(lambda word: word in _NEUTRAL_OPTIONS, words))
+
+
+def _check_options(tool: str, arguments: list[str]) -> None:
+    option = next(iter(_skip_neutral_options(arguments)), "")
+    if option.startswith("-") and option != "-m":
+        raise BadDescription(
+            f"command: `{tool} run {option}` cannot change the environment of a job; remove"
+            f" {option}, and give Trimast --extra, --group, --requirements, --python-version or"
+            f" --env instead; or pass --requirements none, if the agents have {tool}"
+        )
+
+
+def _is_project_venv(directory: Path, project: Path) -> bool:
+    if project not in directory.parents or directory.name == "..":
+        return False
+    return directory.name == ".venv" or os.path.isfile(directory / "pyvenv.cfg")
