@@ -251,12 +251,23 @@ class Builder:
             )
             raise BuildFailed(reason, output)
 
-        requirements = f"--requirements={workspace.archive}/requirements.txt"
-        install = (uv, "pip", "install", f"--python={venv}", "--no-deps", requirements, *wheels)
-        output = await self._run_step(workspace, install, variables)
-        if output is not None:
-            check_index(output)
-            raise BuildFailed(summarize(output) or "uv has failed", output)
+        install = (uv, "pip", "install", f"--python={venv}", "--no-deps", *wheels)
+        await self._install_packages(workspace, install, variables)
+
+    async def _install_packages(
+        self, workspace: _Workspace, install: Sequence[str], variables: dict[str, str]
+    ) -> None:
+        """Install from the agent's index, or else from the open sources that the client names."""
+        command = (*install, f"--requirements={workspace.archive}/requirements.txt")
+        output = await self._run_step(workspace, command, variables)
+        fallback = workspace.archive / "fallback.txt"
+        if output is not None and await asyncio.to_thread(os.path.lexists, fallback):
+            command = (*install, f"--requirements={fallback}")
+            output = await self._run_step(workspace, command, variables)
+        if output is None:
+            return
+        check_index(output)
+        raise BuildFailed(summarize(output) or "uv has failed", output)
 
     def _check_executable(self, cache: Path) -> None:
         if os.statvfs(cache).f_flag & os.ST_NOEXEC:

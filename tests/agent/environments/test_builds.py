@@ -303,3 +303,12 @@ def test_a_health_check_has_the_environment_and_the_cache_of_its_task() -> None:
         await prober.close()
 
     tell(story)
+
+
+def test_a_package_that_the_index_lacks_comes_from_its_open_source() -> None:
+    async def story(node: BuildNode) -> None:
+        url = f"{node.index.url.rstrip('/')}/tiny-1-py3-none-any.whl"
+        key = node.start(requirements="tiny==1+cpu", fallback=f"tiny @ {url}")
+        assert await node.finish(key) == "tiny"
+
+    tell(story)

@@ -154,6 +154,7 @@ class BuildNode:
         *,
         user: str = "ann",
         requirements: str = "tiny==1",
+        fallback: str = "",
         wheel: bytes = b"",
         python: str = ">=3.9",
         job: str = "job",
@@ -162,6 +163,8 @@ class BuildNode:
     ) -> TaskKey:
         """Start an instance. `fields` are those of its `Environment`."""
         files = {"requirements.txt": requirements.encode(), "python": python.encode()}
+        if fallback:
+            files["fallback.txt"] = fallback.encode()
         if wheel:
             files["wheels/local-1-py3-none-any.whl"] = wheel
         archive = make_tar(files)

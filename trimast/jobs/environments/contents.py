@@ -2,27 +2,38 @@
 
 import io
 import tarfile
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from importlib.metadata import Distribution
 from pathlib import Path
-from typing import Final, NamedTuple
-from urllib.parse import urlsplit
+from typing import NamedTuple
 
 from packaging.markers import Marker
 from packaging.requirements import Requirement
 
-from trimast.jobs.environments.declarations import CannotDescribe, normalize_name
+from trimast.jobs.environments.declarations import normalize_name
 from trimast.jobs.environments.inputs import Aspect, Fingerprint, take_fingerprint
 from trimast.jobs.environments.wheels import Wheel, check_size
 
-_PUBLIC_QUERIES: Final = ("", "download=true", "raw=true")
-"""Any other query of a URL may be a token or a signature."""
-
 
 class Pin(NamedTuple):
-    """A line of requirements.txt: a version or a remote URL, with hashes where they are known."""
+    """A package in one version or at one URL, with all that is known about its source.
+
+    Attributes:
+        index_url: The URL of its index, or "".
+        files: The hash of each of its files, by URL.
+        installed: The installation on this machine for which the pin stands.
+    """
 
     requirement: Requirement
     hashes: tuple[str, ...] = ()
+    index_url: str = ""
+    files: Mapping[str, str | None] = {}
+    installed: Distribution | None = None
+
+    @property
+    def version(self) -> str:
+        return next((clause.version for clause in self.requirement.specifier), "")
 
     def __str__(self) -> str:
         return " --hash=".join([str(self.requirement), *self.hashes])
@@ -35,6 +46,8 @@ class Contents:
     Attributes:
         pins: By normalized name. Several pins of one name have different markers.
         wheels: By normalized name.
+        fallback_index: An open index for agents whose own index lacks a pin, or "".
+        fallback_urls: The open URLs of packages for such agents, by normalized name.
         needs_trimast: The requirements name Trimast, for which the running one will stand in.
         is_locked: The same inputs always give the same result.
     """
@@ -45,6 +58,8 @@ class Contents:
     import_paths: list[str] = field(default_factory=list)
     built_directories: list[str] = field(default_factory=list)
     fingerprints: list[Fingerprint] = field(default_factory=list)
+    fallback_index: str = ""
+    fallback_urls: dict[str, str] = field(default_factory=dict)
     needs_trimast: bool = False
     is_locked: bool = True
 
@@ -52,21 +67,11 @@ class Contents:
         self.fingerprints += [take_fingerprint(aspect, path) for path in paths]
 
     def add_pin(self, pin: Pin) -> None:
-        """Add a package that agents download. Raises CannotDescribe."""
+        """Add a package from an index or a URL. `PackageOrigins` decides who downloads it."""
         name = normalize_name(pin.requirement.name)
         if name == "trimast":
             self.needs_trimast = True
             return
-        url = urlsplit(pin.requirement.url or "")
-        # A token often takes the place of the user name.
-        has_token = url.username and not url.scheme.endswith("ssh")
-        if url.password or has_token or url.query not in _PUBLIC_QUERIES:
-            raise CannotDescribe(
-                f"the URL of {name} may contain credentials, which would be stored with the job;"
-                " download the package, and name the file instead"
-            )
-        if url.scheme.endswith("file"):
-            raise CannotDescribe(f"agents cannot clone {name} from here; name its directory")
         if name not in self.wheels:
             self.pins.setdefault(name, []).append(pin)
 
@@ -76,8 +81,21 @@ class Contents:
         self.wheels[wheel.name] = wheel
         check_size(wheel.name, sum(len(added.data) for added in self.wheels.values()))
 
+    def list_pins(self) -> list[Pin]:
+        return [pin for name in sorted(self.pins) for pin in self.pins[name]]
+
     def format_pins(self) -> str:
-        return "".join(f"{pin}\n" for name in sorted(self.pins) for pin in self.pins[name])
+        return "".join(f"{pin}\n" for pin in self.list_pins())
+
+    def _format_fallback(self) -> str:
+        lines = [f"--extra-index-url {self.fallback_index}"] if self.fallback_index else []
+        for name, pins in sorted(self.pins.items()):
+            if url := self.fallback_urls.get(name):
+                hashes = tuple(digest for pin in pins for digest in pin.hashes)
+                lines.append(str(Pin(Requirement(f"{name} @ {url}"), hashes)))
+            else:
+                lines += map(str, pins)
+        return "".join(f"{line}\n" for line in lines)
 
     def list_packages(self) -> list[str]:
         """Return what an agent with the platform of this machine installs; see `Summary`."""
@@ -98,6 +116,8 @@ class Contents:
     def pack(self) -> bytes:
         """Return the archive. Equal contents give equal bytes, so that agents build them once."""
         files = {f"wheels/{wheel.filename}": wheel.data for wheel in self.wheels.values()}
+        if self.fallback_index or self.fallback_urls:
+            files["fallback.txt"] = self._format_fallback().encode()
         files["python"] = self.python.encode()
         files["requirements.txt"] = self.format_pins().encode()
         archive = io.BytesIO()

@@ -54,15 +54,12 @@ class Unsatisfiable(BadDescription):
         self.reason = reason
 
 
-class PrivatePackage(BadDescription):
-    """Agents could install a public package in the place of a private one."""
-
-
 class CannotDescribe(BadDescription):
     """An environment cannot be described on this machine, although its requirements may be fine."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"requirements: {reason}")
+        self.reason = reason
 
 
 class ConflictingUrls(CannotDescribe):

@@ -20,7 +20,7 @@ from trimast.jobs.environments.declarations import (
     read_inline_metadata,
 )
 from trimast.jobs.environments.local_packages import LocalPackages
-from trimast.jobs.environments.wheels import pack_trimast, repack_installed
+from trimast.jobs.environments.wheels import pack_trimast
 from trimast.process.modules import IMPORT_ROOT
 
 INSPECTION_TIMEOUT_S: Final = 30
@@ -97,15 +97,13 @@ class InstalledPackages:
         self._contents.pins.pop(name, None)
         origin = json.loads(distribution.read_text("direct_url.json") or "{}")  # See PEP 610.
         url = urlsplit(origin.get("url", ""))
-        # conda records the directory in which it has built a package.
-        if not origin or _read_installer(distribution) == "conda":
-            self._contents.add_pin(Pin(Requirement(f"{name}=={distribution.version}")))
-        elif origin.get("dir_info", {}).get("editable"):
+        pin = Pin(Requirement(f"{name}=={distribution.version}"), installed=distribution)
+        if origin.get("dir_info", {}).get("editable"):
             self._local_packages.add(Path(unquote(url.path)))
-        elif url.scheme == "https" and url.path.endswith(".whl") and not url.query:
-            self._contents.add_pin(Pin(Requirement(f"{name} @ {url.geturl()}")))
+        elif url.scheme == "https" and url.path.endswith(".whl"):
+            self._contents.add_pin(pin._replace(files={url.geturl(): None}))
         else:
-            self._contents.add_wheel(repack_installed(distribution))
+            self._contents.add_pin(pin)
 
     def _check_compatible(self, dependent: str, requirement: Requirement) -> None:
         name = normalize_name(requirement.name)
@@ -131,7 +129,7 @@ class InstalledPackages:
         pin = self._find_pin(name)
         if pin is None:
             return None
-        return next((clause.version for clause in pin.requirement.specifier), None)
+        return pin.version or None
 
     def _has_installed_version(self, name: str) -> bool:
         return self._find_pinned_version(name) == self._find(name).version

@@ -1,267 +1,330 @@
-"""Finds the packages that come from a private source, and refuses those that agents cannot verify.
+"""Decides how each package gets from its source to the agents.
 
-Agents look a pin up in their own index. Unless the pin has a hash, they would install whatever has
-its name and version there, which may be a stranger's package.
+Agents download public packages from their own index, and always verify a hash, so they cannot take
+a namesake. This machine fetches all other packages with its own credentials, and sends them.
 """
 
+import json
 import os
 import re
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
-from hashlib import file_digest
+import sys
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from functools import cached_property
+from importlib.metadata import Distribution
 from pathlib import Path
+from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
+from packaging.requirements import Requirement
+
 from trimast.jobs.environments.contents import Contents, Pin
+from trimast.jobs.environments.credentials import add_login, find_logins, list_poetry_logins, redact
 from trimast.jobs.environments.declarations import (
-    PYPROJECT,
-    REQUIREMENTS,
     CannotDescribe,
-    PrivatePackage,
     Unsatisfiable,
     normalize_name,
-    parse_toml,
     read_text,
-    read_toml,
+)
+from trimast.jobs.environments.inputs import OWN_PYTHON, Request
+from trimast.jobs.environments.public_index import PYPI, PublicIndex, match_wheels
+from trimast.jobs.environments.python_versions import (
+    allows_own_python,
+    intersect,
+    list_lower_bounds,
 )
 from trimast.jobs.environments.uv_commands import Uv
-from trimast.process.package_index import index_variables, read_uv_settings
+from trimast.jobs.environments.wheels import (
+    BYTES_MAX,
+    Wheel,
+    read_metadata,
+    read_wheel,
+    repack_installed,
+    write_wheel,
+)
+from trimast.jobs.project_files import warn_once
 
-_PYPI: Final = "https://pypi.org/simple"
-_WITH_HASHES: Final = "--generate-hashes"
-_ANNOTATED_PIN: Final = re.compile(r"(?m)^([\w.-]+).*\n\s+# from (\S+)")
-_SOURCE_OPTION: Final = re.compile(r"(?m)^\s*(--extra-index-url|--find-links|-f)[\s=]+(\S+)")
-
-
-@dataclass(slots=True)
-class _Indexes:
-    """The sources that settings name, in the form of `_normalize_location`.
-
-    Attributes:
-        defaults: PyPI and what replaces it, which is taken for a mirror.
-        extras: The further indexes, from which any package may come.
-        links: The directories and pages of `find-links`.
-        named: The indexes that `tool.uv.sources` can refer to.
-    """
-
-    defaults: set[str] = field(default_factory=lambda: {_PYPI})
-    extras: set[str] = field(default_factory=set)
-    links: set[str] = field(default_factory=set)
-    named: dict[str, str] = field(default_factory=dict)
-
-    def add_settings(self, settings: Mapping[str, Any], directory: Path) -> None:
-        """Add the sources in a uv.toml, or in the `tool.uv` of a project."""
-        for index in settings.get("index", ()):
-            location = _normalize_location(index.get("url", ""), directory)
-            self.named.setdefault(index.get("name", ""), location)
-            if index.get("explicit"):
-                continue
-            if index.get("default"):
-                self.defaults.add(location)
-            else:
-                self.extras.add(location)
-        for section in (settings, settings.get("pip", {})):
-            if url := section.get("index-url"):
-                self.defaults.add(_normalize_location(url, directory))
-            for url in section.get("extra-index-url", ()):
-                self.extras.add(_normalize_location(url, directory))
-            for url in section.get("find-links", ()):
-                self.links.add(_normalize_location(url, directory))
+LARGE_BYTES: Final = 64 * 2**20
+"""The installed size above which a package is not sent if agents can download it."""
+_PARALLEL_QUERIES: Final = 8
+_PYPI_PATH: Final = re.compile(r"/packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/")
+"""PyPI stores a file under its digest, and its mirrors and proxies keep that path."""
+_LINUX: Final = {"os_name": "posix", "platform_system": "Linux", "sys_platform": "linux"}
 
 
 class PackageOrigins:
-    """The source of each package of a resolution, as far as this machine can know it."""
+    """Replaces the pins that agents cannot download. Methods raise CannotDescribe.
 
-    def __init__(self, contents: Contents, uv: Uv) -> None:
+    Their argument `directory` is that in which uv finds its settings.
+    """
+
+    def __init__(self, request: Request, contents: Contents, uv: Uv) -> None:
+        self._request = request
         self._contents = contents
         self._uv = uv
-        self._indexes = _read_machine_indexes()
-        self._traced: set[str] = set()
-        self._private: dict[str, str] = {}
 
-    def is_private(self, name: str) -> bool:
-        return name in self._private
+    @cached_property
+    def _index(self) -> PublicIndex:
+        return PublicIndex()
 
-    def add_lock(self, locked: Mapping[str, Any], directory: Path) -> None:
-        for package in locked.get("package", ()):
-            if registry := package.get("source", {}).get("registry"):
-                self._add(package["name"], _normalize_location(registry, directory))
+    def deliver(self, directory: Path) -> None:
+        """Leave only pins with hashes and without credentials, and add wheels for the others."""
+        contents = self._contents
+        private = self._separate_private()
+        with TemporaryDirectory(prefix="trimast-") as temporary:
+            fetched = []
+            for pin in private:
+                if self._applies(pin):
+                    distribution = pin.installed or self._fetch(pin, directory, Path(temporary))
+                    fetched.append((pin, distribution))
+                elif pin.hashes and not pin.requirement.url:
+                    contents.add_pin(pin)  # An agent of another kind must not silently lack it.
+            # The smallest come first, so that few packages are left over if not all fit.
+            for pin, distribution in sorted(fetched, key=lambda pair: _measure(pair[1])):
+                self._deliver(pin, distribution, directory)
+        self._warn_of_uploaded_logins()
 
-    def add_annotations(self, output: str, directory: Path) -> None:
-        """Add the sources that uv has noted in a requirements.txt."""
-        for name, url in _ANNOTATED_PIN.findall(output.replace("\\\n", " ")):
-            self._add(name, _normalize_location(url, directory))
+    def format_for_resolver(self, directory: Path, temporary: Path) -> str:
+        """Return the pins so far, in a form for which uv reads no namesake's dependencies."""
+        lines = []
+        for pin in self._contents.list_pins():
+            name = pin.requirement.name
+            if pin.requirement.url:
+                lines.append(self._format_with_login(pin, directory))
+            elif not pin.installed and self._find_public_hashes(pin):
+                lines.append(str(pin))
+            elif self._applies(pin):
+                distribution = pin.installed or self._fetch(pin, directory, temporary)
+                wheel = write_wheel(read_metadata(distribution), {})
+                (temporary / wheel.filename).write_bytes(wheel.data)
+                lines.append(f"{name} @ {(temporary / wheel.filename).as_uri()}")
+        return "".join(f"{line}\n" for line in lines)
 
-    def check(self, directory: Path) -> None:
-        """Raise PrivatePackage if agents could take another package for one of the pins.
+    def _separate_private(self) -> list[Pin]:
+        """Remove and return the pins that are not public. The others get their hashes."""
+        pins = self._contents.list_pins()
+        with ThreadPoolExecutor(_PARALLEL_QUERIES) as pool:
+            found = list(pool.map(self._find_public_hashes, pins))
+        self._contents.pins.clear()
+        private = []
+        for pin, hashes in zip(pins, found, strict=True):
+            if hashes:
+                self._contents.add_pin(pin._replace(hashes=hashes))
+            else:
+                private.append(pin)
+        return private
 
-        Args:
-            directory: The directory whose settings apply to the installed packages.
-        """
-        ambiguous = {
-            name: pin
-            for name, pins in self._contents.pins.items()
-            for pin in pins
-            if _is_ambiguous(pin)
-        }
-        untraced = {name: pin for name, pin in ambiguous.items() if name not in self._traced}
-        if ambiguous:
-            self._contents.depend_on("index settings", directory)
-        if untraced:
-            self._trace_installed(untraced, directory)
-        refused = sorted(ambiguous.keys() & self._private.keys())
-        if refused:
-            listing = ", ".join(f"{name} (from {self._private[name]})" for name in refused)
-            raise PrivatePackage(
-                f"requirements: no hash is known for {listing}, so agents could install a public"
-                " package of the same name instead. Download the wheel and depend on that file (uv"
-                " add ./FILE.whl, or pip install ./FILE.whl), so that it is sent with the job. If"
-                " the agents have this source, use a uv.lock with hashes; if they share your"
-                ' interpreter, set requirements to "none"'
-            )
+    def _find_public_hashes(self, pin: Pin) -> tuple[str, ...]:
+        """Return the hashes of a package from PyPI or an open default index, and else ()."""
+        if pin.requirement.url:
+            return ()
+        is_from_pypi = pin.index_url.rstrip("/") == PYPI
+        if pin.files:
+            is_from_pypi = all(map(_PYPI_PATH.search, pin.files))
+        if is_from_pypi and pin.hashes:
+            return pin.hashes
+        hashes = self._query_default_index(pin)
+        if hashes and self._index.url.startswith("http") and self._index.url != PYPI:
+            self._contents.fallback_index = self._index.url
+        return hashes
 
-    def _add(self, name: str, location: str) -> None:
-        name = normalize_name(name)
-        self._traced.add(name)
-        if location not in self._indexes.defaults:
-            self._private[name] = location
+    def _query_default_index(self, pin: Pin) -> tuple[str, ...]:
+        index = self._index
+        if pin.installed:
+            return index.find_hashes(pin.installed)
+        locations = [*pin.files, f"{pin.index_url}/"]
+        is_from_default = any(url.startswith(f"{index.url}/") for url in locations)
+        if index.url == PYPI and not is_from_default and (pin.files or pin.index_url):
+            return ()  # PyPI need not learn the names of private packages.
+        release = index.list_files(pin.requirement.name, pin.version)
+        if release is None:
+            return pin.hashes if is_from_default else ()
+        if pin.hashes:
+            return pin.hashes if set(pin.hashes) <= set(release.values()) else ()
+        return tuple(sorted(release.values())) if is_from_default else ()
 
-    def _trace_installed(self, pins: Mapping[str, Pin], directory: Path) -> None:
-        """Find where the settings would take packages from, since installers record no index."""
-        self._read_project_settings(directory)
-        indexes = self._indexes
-        pages = {link for link in indexes.links if "://" in link}
-        unassigned = {name: pin for name, pin in pins.items() if not self.is_private(name)}
-        hashes: dict[str, set[str]] = {}
-        for link in indexes.links - pages:
-            for requirement, path in _list_files(Path(link)):
-                name = requirement.partition("==")[0]
-                if name in unassigned and str(pins[name]) == requirement:
-                    self._add(name, link)
-                    hashes.setdefault(name, set()).add(_hash_file(path))
-        self._contents.depend_on("text", directory / REQUIREMENTS)
-        options = _SOURCE_OPTION.findall(os.path.expandvars(read_text(directory / REQUIREMENTS)))
-        has_other_sources = bool(options or (indexes.extras | pages) - indexes.defaults)
-        unlocated = {name: pin for name, pin in pins.items() if not self.is_private(name)}
-        is_refused = len(unassigned) < len(pins)
-        if has_other_sources and unlocated and not is_refused:
-            flags = [f"{flag}={url}" for flag, url in options]
-            hashes |= self._query_indexes(unlocated, flags, directory)
-        # A further source often has copies of public packages, as that of PyTorch does.
-        public = self._find_public_hashes([str(pins[name]) for name in hashes], directory)
-        for name, found in hashes.items():
-            if found and found <= public.get(name, set()):
-                self._private.pop(name, None)
+    def _choose_python(self) -> str:
+        if allows_own_python(self._contents.python):
+            return OWN_PYTHON
+        return list_lower_bounds(self._contents.python)[0]
 
-    def _read_project_settings(self, directory: Path) -> None:
-        assigned: list[tuple[str, str]] = []
-        for parent in (directory, *directory.parents):
-            settings = read_toml(parent / PYPROJECT).get("tool", {}).get("uv", {})
-            self._indexes.add_settings(settings, parent)
-            self._indexes.add_settings(read_toml(parent / "uv.toml"), parent)
-            assigned += _list_assigned_indexes(settings)
-        for name, index in assigned:
-            self._add(name, self._indexes.named.get(index, index))
+    def _applies(self, pin: Pin) -> bool:
+        """Return whether agents need a pin. If that depends on their Python, fix its version."""
+        marker = pin.requirement.marker
+        if marker is None:
+            return True
+        python = self._choose_python()
+        minor = ".".join(python.split(".")[:2])
+        if "_version" in str(marker):
+            self._contents.python = intersect([self._contents.python, minor])
+        environment = {**_LINUX, "extra": ""}
+        if python != OWN_PYTHON:
+            environment |= {"python_version": minor, "python_full_version": python}
+        if sys.platform != "linux":
+            environment["platform_machine"] = "x86_64"
+        return marker.evaluate(environment)
 
-    def _query_indexes(
-        self, pins: Mapping[str, Pin], options: list[str], directory: Path
-    ) -> dict[str, set[str]]:
-        """Add the sources of these pins, and return the hashes of those from further indexes."""
+    def _fetch(self, pin: Pin, directory: Path, temporary: Path) -> Distribution:
+        """Let uv download, verify and build a package, and install it below `temporary`."""
+        prefix = Path(mkdtemp(dir=temporary))
+        logins = self._list_logins(directory)
+        index = ""
+        if pin.files and not pin.requirement.url:
+            requirements = prefix / "pylock.toml"
+            requirements.write_text(_format_lock(pin, logins), encoding="utf-8")
+        else:
+            requirements = prefix / "requirements.txt"
+            requirements.write_text(self._format_with_login(pin, directory), encoding="utf-8")
+            index = add_login(pin.index_url, logins)
         try:
-            output = self._uv.locate(map(str, pins.values()), options, directory)
-        except Unsatisfiable as error:
-            # The packages are installed, so this is no conflict of the user's requirements.
-            raise CannotDescribe(error.reason) from None
-        self.add_annotations(output, directory)
-        # uv may download a file to hash it, so it is asked only for the hashes that are needed.
-        private = [str(pin) for name, pin in pins.items() if self.is_private(name)]
-        if not private:
-            return {}
-        try:
-            return _parse_hashes(self._uv.locate(private, [*options, _WITH_HASHES], directory))
-        except (CannotDescribe, Unsatisfiable):
-            return {}  # The packages remain private.
+            self._uv.install(requirements, prefix, directory, self._choose_python(), index=index)
+        except (CannotDescribe, Unsatisfiable) as error:
+            source = pin.requirement.url or pin.index_url or next(iter(pin.files), "your index")
+            raise CannotDescribe(
+                f"this machine cannot fetch {pin.requirement.name} from {redact(source)}. If"
+                " that needs credentials, put them into ~/.netrc or Git's credential helper;"
+                f" {error.reason}"
+            ) from None
+        [metadata] = prefix.glob("lib/*/*-packages/*.dist-info")
+        return Distribution.at(metadata)
 
-    def _find_public_hashes(self, pins: list[str], directory: Path) -> dict[str, set[str]]:
-        """Return the hashes of those pins that the default index is known to have."""
-        if not pins:
-            return {}
+    def _deliver(self, pin: Pin, distribution: Distribution, directory: Path) -> None:
+        name = normalize_name(pin.requirement.name)
+        size_bytes = _measure(distribution)
+        room_bytes = BYTES_MAX - sum(len(wheel.data) for wheel in self._contents.wheels.values())
+        if pin.installed and not pin.files and size_bytes > room_bytes:
+            pin = self._locate(pin, directory)
+        url = next(iter(match_wheels(list(pin.files), distribution)), "")
+        path = Path(unquote(urlsplit(url).path))
+        by_version = Requirement(f"{name}=={distribution.version}")
+        # Installed files may have been patched, so they are sent whenever they fit.
+        is_large = size_bytes > room_bytes or (size_bytes > LARGE_BYTES and not pin.installed)
+        if is_large and (digest := self._index.verify_download(url, pin.files.get(url))):
+            self._contents.add_pin(Pin(by_version, tuple(sorted({digest, *pin.hashes}))))
+            self._contents.fallback_urls[name] = url
+        elif url.startswith("file:") and path.stat().st_size <= room_bytes:
+            self._contents.depend_on("tree", path)
+            self._send(read_wheel(path))
+        elif size_bytes <= room_bytes:
+            self._send(_repack(distribution, is_fetched=pin.installed is None))
+        elif pin.hashes:
+            warn_once(f"{by_version} is too large to send, so the agents' index must have it")
+            self._contents.add_pin(Pin(by_version, pin.hashes))
+        else:
+            raise _too_large(pin)
+
+    def _locate(self, pin: Pin, directory: Path) -> Pin:
+        """Return the pin that the user's settings give for a package that is too large to send."""
         try:
-            return _parse_hashes(self._uv.locate(pins, [_WITH_HASHES], directory, is_public=True))
-        except CannotDescribe:
-            return {}
+            [package] = self._uv.locate(str(pin.requirement), directory)["packages"]
         except Unsatisfiable:
-            if len(pins) == 1:
-                return {}
-        # One missing package fails the whole query.
-        middle = len(pins) // 2
-        first_half = self._find_public_hashes(pins[:middle], directory)
-        return first_half | self._find_public_hashes(pins[middle:], directory)
+            raise _too_large(pin) from None
+        warn_once(
+            f"the installed {pin.requirement} is too large to send, so agents get the one on your"
+            " index, without any changes of yours"
+        )
+        return pin_from_lock(package, directory)
+
+    def _send(self, wheel: Wheel) -> None:
+        platform = wheel.filename.removesuffix(".whl").rpartition("-")[2]
+        if platform != "any" and "linux" not in platform:
+            raise CannotDescribe(
+                f"agents cannot run {wheel.filename}; publish a wheel for Linux and use a lock"
+                " file, or submit the job from Linux"
+            )
+        self._contents.add_wheel(wheel)
+
+    def _format_with_login(self, pin: Pin, directory: Path) -> str:
+        requirement = Requirement(str(pin.requirement))
+        if requirement.url:
+            url = requirement.url.removeprefix("git+")
+            with_login = add_login(url, self._list_logins(directory))
+            requirement.url = requirement.url.replace(url, with_login)
+        return str(Pin(requirement, pin.hashes))
+
+    def _list_declarations(self) -> list[Path]:
+        fingerprints = self._contents.fingerprints
+        aspects = ("text", "inline metadata")
+        return sorted({Path(item.path) for item in fingerprints if item.aspect in aspects})
+
+    def _list_logins(self, directory: Path) -> list[str]:
+        texts = [*self._request.requirements, *map(read_text, self._list_declarations())]
+        text = os.path.expandvars(" ".join(texts))
+        return [*find_logins(f"{text} {self._index.url}"), *list_poetry_logins(directory)]
+
+    def _warn_of_uploaded_logins(self) -> None:
+        project = self._request.project
+        for path in self._list_declarations():
+            is_uploaded = project is not None and path.is_relative_to(project)
+            if is_uploaded and any("$" not in url for url in find_logins(read_text(path))):
+                warn_once(
+                    f"{path} has a URL with credentials, and is a file of the project that is"
+                    " uploaded; move them to ~/.netrc"
+                )
 
 
-def _parse_hashes(output: str) -> dict[str, set[str]]:
-    """Return the hashes of each package in a requirements.txt from uv."""
-    found = {}
-    for line in output.replace("\\\n", " ").splitlines():
-        requirement, *hashes = map(str.strip, line.split("--hash="))
-        if hashes:
-            found[normalize_name(requirement.partition("==")[0])] = set(hashes)
-    return found
+def pin_from_lock(package: Mapping[str, Any], directory: Path) -> Pin:
+    """Return the pin for an entry of a pylock.toml, whose relative paths start at `directory`."""
+    files: dict[str, str | None] = {}
+    hashes: set[str] = set()
+    listed = [package.get("archive"), package.get("sdist"), *package.get("wheels", ())]
+    for file in filter(None, listed):
+        digests = [f"{kind}:{value}" for kind, value in file.get("hashes", {}).items()]
+        strong = [digest for digest in digests if not digest.startswith(("md5:", "sha1:"))]
+        hashes.update(strong)
+        if url := _find_url(file, directory):
+            files[url] = min(strong, default=None)
+    text = f"{package['name']}=={package.get('version')}"
+    if direct := package.get("vcs") or package.get("archive"):
+        url = _find_url(direct, directory)
+        if "vcs" in package:
+            url = f"{direct['type']}+{url}@{direct['commit-id']}"
+        if subdirectory := direct.get("subdirectory"):
+            url += f"#subdirectory={subdirectory}"
+        text = f"{package['name']} @ {url}"
+    if marker := package.get("marker"):
+        text += f" ; {marker}"
+    return Pin(Requirement(text), tuple(sorted(hashes)), package.get("index", ""), files)
 
 
-def _hash_file(path: Path) -> str:
-    with path.open("rb") as file:
-        return f"sha256:{file_digest(file, 'sha256').hexdigest()}"
+def _find_url(file: Mapping[str, Any], directory: Path) -> str:
+    if "path" in file:
+        return Path(os.path.abspath(directory / file["path"])).as_uri()
+    return str(file.get("url", ""))
 
 
-def _is_ambiguous(pin: Pin) -> bool:
-    """Return whether a public package could satisfy a pin. PyPI has no versions like 2.1+cpu."""
-    has_local_version = "+" in str(pin.requirement.specifier)
-    return not (pin.hashes or pin.requirement.url or has_local_version)
+def _format_lock(pin: Pin, logins: list[str]) -> str:
+    """Return a pylock.toml with the files of a pin, from which uv chooses the one that suits."""
+    lines = ['lock-version = "1.0"', 'created-by = "trimast"', "[[packages]]"]
+    lines += [f'name = "{normalize_name(pin.requirement.name)}"', f'version = "{pin.version}"']
+    for url, digest in pin.files.items():
+        is_wheel = urlsplit(url).path.endswith(".whl")
+        lines.append("[[packages.wheels]]" if is_wheel else "[packages.sdist]")
+        lines.append(f"url = {json.dumps(add_login(url, logins))}")
+        algorithm, _, value = (digest or "").partition(":")
+        lines.append(f'hashes = {{{algorithm} = "{value}"}}' if digest else "hashes = {}")
+    return "\n".join(lines)
 
 
-def _read_machine_indexes() -> _Indexes:
-    directory = Path.cwd()
-    indexes = _Indexes()
-    indexes.add_settings(parse_toml(read_uv_settings(os.environ), Path("uv.toml")), directory)
-    variables = index_variables(os.environ)
-    for variable, separator, locations in (
-        ("UV_DEFAULT_INDEX", None, indexes.defaults),
-        ("UV_INDEX_URL", None, indexes.defaults),
-        ("UV_INDEX", None, indexes.extras),
-        ("UV_EXTRA_INDEX_URL", None, indexes.extras),
-        ("UV_FIND_LINKS", ",", indexes.links),
-    ):
-        for entry in filter(None, variables.get(variable, "").split(separator)):
-            url = re.sub(r"^[\w.-]+=", "", entry)  # An index may be given as NAME=URL.
-            locations.add(_normalize_location(url, directory))
-    return indexes
+def _repack(distribution: Distribution, *, is_fetched: bool) -> Wheel:
+    if distribution.read_text("RECORD") is None:
+        raise CannotDescribe(
+            f"the installer of {distribution.name} has not recorded its files; install it with pip"
+            " or uv, in a virtual environment"
+        )
+    if not is_fetched:
+        return repack_installed(distribution)
+    site_packages = Path(str(distribution.locate_file("")))
+    return repack_installed(distribution, prefix=str(site_packages.parents[2]))
 
 
-def _list_assigned_indexes(settings: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield each package for which `tool.uv.sources` names an index, with that name."""
-    for name, declared in settings.get("sources", {}).items():
-        sources = declared if isinstance(declared, list) else [declared]
-        for source in sources:
-            if "index" in source:
-                yield name, source["index"]
+def _measure(distribution: Distribution) -> int:
+    return sum(file.size or 0 for file in distribution.files or ())
 
 
-def _list_files(directory: Path) -> Iterator[tuple[str, Path]]:
-    """Yield `name==version` and the path of each wheel and source distribution in a directory."""
-    for file in directory.glob("*-*.whl"):
-        name, version, *_ = file.name.split("-")
-        yield f"{normalize_name(name)}=={version}", file
-    for file in directory.glob("*-*.tar.gz"):
-        name, _, version = file.name.removesuffix(".tar.gz").rpartition("-")
-        yield f"{normalize_name(name)}=={version}", file
-
-
-def _normalize_location(location: str, directory: Path) -> str:
-    """Return an absolute path, or a URL without credentials."""
-    url = urlsplit(location)
-    if url.scheme in ("", "file"):
-        return os.path.realpath(directory / unquote(url.path))
-    host = url.netloc.rpartition("@")[2].lower()
-    return f"{url.scheme}://{host}{url.path.rstrip('/')}"
+def _too_large(pin: Pin) -> CannotDescribe:
+    return CannotDescribe(
+        f"with {pin.requirement.name}, the packages to send exceed {BYTES_MAX >> 20} MiB; use a"
+        " lock file that takes it from an index with hashes"
+    )

@@ -2,19 +2,20 @@
 
 import os
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
 from importlib import metadata
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
-from urllib.parse import unquote, urlsplit
+from typing import Any, Final
 
 from packaging.markers import Marker
 from packaging.requirements import InvalidRequirement, Requirement
 
 from trimast.jobs.description import BadDescription
-from trimast.jobs.environments.contents import Contents, Pin, applies_here
+from trimast.jobs.environments.contents import Contents, applies_here
+from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import (
     CURRENT,
     LOCK,
@@ -32,7 +33,7 @@ from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.installed import InstalledPackages
 from trimast.jobs.environments.local_packages import LocalPackages
 from trimast.jobs.environments.locks.uv_check import check_lock
-from trimast.jobs.environments.origins import PackageOrigins
+from trimast.jobs.environments.origins import PackageOrigins, pin_from_lock
 from trimast.jobs.environments.python_versions import AGENT_MINOR, intersect, list_lower_bounds
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import read_metadata, write_wheel
@@ -40,7 +41,6 @@ from trimast.jobs.environments.wheels import read_metadata, write_wheel
 _PACKAGE_SUFFIXES: Final = (".whl", ".tar.gz", ".zip")
 _FILE_SUFFIXES: Final = (".txt", ".in", ".toml", ".lock", ".yml", *_PACKAGE_SUFFIXES)
 _INCLUDE_OPTIONS: Final = ("-r", "-c", "--requirement", "--constraint")
-_REMOTE: Final = re.compile(r"[\w.,\[\]-]+(?:==| @ (?!file:)[a-z+]+://)")
 _MINOR_VERSION: Final = re.compile(r"(?m)^(?:c?python[-@]?)?(3\.[0-9]{1,2})")
 _INTERPRETER_ABI: Final = re.compile(r"-cp3[0-9]{1,2}-cp3([0-9]{1,2})-")
 
@@ -56,7 +56,7 @@ def resolve(request: Request) -> Contents:
     except BadDescription:
         raise
     except (OSError, ValueError) as error:  # The errors of `packaging` quote the invalid text.
-        raise CannotDescribe(str(error)) from None
+        raise CannotDescribe(redact(str(error))) from None
 
 
 class _Resolution:
@@ -67,7 +67,7 @@ class _Resolution:
         self._contents = Contents(python=intersect([request.python]))
         self._uv = Uv(is_optional=request.is_optional)
         self._local_packages = LocalPackages(request, self._contents, self._uv)
-        self._origins = PackageOrigins(self._contents, self._uv)
+        self._origins = PackageOrigins(request, self._contents, self._uv)
         self._unresolved_files: list[Path] = []
         self._unresolved_lines: list[str] = []
         self._directory = Path.cwd()
@@ -89,7 +89,7 @@ class _Resolution:
         # The modules that call an engine import Trimast, and workers import those modules.
         if self._request.needs or contents.needs_trimast:
             self._installed.add_trimast()
-        self._origins.check(self._request.project or self._directory)
+        self._origins.deliver(self._directory)
         for wheel in contents.wheels.values():
             if abi := _INTERPRETER_ABI.search(wheel.filename):
                 self._require_python(f"3.{abi[1]}")
@@ -140,8 +140,7 @@ class _Resolution:
         locked = read_toml(lock)
         check_lock(lock, locked, pyproject.parent, self._contents, ())
         self._require_python(locked.get("requires-python", ""))
-        self._origins.add_lock(locked, lock.parent)
-        self._add_output(output, lock.parent)
+        self._add_pylock(output, pyproject.parent)
 
     def _add_script(self, script: Path) -> None:
         lock = script.with_name(f"{script.name}.lock")
@@ -157,8 +156,7 @@ class _Resolution:
         self._directory = script.parent
         self._unresolved_files.append(script)
         if lock.is_file():
-            self._origins.add_lock(read_toml(lock), script.parent)
-            self._add_output(self._uv.export(script.parent, "--script", str(script)), script.parent)
+            self._add_pylock(self._uv.export(script.parent, "--script", str(script)), script.parent)
 
     def _add_requirements_file(self, path: Path) -> None:
         self._unresolved_files.append(path)
@@ -185,13 +183,14 @@ class _Resolution:
         self._contents.python = intersect([self._contents.python, request])
 
     def _compile(self) -> None:
-        """Replace the pins so far by a resolution of all sources, which keeps their versions."""
+        """Add a resolution of all sources, in which the pins so far keep their versions."""
         contents = self._contents
         contents.is_locked = False
         contents.depend_on("index settings", self._directory)
         with TemporaryDirectory(prefix="trimast-") as temporary:
             lines = Path(temporary, "requirements.in")
-            text = contents.format_pins() + "\n".join(self._unresolved_lines)
+            text = self._origins.format_for_resolver(self._directory, Path(temporary))
+            text += "\n".join(self._unresolved_lines)
             lines.write_text(text, encoding="utf-8")
             arguments = [str(file) for file in self._unresolved_files]
             if text:
@@ -200,17 +199,18 @@ class _Resolution:
                 output = self._compile_widest([*arguments, *_offer_trimast(Path(temporary))])
             except ConflictingUrls:
                 output = self._compile_widest(arguments)  # They say where Trimast is.
-        # uv was not told the sources of locked packages, and may have found public namesakes.
-        private = {
-            name: pins for name, pins in contents.pins.items() if self._origins.is_private(name)
-        }
-        contents.pins.clear()
-        self._add_output(output, self._directory)
-        self._origins.add_annotations(output, self._directory)
-        for name in private.keys() & contents.pins.keys():
-            contents.pins[name] = private[name]
+        # The pins so far know their sources, which uv was not told.
+        added = [entry for entry in output.get("packages", ()) if not self._is_pinned(entry)]
+        self._add_pylock({"packages": added}, self._directory)
 
-    def _compile_widest(self, arguments: list[str]) -> str:
+    def _is_pinned(self, package: Mapping[str, Any]) -> bool:
+        pins = self._contents.pins.get(package["name"], ())
+        is_needed_here = "marker" not in package or applies_here(Marker(package["marker"]))
+        if is_needed_here:  # A lock may have the package only for other platforms.
+            return any(applies_here(pin.requirement.marker) for pin in pins)
+        return bool(pins)
+
+    def _compile_widest(self, arguments: list[str]) -> dict[str, Any]:
         """Resolve for as many versions of Python as the packages allow."""
         *preferred, last = list_lower_bounds(self._contents.python)
         for oldest_python in preferred:
@@ -218,26 +218,19 @@ class _Resolution:
                 return self._compile_from(oldest_python, arguments)
         return self._compile_from(last, arguments)
 
-    def _compile_from(self, oldest_python: str, arguments: list[str]) -> str:
+    def _compile_from(self, oldest_python: str, arguments: list[str]) -> dict[str, Any]:
         output = self._uv.compile(arguments, self._directory, oldest_python)
         self._require_python(f">={oldest_python}")
         return output
 
-    def _add_output(self, output: str, directory: Path) -> None:
-        """Add the packages in a requirements.txt from uv, whose paths start at `directory`."""
-        for line in output.replace("\\\n", " ").splitlines():
-            text, *hashes = map(str.strip, line.split("--hash="))
-            if not text or text.startswith(("#", "--")):
-                continue
-            if _REMOTE.match(text):
-                self._contents.add_pin(Pin(Requirement(text), tuple(hashes)))
-                continue
-            location, _, marker = text.removeprefix("-e ").partition(" ; ")
-            location = os.path.expandvars(location.rpartition(" @ ")[2].strip())
-            if location.startswith("file:"):
-                location = unquote(urlsplit(location).path)
-            if not marker or applies_here(Marker(marker)):
-                self._local_packages.add(directory / location)
+    def _add_pylock(self, lock: Mapping[str, Any], directory: Path) -> None:
+        """Add the packages in a pylock.toml, whose paths start at `directory`."""
+        for package in lock.get("packages", ()):
+            location = package.get("directory") or package.get("archive", {})
+            if "path" not in location:
+                self._contents.add_pin(pin_from_lock(package, directory))
+            elif "marker" not in package or applies_here(Marker(package["marker"])):
+                self._local_packages.add(directory / location["path"])
 
 
 def _list_included(file: Path) -> set[Path]:

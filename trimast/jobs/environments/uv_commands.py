@@ -3,12 +3,15 @@
 import os
 import subprocess
 import sys
-from collections.abc import Iterable, Sequence
+import tomllib
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Any, Final
 
+from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import CannotDescribe, ConflictingUrls, Unsatisfiable
+from trimast.jobs.environments.inputs import OWN_PYTHON
 from trimast.jobs.environments.wheels import Wheel, read_wheel
 from trimast.process import uv_messages
 from trimast.process.package_index import index_variables
@@ -17,9 +20,7 @@ from trimast.process.uv import find_uv
 TIMEOUT_S: Final = 1800
 OPTIONAL_TIMEOUT_S: Final = 120
 _CHARS_SHOWN: Final = 8_000
-_PLAIN: Final = ("--no-header", "--no-annotate")
-_WITH_SOURCES: Final = (*_PLAIN, "--emit-index-annotation")
-_FURTHER_SOURCES: Final = ("UV_CONFIG_FILE", "UV_EXTRA_INDEX_URL", "UV_FIND_LINKS", "UV_INDEX")
+_AS_LOCK: Final = ("--no-header", "--format", "pylock.toml")
 _ZIP_EPOCH: Final = "315532800"
 """The start of 1980, the earliest time that a wheel can record."""
 
@@ -34,11 +35,11 @@ class Uv:
     def __init__(self, *, is_optional: bool) -> None:
         self._timeout_s = OPTIONAL_TIMEOUT_S if is_optional else TIMEOUT_S
 
-    def export(self, directory: Path, *arguments: str) -> str:
-        """Return the pins in a lock file, without using the network."""
+    def export(self, directory: Path, *arguments: str) -> dict[str, Any]:
+        """Return a lock file of uv as a pylock.toml."""
         # With --locked, uv would resolve again wherever the index differs from that of the lock.
-        command = ["export", "--frozen", *_PLAIN, *arguments]
-        return self._run(command, directory, f"read the lock file of {directory}")
+        command = ["export", "--frozen", *_AS_LOCK, *arguments]
+        return tomllib.loads(self._run(command, directory, f"read the lock file of {directory}"))
 
     def run_python(
         self, requirement: str, arguments: Sequence[str], directory: Path, purpose: str
@@ -48,38 +49,37 @@ class Uv:
         command = ["tool", "run", "--python", sys.executable, "--from", requirement, "python"]
         return self._run([*command, *arguments], directory, purpose)
 
-    def compile(self, arguments: Sequence[str], directory: Path, oldest_python: str) -> str:
-        """Return pins that hold on all platforms, for this version of Python and later ones."""
-        command = ["pip", "compile", "--universal", "--generate-hashes", *_WITH_SOURCES]
+    def compile(
+        self, arguments: Sequence[str], directory: Path, oldest_python: str
+    ) -> dict[str, Any]:
+        """Return a pylock.toml for all platforms, and for this version of Python and later ones."""
+        command = ["pip", "compile", "--universal", *_AS_LOCK]
         command += ["--python", sys.executable, "--python-version", oldest_python]
-        return self._run([*command, *arguments], directory, "resolve them")
+        return tomllib.loads(self._run([*command, *arguments], directory, "resolve them"))
 
-    def locate(
-        self,
-        pins: Iterable[str],
-        options: Sequence[str],
-        directory: Path,
-        *,
-        is_public: bool = False,
-    ) -> str:
-        """Return the given pins, each with a comment that names the index that has it.
-
-        Args:
-            is_public: Ask only the default index.
-        """
-        command = ["pip", "compile", "--no-deps", *_WITH_SOURCES, "--python", sys.executable]
-        # An earlier index may have only other versions. Nothing is installed from the result.
-        command += ["--index-strategy", "unsafe-first-match", *options]
-        ignored: Sequence[str] = ()
-        if is_public:
-            command.append("--no-config")
-            ignored = _FURTHER_SOURCES
+    def locate(self, pin: str, directory: Path) -> dict[str, Any]:
+        """Return a pylock.toml with the files that the user's indexes have for a pin."""
+        command = ["pip", "compile", "--no-deps", *_AS_LOCK, "--python", sys.executable]
         with TemporaryDirectory(prefix="trimast-") as temporary:
             file = Path(temporary, "requirements.in")
-            file.write_text("\n".join(pins), encoding="utf-8")
-            return self._run(
-                [*command, str(file)], directory, "find the installed packages", ignored
-            )
+            file.write_text(pin, encoding="utf-8")
+            return tomllib.loads(self._run([*command, str(file)], directory, f"find {pin}"))
+
+    def install(
+        self, requirements: Path, prefix: Path, directory: Path, python: str, *, index: str
+    ) -> None:
+        """Install packages below a prefix as an agent would, without their dependencies.
+
+        Args:
+            index: The index to ask first, or "".
+        """
+        interpreter = sys.executable if python == OWN_PYTHON else python
+        command = ["pip", "install", "--no-deps", "--prefix", str(prefix), "--python", interpreter]
+        if sys.platform != "linux":
+            command += ["--python-platform", "linux"]
+        # Other users of this machine could read a password in the arguments.
+        overrides = {"UV_INDEX": index, "UV_INDEX_STRATEGY": "first-index"} if index else {}
+        self._run([*command, "-r", str(requirements)], directory, "download it", overrides)
 
     def build(self, source: Path, python: str) -> Wheel:
         """Return the wheel of a directory or a source distribution."""
@@ -95,13 +95,12 @@ class Uv:
         command: Sequence[str],
         directory: Path,
         purpose: str,
-        ignored_variables: Sequence[str] = (),
+        overrides: Mapping[str, str] | None = None,
     ) -> str:
         variables = {**os.environ, **index_variables(os.environ), "SOURCE_DATE_EPOCH": _ZIP_EPOCH}
         for name in ("UV_LOCKED", "UV_PROJECT", "UV_WORKING_DIR"):  # They contradict our arguments.
             variables.pop(name, None)
-        for name in ignored_variables:
-            variables.pop(name, None)
+        variables.update(overrides or {})
         try:
             result = subprocess.run(
                 [find_uv(), "--color", "never", "--no-progress", *command],
@@ -118,7 +117,7 @@ class Uv:
             raise CannotDescribe(f"uv did not {purpose} within {self._timeout_s} s") from None
         if result.returncode == 0:
             return result.stdout
-        message = f"uv cannot {purpose}:\n{result.stderr[-_CHARS_SHOWN:].rstrip()}"
+        message = f"uv cannot {purpose}:\n{redact(result.stderr)[-_CHARS_SHOWN:].rstrip()}"
         if uv_messages.has_conflicting_urls(result.stderr):
             raise ConflictingUrls(message)
         # A build also reports this if its own tools are missing.

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from packaging.version import Version
 
+from trimast.jobs.environments.credentials import redact_dependencies
 from trimast.jobs.environments.declarations import CannotDescribe, normalize_name
 from trimast.process.modules import IMPORT_ROOT, IS_INSTALLED
 
@@ -64,7 +65,7 @@ def write_wheel(
     headers = message_from_string(metadata)
     stem = f"{normalize_name(headers['Name']).replace('-', '_')}-{Version(headers['Version'])}"
     members = dict(files)
-    members[".dist-info/METADATA"] = metadata.encode()
+    members[".dist-info/METADATA"] = redact_dependencies(metadata).encode()
     members[".dist-info/WHEEL"] = description.encode()
     members[".dist-info/entry_points.txt"] = entry_points.encode()
     record = io.StringIO()
@@ -97,7 +98,7 @@ def write_metadata_wheel(project: Mapping[str, Any], version: str) -> Wheel:
     return write_wheel(metadata, {}, entry_points="".join(lines))
 
 
-def repack_installed(distribution: Distribution) -> Wheel:
+def repack_installed(distribution: Distribution, prefix: str = sys.prefix) -> Wheel:
     """Return a wheel with the installed files of a distribution. Raises OSError."""
     generated = {f".data/scripts/{entry.name}" for entry in distribution.entry_points}
     installed_files = distribution.files or []
@@ -106,12 +107,12 @@ def repack_installed(distribution: Distribution) -> Wheel:
     executables = set()
     for file in installed_files:
         path = Path(os.path.normpath(file.locate()))
-        name = _name_data_file(path) if file.parts[0] == ".." else str(file)
+        name = _name_data_file(path, prefix) if file.parts[0] == ".." else str(file)
         is_derived = "__pycache__" in file.parts or file.parts[0].endswith(".dist-info")
         if name is None or name in generated or is_derived:
             continue
         data = path.read_bytes()
-        if name.startswith(".data/scripts/") and data.startswith(f"#!{sys.prefix}".encode()):
+        if name.startswith(".data/scripts/") and _is_python_script(data):
             data = b"#!python\n" + data.partition(b"\n")[2]
         files[name] = data
         if os.access(path, os.X_OK):
@@ -150,12 +151,16 @@ def _read_package(root: Path, package: str) -> dict[str, bytes]:
     return files
 
 
-def _name_data_file(path: Path) -> str | None:
+def _is_python_script(data: bytes) -> bool:
+    return data.startswith(b"#!") and b"python" in data.partition(b"\n")[0]
+
+
+def _name_data_file(path: Path, prefix: str) -> str | None:
     """Return the path in a wheel of a file that is installed outside of site-packages."""
     if path.parent.name == "bin":
         return f".data/scripts/{path.name}"
-    if path.is_relative_to(sys.prefix):
-        return f".data/data/{path.relative_to(sys.prefix)}"
+    if path.is_relative_to(prefix):
+        return f".data/data/{path.relative_to(prefix)}"
     return None
 
 

@@ -12,7 +12,7 @@ from trimast.jobs.description import NONE, BadDescription, check_client_fields
 from trimast.jobs.environment import has_project, inherits_environment
 from trimast.jobs.environments.archives import Archive, obtain_archive
 from trimast.jobs.environments.attachment import attach_environment, attach_files
-from trimast.jobs.environments.declarations import CURRENT, PrivatePackage, Unsatisfiable
+from trimast.jobs.environments.declarations import CURRENT, Unsatisfiable
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
 from trimast.jobs.environments.sources import asks_for_environment, choose_for_engine
@@ -155,7 +155,7 @@ def _obtain_optional(request: Request) -> Archive | None:
     if failed_at_s is None or time.monotonic() - failed_at_s > RETRY_AFTER_S:
         try:
             return obtain_archive(request)
-        except (Unsatisfiable, PrivatePackage):
+        except Unsatisfiable:
             raise
         except BadDescription as error:
             _failed_at_s[request] = time.monotonic()

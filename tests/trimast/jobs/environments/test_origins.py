@@ -1,11 +1,17 @@
-"""Agents are never told to install the public namesake of a private package."""
+"""Agents get the user's packages, and neither their public namesakes nor the user's credentials."""
 
+import base64
+import io
 import os
 import re
-import shutil
+import subprocess
 import sys
-from hashlib import sha256
+import threading
+from collections.abc import Iterator
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from zipfile import ZipFile
 
 import pytest
 
@@ -14,83 +20,177 @@ from tests.harness.clients.python_projects import (
     list_packages,
     publish,
     run_uv,
+    unpack,
     write_files,
 )
 from trimast.jobs.description import BadDescription
-from trimast.jobs.environments.archives import obtain_archive
+from trimast.jobs.environments import origins
 from trimast.jobs.environments.inputs import Request
-from trimast.jobs.environments.workers import _obtain_optional
+from trimast.jobs.environments.resolution import resolve
 
-INDEX = '[[tool.uv.index]]\nname = "corp"\nurl = "{url}"\n'
+LOGIN = "ann:hidden"
+WHEEL = "beta/beta-1.0-py3-none-any.whl"
+INDEX = '[[tool.uv.index]]\nname = "corp"\nurl = "http://{host}/private"\n'
 ASSIGNED = INDEX + 'explicit = true\n[tool.uv.sources]\nbeta = {{ index = "corp" }}\n'
-LINKS = '[tool.uv]\nfind-links = ["{url}/beta"]\n'
-REFUSAL = r"for beta \(from \S*private\S*\), so .*\(uv add \./FILE\.whl"
+LINKS = '[tool.uv]\nfind-links = ["../private/beta"]\n'
 
 
-def use_patched_beta(project: Path, settings: str) -> Path:
-    """Let the project take another beta 1.0 than that of the default index. Return its wheel."""
-    private = project.parent / "private"
-    pyproject = a_pyproject("lab", "alpha", "beta") + settings.format(url=private.as_uri())
-    write_files(project, {"pyproject.toml": pyproject})
-    return publish(private, "beta", "1.0", "alpha; extra == 'patched'")
+class Handler(SimpleHTTPRequestHandler):
+    def parse_request(self) -> bool:
+        if not super().parse_request():
+            return False
+        expected = f"Basic {base64.b64encode(LOGIN.encode()).decode()}"
+        if self.path.startswith("/open") or self.headers["Authorization"] == expected:
+            return True
+        self.send_response(401)
+        self.send_header("WWW-Authenticate", "Basic")
+        self.end_headers()
+        return False
 
 
-def lock_without_hashes() -> None:
+@pytest.fixture
+def host(project: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """Serve a patched beta 1.0 at /private, which needs a login, and at /open."""
+    for index in ("private", "open"):
+        publish(project.parent / index, "beta", "1.0", "alpha; extra == 'patched'")
+    monkeypatch.setenv("UV_INDEX_CORP_USERNAME", "ann")
+    monkeypatch.setenv("UV_INDEX_CORP_PASSWORD", "hidden")
+    monkeypatch.setenv("LOGIN", LOGIN)
+    handler = partial(Handler, directory=str(project.parent))
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield f"127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def pack(*requirements: str) -> bytes:
+    return resolve(Request(requirements, Path.cwd())).pack()
+
+
+def check_sent(archive: bytes) -> None:
+    """Check that the patched beta is sent, that downloads have hashes, and that no login leaks."""
+    files = unpack(archive)
+    for line in files["requirements.txt"].splitlines():
+        assert b"--hash=sha256:" in line
+        assert not line.startswith(b"beta")
+    wheels = b""
+    for name in filter(lambda name: name.endswith(".whl"), files):
+        with ZipFile(io.BytesIO(files[name])) as wheel:
+            wheels += b"".join(map(wheel.read, wheel.namelist()))
+    assert b"patched" in wheels
+    assert b"hidden" not in archive + wheels
+
+
+def declare(settings: str) -> None:
+    Path("pyproject.toml").write_text(a_pyproject("lab", "alpha", "beta") + settings)
+
+
+@pytest.mark.parametrize("settings", [INDEX, ASSIGNED, LINKS], ids=["extra", "assigned", "links"])
+def test_a_private_package_of_a_project_is_sent(host: str, settings: str) -> None:
+    declare(settings.format(host=host))
+    check_sent(pack("pyproject.toml"))
     run_uv("lock")
+    check_sent(pack("uv.lock", "alpha"))
     lock = Path("uv.lock")
     lock.write_text(re.sub(r', hash = "[^"]*"', "", lock.read_text()))
+    check_sent(pack("uv.lock"))
 
 
-@pytest.mark.parametrize("settings", [INDEX, ASSIGNED])
-@pytest.mark.parametrize("requirements", [("uv.lock",), ("uv.lock", "alpha")])
-def test_a_locked_private_package_without_a_hash_is_refused(
-    project: Path, settings: str, requirements: tuple[str, ...]
+@pytest.mark.parametrize(
+    "text",
+    [
+        "--extra-index-url http://${LOGIN}@HOST/private\nalpha",
+        "--find-links http://${LOGIN}@HOST/private/beta/\n--no-index\nbeta",
+        "beta @ http://${LOGIN}@HOST/private/" + WHEEL,
+        f"beta @ http://HOST/open/{WHEEL}?token=hidden",
+    ],
+)
+def test_a_private_package_of_a_requirements_file_is_sent(host: str, text: str) -> None:
+    Path("requirements.txt").write_text(text.replace("HOST", host))
+    check_sent(pack("requirements.txt"))
+
+
+@pytest.mark.parametrize("login", ["", f"{LOGIN}@"])
+def test_a_default_index_may_be_private(
+    host: str, monkeypatch: pytest.MonkeyPatch, login: str
 ) -> None:
-    use_patched_beta(project, settings)
-    lock_without_hashes()
-    with pytest.raises(BadDescription, match=REFUSAL):
-        obtain_archive(Request(requirements, project))
+    if not login:
+        Path("../netrc").write_text("machine 127.0.0.1 login ann password hidden")
+        monkeypatch.setenv("NETRC", os.path.abspath("../netrc"))
+    monkeypatch.setenv("UV_DEFAULT_INDEX", f"http://{login}{host}/private")
+    check_sent(pack("beta"))
 
 
-def test_a_further_requirement_keeps_the_hash_of_a_private_package(project: Path) -> None:
-    wheel = use_patched_beta(project, ASSIGNED)
+def test_a_private_repository_is_built_here(host: str, project: Path) -> None:
+    repository = project.parent / "beta"
+    files = {"pyproject.toml": a_pyproject("beta"), "src/beta/__init__.py": "patched = True"}
+    write_files(repository, files)
+    git = ["git", "-c", "user.name=Ann", "-c", "user.email=ann@example.com"]
+    for command in ("init", "add .", "commit -m first", "update-server-info"):
+        subprocess.run([*git, *command.split()], cwd=repository, check=True)
+    requirement = f"beta @ git+http://{LOGIN}@{host}/beta/.git"
+    check_sent(pack(requirement))
+    Path("pyproject.toml").write_text(a_pyproject("lab", requirement))
     run_uv("lock")
-    archive = obtain_archive(Request(("uv.lock", "alpha"), project))
-    assert sha256(wheel.read_bytes()).hexdigest().encode() in archive.data
+    (project.parent / "cache").rename("../old-cache")
+    check_sent(pack("uv.lock"))
 
 
-def test_a_mirror_needs_no_hashes(project: Path) -> None:
-    lock_without_hashes()
-    assert "beta==1.0" in list_packages(obtain_archive(Request(("uv.lock",), project)).data)
-
-
-@pytest.mark.parametrize("settings", [INDEX, ASSIGNED, LINKS])
-def test_workers_get_an_installed_private_package_only_as_a_file(
-    project: Path, monkeypatch: pytest.MonkeyPatch, settings: str
+def test_a_failed_fetch_names_a_remedy_and_no_credentials(
+    host: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    obtain_archive(Request(("alpha",)))  # The resolver is imported while `sys.path` is complete.
-    wheel = use_patched_beta(project, settings)
+    declare(ASSIGNED.format(host=host))
+    run_uv("lock", "--no-cache")
+    monkeypatch.delenv("UV_INDEX_CORP_PASSWORD")
+    with pytest.raises(BadDescription, match=r"fetch beta from .*netrc"):
+        pack("uv.lock")
+    for url in (f"hidden@{host}/{WHEEL}", f"{host}/{WHEEL}?token=hidden"):
+        with pytest.raises(BadDescription) as caught:
+            pack(f"beta @ http://{url}")
+        assert "hidden" not in str(caught.value)
+
+
+def test_a_file_that_differs_from_the_lock_is_refused(host: str, project: Path) -> None:
+    declare(ASSIGNED.format(host=host))
+    run_uv("lock", "--no-cache")
+    publish(project.parent / "private", "beta", "1.0", "alpha; extra == 'changed'")
+    with pytest.raises(BadDescription, match="mismatch"):
+        pack("uv.lock")
+
+
+@pytest.mark.parametrize("variable", ["UV_INDEX", "UV_DEFAULT_INDEX"])
+def test_agents_can_download_from_an_open_source(
+    host: str, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    monkeypatch.setattr(origins, "LARGE_BYTES", 0)
+    with monkeypatch.context() as patch:
+        patch.setenv(variable, f"http://{host}/open")
+        archive = pack("beta")
+    assert list_packages(archive) == ["beta==1.0"]
+    write_files(Path.cwd(), {name: data.decode() for name, data in unpack(archive).items()})
+    install = ("pip", "install", "--no-deps", "--target", "site", "-r")
+    with pytest.raises(subprocess.CalledProcessError):
+        run_uv(*install, "requirements.txt")
+    run_uv(*install, "fallback.txt")
+    assert "patched" in Path("site/beta-1.0.dist-info/METADATA").read_text()
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_an_installed_package_that_differs_from_the_public_one_is_sent(
+    host: str, project: Path, monkeypatch: pytest.MonkeyPatch, is_edited: bool
+) -> None:
+    pack("alpha")  # The resolver is imported while `sys.path` is complete.
     site = project.parent / "site"
-    run_uv("pip", "install", "--target", site, "alpha")
-    request = Request(("current",), project, is_optional=True)
+    if is_edited:
+        run_uv("pip", "install", "--target", site, "--no-cache", "alpha")
+        (site / "beta.py").write_text("patched = True")
+    else:
+        run_uv(
+            "pip", "install", "--target", site, f"--index=http://{LOGIN}@{host}/private", "alpha"
+        )
     with monkeypatch.context() as patch:
         patch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
-        with pytest.raises(BadDescription, match=REFUSAL):
-            _obtain_optional(request)
-        run_uv("pip", "install", "--target", site, "--reinstall", wheel)
-        assert list_packages(obtain_archive(request).data) == ["alpha==1.0", "wheels/beta"]
-
-
-@pytest.mark.parametrize("settings", [INDEX, LINKS])
-def test_a_copy_of_a_public_package_in_a_further_source_is_not_private(
-    project: Path, monkeypatch: pytest.MonkeyPatch, settings: str
-) -> None:
-    obtain_archive(Request(("alpha",)))
-    wheel = use_patched_beta(project, settings)
-    public = Path(os.environ["UV_DEFAULT_INDEX"].removeprefix("file://"))
-    shutil.copytree(public / "beta", wheel.parent, dirs_exist_ok=True)
-    site = project.parent / "site"
-    run_uv("pip", "install", "--target", site, "alpha")
-    with monkeypatch.context() as patch:
-        patch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
-        assert "beta==1.0" in list_packages(obtain_archive(Request(("current",), project)).data)
+        archives = [pack("current"), pack("current", "alpha")]
+    for archive in archives:
+        check_sent(archive)
+        assert list_packages(archive) == ["alpha==1.0", "wheels/beta"]

@@ -25,7 +25,6 @@ from tests.harness.clients.python_projects import (
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments import archives
 from trimast.jobs.environments.archives import Archive, obtain_archive
-from trimast.jobs.environments.contents import Contents, Pin
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.python_versions import intersect, list_lower_bounds
 
@@ -67,13 +66,6 @@ def test_a_conflict_has_the_explanation_of_uv() -> None:
 def test_an_invalid_entry_is_named(entry: str) -> None:
     with pytest.raises(BadDescription, match=entry):
         obtain(entry)
-
-
-@pytest.mark.parametrize("url", ["ann:hidden@host/a", "hidden@host/a", "host/a?token=hidden"])
-def test_credentials_are_neither_sent_nor_shown(url: str) -> None:
-    with pytest.raises(BadDescription, match="credentials") as caught:
-        Contents().add_pin(Pin(Requirement(f"a @ https://{url}")))
-    assert "hidden" not in str(caught.value)
 
 
 def test_versions_of_python_are_combined() -> None:
@@ -172,10 +164,10 @@ def test_workers_get_the_cloudpickle_and_the_trimast_of_their_caller(project: Pa
     request = Request(("cloudpickle", "beta"), python=OWN_PYTHON, needs=("cloudpickle",))
     archive = obtain_archive(request)
     packages = list_packages(archive.data)
-    assert {f"{name}=={version(name)}" for name in ("cloudpickle", "yarl")} < set(packages)
+    assert {"wheels/cloudpickle", "wheels/yarl"} < set(packages)  # The index lacks them.
     assert "cloudpickle==0.1" not in packages
     assert archive.python == OWN_PYTHON
-    [wheel] = (data for name, data in unpack(archive.data).items() if name.endswith(".whl"))
+    [wheel] = (data for name, data in unpack(archive.data).items() if "/trimast-" in name)
     with zipfile.ZipFile(io.BytesIO(wheel)) as files:
         assert "trimast/master/config.py" in files.namelist()
         assert "hydra_plugins/trimast_launcher/__init__.py" in files.namelist()
@@ -267,7 +259,7 @@ def test_a_stale_lock_is_refused(project: Path) -> None:
 @pytest.mark.parametrize("has_source", [False, True])
 def test_a_lock_of_another_git_revision_is_refused(project: Path, has_source: bool) -> None:
     far = project.parent / "far"
-    write_files(far, {"pyproject.toml": a_pyproject("far")})
+    write_files(far, {"pyproject.toml": a_pyproject("far"), "src/far/__init__.py": ""})
     git = ["git", "-c", "user.name=Ann", "-c", "user.email=ann@example.com"]
     for command in ("init", "add .", "commit -m first", "tag release/1"):
         subprocess.run([*git, *command.split()], cwd=far, check=True)
@@ -277,8 +269,7 @@ def test_a_lock_of_another_git_revision_is_refused(project: Path, has_source: bo
         settings = a_pyproject("lab", "far") + source
     write_files(project, {"pyproject.toml": settings})
     run_uv("lock")
-    with pytest.raises(BadDescription, match="cannot clone"):  # This follows the check of the lock.
-        obtain("uv.lock")
+    assert "wheels/far" in list_packages(obtain("uv.lock").data)
     write_files(project, {"pyproject.toml": settings.replace("release/1", "release/2")})
     with pytest.raises(BadDescription, match="run: uv lock"):
         obtain("uv.lock")
