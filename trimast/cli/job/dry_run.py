@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from trimast.cli.connection import Masters
-from trimast.cli.errors import cli_errors
+from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.environment import inherits_environment
 from trimast.jobs.environments.summary_text import describe_summary
@@ -37,6 +37,7 @@ def print_dry_run(masters: Masters, fields: Mapping[str, Any]) -> None:
     """Print the summary of a job, all its files and packages, and the job itself. Raises Failed."""
     with cli_errors(), masters.api() as api:
         job, summary = JobApi(_ReadOnlyClient(api), is_local=masters.is_local).prepare(fields)
+        _check_job(job)
         target = _describe_target(JobApi(api.limited_to(LOOKUP_TIMEOUT_S)), job["name"])
     lines = [
         "dry run: nothing is uploaded or submitted",
@@ -52,6 +53,16 @@ def print_dry_run(masters: Masters, fields: Mapping[str, Any]) -> None:
         job["env"] = dict.fromkeys(job["env"], "(inherited)") | (fields.get("env") or {})
     print("\n".join(map(printable, lines)))
     print(f"\njob:\n{json.dumps(job, indent=2)}")
+
+
+def _check_job(job: Mapping[str, Any]) -> None:
+    """Raise InvalidUsage for a job that the masters could not parse."""
+    from trimast.model.jobs.parser import job_from_fields  # It is slow to import.
+
+    try:
+        job_from_fields(json.loads(json.dumps(job)))
+    except ValueError as error:
+        raise InvalidUsage(str(error)) from None
 
 
 def _describe_target(client: JobApi, name: str) -> str:

@@ -125,3 +125,10 @@ def test_a_dry_run_shows_everything_and_needs_no_master(
         assert expected in text
     assert json.loads(job)["environment"]
     assert set(Path().rglob("*")) == before
+
+
+def test_a_dry_run_refuses_an_invalid_job() -> None:
+    options = ["--dry-run", "--master=127.0.0.1:1", "--requirements=none", "--time-limit=soon"]
+    result = CliRunner().invoke(submit, [*options, "true"])
+    assert result.exit_code == 2
+    assert "not a valid duration" in result.stderr
