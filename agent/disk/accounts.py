@@ -260,10 +260,10 @@ class DiskAccounts:
             holdings[user].volumes.append(path)
         for cache in sources.caches:
             user, _uid = cache.owner
-            holdings[user].caches.append(cache.home)
+            holdings[user].caches += [cache.home, cache.builds]
             holdings[user].environments.append(cache.environments)
             for launch in holdings[user].shared.keys() & list(cache.holders):
-                holdings[user].shared[launch] += [cache.home, cache.environments]
+                holdings[user].shared[launch] += [cache.home, cache.builds, cache.environments]
         return holdings
 
     def _list_attached_volumes(self) -> dict[Path, list[Path]]:

@@ -14,10 +14,11 @@ class Activation(Value):
     """The environment of one task. It is stored beside the sandbox, and so outlives the agent.
 
     Attributes:
+        name: That of its directory in the cache of the user.
         venv, import_paths: Absolute paths.
     """
 
-    digest: str
+    name: str
     venv: str
     import_paths: tuple[str, ...]
 

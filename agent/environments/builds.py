@@ -26,10 +26,10 @@ from msgspec.structs import replace
 from trimast.agent.config import AgentConfig
 from trimast.agent.environments.caches import (
     CACHE_VARIABLE,
-    UV_CACHE,
     UserCache,
     make_passable,
     make_private,
+    name_environment,
 )
 from trimast.agent.environments.failures import (
     BuildFailed,
@@ -59,6 +59,7 @@ from trimast.process.tree_walk import walk_tree
 from trimast.process.uv import find_uv
 
 LOG_BYTES_MAX: Final = 64 * 1024
+COMPILERS_MAX: Final = 8
 WHEELS_MAX: Final = 1_000
 
 
@@ -216,18 +217,21 @@ class Builder:
 
     async def _build(self, request: BuildRequest) -> None:
         cache = request.cache
-        digest = request.environment.digest
+        name = name_environment(request.environment.digest)
         try:
-            with cache.reserve(digest):
-                await _run_to_completion(partial(cache.begin_build, digest, request.owner))
-                async with _open_workspace(request) as workspace:
-                    await self._install(workspace)
-                await _run_to_completion(partial(cache.finish_build, digest))
+            with cache.reserve(name):
+                await _run_to_completion(partial(cache.begin_build, name, request.owner))
+                try:
+                    async with _open_workspace(request) as workspace:
+                        await self._install(workspace, name)
+                finally:
+                    await _run_to_completion(cache.record_downloads)
+                await _run_to_completion(partial(cache.finish_build, name))
         except (FetchFailed, OSError) as error:
             check_space(str(error))
             raise
 
-    async def _install(self, workspace: _Workspace) -> None:
+    async def _install(self, workspace: _Workspace, name: str) -> None:
         request = workspace.request
         await asyncio.to_thread(self._check_executable, request.cache.path)
         archive = replace(request.archive, extract=True, cache=True)
@@ -237,8 +241,9 @@ class Builder:
         workspace.began_s = time.monotonic()  # Waiting for the masters does not count.
         wheels = await asyncio.to_thread(workspace.list_wheels)
         uv = await asyncio.to_thread(self._provide_uv, request)
-        variables = await asyncio.to_thread(self._configure_uv, workspace)
-        venv = str(request.cache.venv_of(request.environment.digest))
+        directory = request.cache.environments / name
+        variables = await asyncio.to_thread(self._configure_uv, workspace, directory)
+        venv = str(request.cache.venv_of(name))
         python = request.environment.python
 
         create = (uv, "venv", "--no-project", f"--python={python}", venv)
@@ -269,6 +274,11 @@ class Builder:
         check_index(output)
         raise BuildFailed(summarize(output) or "uv has failed", output)
 
+        # uv has compiled the packages, but not a downloaded interpreter. Like pip, this ignores
+        # files with syntax errors, which many packages have as templates or test data.
+        compile_rest = (f"{venv}/bin/python", "-IS", "-m", "compileall", "-qq", str(directory))
+        await self._run_step(workspace, compile_rest, variables)
+
     def _check_executable(self, cache: Path) -> None:
         if os.statvfs(cache).f_flag & os.ST_NOEXEC:
             raise BuildFailed(
@@ -291,7 +301,7 @@ class Builder:
                 self._has_copied_uv = True
         return str(copy)
 
-    def _configure_uv(self, workspace: _Workspace) -> dict[str, str]:
+    def _configure_uv(self, workspace: _Workspace, directory: Path) -> dict[str, str]:
         """Return the variables of uv. Jobs share environments, so a job contributes only PATH."""
         request = workspace.request
         cache = request.cache
@@ -299,18 +309,21 @@ class Builder:
         index = select_index_settings(rules.environ, rules.package_index, request.task.user)
         workspace.write(workspace.uv_settings, index.uv_toml.encode())
         search_path = (request.task.environment["PATH"], PATH, f"{sys.base_prefix}/bin")
-        directory = cache.environments / request.environment.digest
         return index.variables | {
             "PATH": os.pathsep.join(search_path),
             "HOME": str(workspace.home),
             "TMPDIR": str(workspace.tmp),
-            CACHE_VARIABLE: str(cache.home),
-            "UV_CACHE_DIR": str(cache.home / UV_CACHE),
+            CACHE_VARIABLE: str(cache.downloads),
+            "UV_CACHE_DIR": str(cache.downloads / "uv"),
+            "UV_COMPILE_BYTECODE": "1",
+            # Each compiler is a process, and all must fit into the memory of a build.
+            "UV_CONCURRENT_INSTALLS": str(min(COMPILERS_MAX, os.cpu_count() or 1)),
+            "UV_LINK_MODE": "copy",  # Through a hard link, a write would reach other environments.
             "UV_CONFIG_FILE": str(workspace.uv_settings),
             "UV_NO_WRAP": "1",
             # A downloaded interpreter is synced and evicted together with its environment.
             "UV_PYTHON_INSTALL_DIR": str(directory / "interpreter"),
-            "UV_PYTHON_CACHE_DIR": str(cache.home / UV_CACHE / "interpreters"),
+            "UV_PYTHON_CACHE_DIR": str(cache.downloads / "interpreters"),
         }
 
     async def _run_step(

@@ -1,14 +1,17 @@
 """The directory of each user on this agent, which holds a cache and the built environments.
 
     USER.UID/
-        dirty                       a marker: `cache/` may have data that is not yet on the disk
+        dirty                       a marker: the caches may have data that is not yet on the disk
         cache/                      the XDG_CACHE_HOME of the user's tasks
-        environments/DIGEST/        an environment
-        environments/DIGEST.ready   a marker: its build has succeeded
+        builds/downloads/           the cache of the user's builds
+        builds/downloads.ready      a marker: its fingerprint after the last build
+        environments/NAME/          an environment, named by its digest and a random suffix
+        environments/NAME.ready     a marker: its build has succeeded, and left this fingerprint
         sandboxes/                  symlinks to sandboxes whose paths cannot be in PYTHONPATH
 
-The user owns only `cache/` and `DIGEST/`, and so can replace none of these paths. A marker is a
-symlink, which cannot be half written.
+The user owns only `cache/`, `downloads/` and `NAME/`, and so can replace none of these paths. A
+marker is a symlink, which cannot be half written. What no longer has its fingerprint is not used
+again; see docs/decisions/0139-tasks-cannot-change-environments.md.
 
 Neither uv nor a model hub syncs its files, so a power cut may leave them truncated under their
 final names. Markers therefore name the incarnation of the agent, which changes with each boot, and
@@ -27,7 +30,10 @@ from typing import Final
 from urllib.parse import quote, unquote
 from zlib import crc32
 
+import structlog
+
 from trimast.agent.environments.activation import read_activation
+from trimast.agent.environments.fingerprints import Fingerprints, take_fingerprint
 from trimast.agent.sandbox.collector.trash import TRASH, empty_trash, remove_trees
 from trimast.agent.sandbox.contents import MEASURED_ENTRIES_MAX
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
@@ -36,11 +42,12 @@ from trimast.model.ids import LaunchId
 from trimast.process.clock import monotonic_ms
 from trimast.process.durable_files import DISK_FULL_ERRNOS, sync_directory
 from trimast.process.system_calls import sync_whole
+from trimast.process.tree_walk import TreeTooLarge
 from trimast.process.user_paths import access_as, open_directory
 
+log = structlog.get_logger()
+
 CACHE_VARIABLE: Final = "XDG_CACHE_HOME"
-UV_CACHE: Final = "uv"
-"""The entry of a cache in which uv keeps its downloads."""
 _READY: Final = ".ready"
 _DURABLE: Final = "durable"
 """Takes the place of the incarnation in the marker of an environment that has been synced."""
@@ -50,27 +57,32 @@ class UserCache:
     """The directory of one user. It is thread-safe. Methods that raise OSError block.
 
     Attributes:
-        holders: The launches that use the cache, each with the digest of its environment or "".
+        holders: The launches that use the cache, each with the name of its environment or "".
+            Until `claim` has succeeded, the digest stands for the name.
         change_count: Grows whenever somebody begins or ceases to use the directory.
         used_ms: The monotonic time of the last use, or None if there was none since the start.
         is_overfull: What is in use exceeds the bound by far; see `CacheCollector`.
     """
 
-    def __init__(self, path: Path, incarnation: str) -> None:
+    def __init__(self, path: Path, incarnation: str, fingerprints: Fingerprints) -> None:
         self.path: Final = path
         self.home: Final = path / "cache"
         self.environments: Final = path / "environments"
+        self.builds: Final = path / "builds"
+        self.downloads: Final = self.builds / "downloads"
         self.holders: Final[dict[LaunchId, str]] = {}
         self.change_count = 0
         self.used_ms: int | None = None
         self.is_overfull = False
         self._incarnation = incarnation
+        self._fingerprints = fingerprints
+        self._downloads_marker = self.downloads.with_suffix(_READY)
         self._dirty = path / "dirty"
         self._links = path / "sandboxes"
         self._is_marked_dirty = False
         self._reserved: set[str] = set()
         self._released_s: dict[str, float] = {}
-        self._build_count = 0
+        self._holders_lock = threading.Lock()
         # No launch can begin to use what is being evicted. The event loop never takes this lock.
         self._lock = threading.Lock()
 
@@ -94,7 +106,7 @@ class UserCache:
             self.change_count += 1
             if self._is_marked_dirty and os.path.isdir(self.home):
                 return
-            for directory in (self.path.parent, self.path, self.environments):
+            for directory in (self.path.parent, self.path, self.environments, self.builds):
                 make_passable(directory)
             (self.path / TRASH).mkdir(PRIVATE, exist_ok=True)
             self._discard_unsynced_cache()
@@ -106,10 +118,11 @@ class UserCache:
     def release(self, launch: LaunchId) -> None:
         self.used_ms = monotonic_ms()
         self.change_count += 1
-        if digest := self.holders.get(launch):
+        if name := self.holders.get(launch):
             # The event loop must not wait for the disk, so `_record_releases` writes this later.
-            self._released_s[digest] = time.time()
-        self.holders.pop(launch, None)
+            self._released_s[name] = time.time()
+        with self._holders_lock:
+            self.holders.pop(launch, None)
 
     def link_to(self, sandbox: Path) -> Path:
         """Return another path to a sandbox, which lasts as long as the sandbox. Raises OSError."""
@@ -120,18 +133,35 @@ class UserCache:
 
     # Building.
 
-    def venv_of(self, digest: str) -> Path:
-        return self.environments / digest / "venv"
+    def venv_of(self, name: str) -> Path:
+        return self.environments / name / "venv"
 
-    def is_ready(self, digest: str) -> bool:
-        """Return whether an environment is complete, and its Python is still installed.
+    def find_ready(self, digest: str) -> str | None:
+        """Return the name of an environment that is as its build has left it, if there is one.
 
         This counts as a use of the environment. Raises OSError.
         """
-        if not self._is_complete(digest):
-            return False
-        os.utime(self.environments / digest)
-        return self._read_fingerprint(digest) == self._take_fingerprint(digest)
+        for name in self._list_environments():
+            if _digest_of(name) != digest or not self._is_complete(name):
+                continue
+            if self._is_unchanged(name):
+                self._record_use(name, time.time())
+                return name
+            log.warning("environment_changed", path=str(self.environments / name))
+            with self._lock:
+                self._remove_marker(name)  # A sweep deletes the files after their last task.
+        return None
+
+    def claim(self, launch: LaunchId, digest: str) -> str | None:
+        """Return the result of `find_ready`, and keep it for a launch. Raises OSError."""
+        name = self.find_ready(digest)
+        with self._lock:
+            if name is None or not self._is_complete(name):
+                return None
+            with self._holders_lock:
+                if launch in self.holders:  # A cancelled launch is released without waiting.
+                    self.holders[launch] = name
+        return name
 
     @contextmanager
     def reserve(self, name: str) -> Iterator[Path]:
@@ -143,26 +173,45 @@ class UserCache:
             self._reserved.remove(name)
             self.change_count += 1
 
-    def begin_build(self, digest: str, owner: Owner) -> None:
-        """Give a reserved environment an empty directory. Raises OSError."""
+    def begin_build(self, name: str, owner: Owner) -> None:
+        """Give a reserved environment a directory, and unchanged downloads. Raises OSError."""
+        are_downloads_intact = False
+        with suppress(OSError):
+            fingerprint = take_fingerprint(self.downloads)
+            are_downloads_intact = fingerprint == _read_marker(self._downloads_marker)
         with self._lock:
-            self._build_count += 1
-            self._discard_environment(digest)
-            make_passable(self.environments)
-            make_private(self.environments / digest, owner)
+            if not are_downloads_intact:
+                self._move_to_trash(self.downloads)
+            for directory in (self.environments / name, self.downloads):
+                make_passable(directory.parent)
+                make_private(directory, owner)
         self.sweep()
 
-    def finish_build(self, digest: str) -> None:
+    def record_downloads(self) -> None:
+        """Let the next build use the downloads as they are now. This blocks."""
+        with suppress(OSError):  # The next build then downloads its packages again.
+            _write_marker(self._downloads_marker, take_fingerprint(self.downloads))
+
+    def finish_build(self, name: str) -> None:
         """Mark an environment as complete. Raises OSError."""
-        fingerprint = self._take_fingerprint(digest)
+        fingerprint = self._take_fingerprint(name)
         with self._lock:
-            _write_marker(self._marker_of(digest), f"{self._incarnation}/{fingerprint}")
+            _write_marker(self._marker_of(name), f"{self._incarnation}/{fingerprint}")
 
     # Maintenance.
+
+    def last_use_of(self, name: str) -> float:
+        """Return the Unix time at which an environment was last used, or 0. Raises OSError."""
+        try:
+            return self._marker_of(name).lstat().st_mtime
+        except FileNotFoundError:
+            return 0.0
 
     def list_unused(self) -> list[Path]:
         """Return the environments and the entries of the cache that can go. Raises OSError."""
         paths = [self.environments / name for name in self._list_environments()]
+        if self.downloads.exists():
+            paths.append(self.downloads)
         with suppress(FileNotFoundError):
             paths += self._list_home(MEASURED_ENTRIES_MAX)
         unused = [path for path in paths if not self._is_needed(path)]
@@ -194,7 +243,7 @@ class UserCache:
         with self._lock:
             self._discard_unsynced_cache()
             for name in self._list_environments():
-                if name not in self._reserved and not self._is_complete(name):
+                if not self._is_complete(name) and not self._is_needed(self.environments / name):
                     self._discard_environment(name)
         with suppress(FileNotFoundError):
             for link in self._links.iterdir():
@@ -205,35 +254,39 @@ class UserCache:
     def sync(self) -> None:
         """Let new environments, and the cache if it is idle, survive a reboot. Raises OSError."""
         with self._lock:
-            build_count = self._build_count
             change_count = self.change_count
             cleans_cache = not self.is_active and _read_marker(self._dirty) == self._incarnation
             names = self._list_environments()
             unsynced = [name for name in names if self._read_state(name) == self._incarnation]
-        if unsynced or (cleans_cache and self._list_home(1)):
+        if unsynced or (cleans_cache and (self._list_home(1) or self.downloads.exists())):
             _sync_file_system(self.path)
         # Whatever has begun meanwhile may have written data that the sync has missed.
         with self._lock:
-            if self._build_count == build_count:
-                for digest in filter(self._is_complete, unsynced):
-                    fingerprint = self._read_fingerprint(digest)
-                    _write_marker(self._marker_of(digest), f"{_DURABLE}/{fingerprint}")
+            for name in filter(self._is_complete, unsynced):
+                used_s = self.last_use_of(name)
+                _write_marker(self._marker_of(name), f"{_DURABLE}/{self._read_fingerprint(name)}")
+                self._record_use(name, used_s)
             if cleans_cache and self.change_count == change_count:
                 self._is_marked_dirty = False
                 self._dirty.unlink(missing_ok=True)
 
     def _record_releases(self) -> None:
-        """Set the mtime of released environments, which eviction takes for their last use."""
         with self._lock:
             while self._released_s:
-                digest, released_s = self._released_s.popitem()
-                with suppress(FileNotFoundError):  # Its build has failed.
-                    os.utime(self.environments / digest, (released_s, released_s))
+                self._record_use(*self._released_s.popitem())
+
+    def _record_use(self, name: str, used_s: float) -> None:
+        # Touching the directory itself would wake its watch, and cost the next start a walk.
+        with suppress(FileNotFoundError):  # Its build has failed, or it was changed.
+            os.utime(self._marker_of(name), (used_s, used_s), follow_symlinks=False)
 
     def _is_needed(self, path: Path) -> bool:
-        if path.parent == self.environments:
-            return path.name in self._reserved or path.name in list(self.holders.values())
-        return path.name == UV_CACHE and bool(self._reserved)
+        if path.parent != self.environments:
+            return path == self.downloads and bool(self._reserved)
+        held = list(self.holders.values())
+        if path.name in self._reserved or path.name in held:
+            return True
+        return _digest_of(path.name) in held and self._is_complete(path.name)
 
     def _list_home(self, limit: int) -> list[Path]:
         with os.scandir(self.home) as entries:
@@ -243,38 +296,47 @@ class UserCache:
         with os.scandir(self.environments) as entries:
             return [entry.name for entry in entries if not entry.is_symlink()]
 
-    def _marker_of(self, digest: str) -> Path:
-        return self.environments / f"{digest}{_READY}"
+    def _marker_of(self, name: str) -> Path:
+        return self.environments / f"{name}{_READY}"
 
-    def _read_state(self, digest: str) -> str:
-        return _read_marker(self._marker_of(digest)).partition("/")[0]
+    def _read_state(self, name: str) -> str:
+        return _read_marker(self._marker_of(name)).partition("/")[0]
 
-    def _is_complete(self, digest: str) -> bool:
-        is_trusted = self._read_state(digest) in {_DURABLE, self._incarnation}
-        return is_trusted and (self.environments / digest).is_dir()
+    def _is_complete(self, name: str) -> bool:
+        is_trusted = self._read_state(name) in {_DURABLE, self._incarnation}
+        return is_trusted and (self.environments / name).is_dir()
 
-    def _read_fingerprint(self, digest: str) -> str:
-        return _read_marker(self._marker_of(digest)).partition("/")[2]
+    def _read_fingerprint(self, name: str) -> str:
+        return _read_marker(self._marker_of(name)).partition("/")[2]
 
-    def _take_fingerprint(self, digest: str) -> str:
-        """Return a string that changes if an environment is moved, or its Python is replaced."""
-        venv = self.venv_of(digest)
+    def _is_unchanged(self, name: str) -> bool:
+        try:
+            return self._read_fingerprint(name) == self._take_fingerprint(name)
+        except (FileNotFoundError, PermissionError, TreeTooLarge):
+            return False
+
+    def _take_fingerprint(self, name: str) -> str:
+        """Return a string that changes with the files, the path or the Python of an environment."""
+        venv = self.venv_of(name)
         interpreter = ""
         directory = venv.parent.lstat()
         # The user chooses where the link leads, and must not learn what root would find there.
         with suppress(OSError, RuntimeError), access_as(directory.st_uid, directory.st_gid):
             interpreter = (venv / "bin" / "python").resolve(strict=True).name
-        return str(crc32(os.fsencode(f"{venv}:{interpreter}")))
+        location = crc32(os.fsencode(f"{venv}:{interpreter}"))
+        return f"{location}.{self._fingerprints.take(venv.parent)}"
 
     def _discard_unsynced_cache(self) -> None:
         if _read_marker(self._dirty) not in {"", self._incarnation}:
             self._move_to_trash(self.home)
+            self._move_to_trash(self.downloads)
+
+    def _remove_marker(self, name: str) -> None:
+        # If it returns after a power cut, its fingerprint still matches only intact files.
+        self._marker_of(name).unlink(missing_ok=True)
 
     def _discard_environment(self, name: str) -> None:
-        with suppress(FileNotFoundError):
-            self._marker_of(name).unlink()
-            # Otherwise the marker could return after a power cut, and mark a later build as ready.
-            sync_directory(self.environments)
+        self._remove_marker(name)
         self._move_to_trash(self.environments / name)
 
     def _move_to_trash(self, path: Path) -> None:
@@ -286,6 +348,8 @@ class UserCache:
         trash = self.path / TRASH
         try:
             trash.mkdir(PRIVATE, exist_ok=True)
+            if path.parent != self.home:  # There, the user could replace it with a symlink.
+                path.chmod(PRIVATE)  # Only root can move a directory that is not writable.
             path.rename(trash / os.urandom(8).hex())
         except OSError as error:
             if error.errno in DISK_FULL_ERRNOS:  # There is no room even for another name.
@@ -304,6 +368,7 @@ class UserCaches:
     def __init__(self, root: Path, incarnation: str) -> None:
         self.root: Final = root
         self._incarnation = incarnation
+        self._fingerprints = Fingerprints()
         self._caches: dict[str, UserCache] = {}
         self._by_launch: dict[LaunchId, UserCache] = {}
 
@@ -314,7 +379,7 @@ class UserCaches:
         """Find the directories from before a restart. Raises OSError."""
         for environments in self.root.glob("*/environments"):
             path = environments.parent
-            self._caches[path.name] = UserCache(path, self._incarnation)
+            self._caches[path.name] = UserCache(path, self._incarnation, self._fingerprints)
 
     def acquire(self, launch: LaunchId, user: str, owner: Owner, digest: str = "") -> UserCache:
         """Return the cache for a launch, which must be released even after an OSError. This blocks.
@@ -327,7 +392,8 @@ class UserCaches:
         name = _name_directory(user, owner[0])
         cache = self._caches.get(name)
         if cache is None:
-            cache = self._caches.setdefault(name, UserCache(self.root / name, self._incarnation))
+            cache = UserCache(self.root / name, self._incarnation, self._fingerprints)
+            cache = self._caches.setdefault(name, cache)
         self._by_launch[launch] = cache
         cache.acquire(launch, digest, owner)
         return cache
@@ -338,7 +404,7 @@ class UserCaches:
             cache = self._caches.get(_name_directory(owner_of(sandbox), sandbox.lstat().st_uid))
             if cache is not None:
                 activation = read_activation(sandbox)
-                cache.holders[launch] = "" if activation is None else activation.digest
+                cache.holders[launch] = "" if activation is None else activation.name
                 self._by_launch[launch] = cache
 
     def cache_of(self, launch: LaunchId) -> UserCache:
@@ -347,7 +413,7 @@ class UserCaches:
     def find_excess(self, launch: LaunchId) -> tuple[Path, ...]:
         """Return the environment of a task if it counts toward the task's own disk limit.
 
-        A task can write to its environment, which is never evicted while the task runs.
+        An environment is never evicted while its task runs, and not every agent can stop writes.
         """
         cache = self._by_launch.get(launch)
         if cache is None or not cache.is_overfull or not cache.holders.get(launch):
@@ -358,6 +424,15 @@ class UserCaches:
         cache = self._by_launch.pop(launch, None)
         if cache is not None:
             cache.release(launch)
+
+
+def name_environment(digest: str) -> str:
+    """Return the name for a new build. Tasks may still run in the result of an earlier one."""
+    return f"{digest}-{os.urandom(4).hex()}"
+
+
+def _digest_of(name: str) -> str:
+    return name.partition("-")[0]
 
 
 def make_passable(directory: Path) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from trimast.agent.environments.caches import UV_CACHE, UserCache, UserCaches
+from trimast.agent.environments.caches import UserCache, UserCaches
 from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.contents import EntryUsage, Size, measure_entries
 from trimast.agent.sandbox.file_clock import FileClock
@@ -38,7 +38,7 @@ class _Rank(IntEnum):
     """The order of eviction."""
 
     DOWNLOADS = auto()
-    """These come first, because environments free no space while uv has links to their files."""
+    """These come first, because no task needs them."""
     OLD_ENVIRONMENT = auto()
     CACHE_ENTRY = auto()
     RECENT_ENVIRONMENT = auto()
@@ -211,19 +211,22 @@ class CacheCollector:
 
 
 def _rank(cache: UserCache, path: Path, recent_ms: int, clock: FileClock) -> _Rank:
-    if path == cache.home / UV_CACHE:
+    if path == cache.downloads:
         return _Rank.DOWNLOADS
     if path.parent == cache.home:
         return _Rank.CACHE_ENTRY
-    if clock.to_monotonic(path.lstat().st_mtime) < recent_ms:
+    if clock.to_monotonic(cache.last_use_of(path.name)) < recent_ms:
         return _Rank.OLD_ENVIRONMENT
     return _Rank.RECENT_ENVIRONMENT
 
 
 def _measure(cache: UserCache) -> dict[Path, EntryUsage]:
     usage = measure_entries(cache.environments)
-    with suppress(FileNotFoundError):  # It was discarded after a power cut.
-        usage |= measure_entries(cache.home)
+    for path, entry in usage.items():
+        entry.used_s = cache.last_use_of(path.name)
+    for directory in (cache.home, cache.builds):
+        with suppress(FileNotFoundError):  # It was discarded after a power cut, or never needed.
+            usage |= measure_entries(directory)
     return usage
 
 

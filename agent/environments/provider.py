@@ -115,22 +115,22 @@ class EnvironmentProvider:
         )
         if environment.shared_python and await self._has_shared_python(order, request, wait):
             return task
-        if not await asyncio.to_thread(cache.is_ready, digest):
-            try:
-                await self._wait_for_build(request, wait)
-            except BuildFailed as failure:
-                self._failures.record_instance(_key_of(request), request.instance, failure)
-                await asyncio.to_thread(_write_log, request, failure.output)
-                raise
+        try:
+            name = await self._claim(request, wait)
+        except BuildFailed as failure:
+            self._failures.record_instance(_key_of(request), request.instance, failure)
+            await asyncio.to_thread(_write_log, request, failure.output)
+            raise
         sandbox = Path(task.directory)
         import_root = sandbox
         if environment.import_paths and os.pathsep in task.directory:
             # The run of a cron job has a colon in its name, and PYTHONPATH cannot escape that.
             import_root = await asyncio.to_thread(cache.link_to, sandbox)
         import_paths = tuple(str(import_root / path) for path in environment.import_paths)
-        activation = Activation(digest, str(cache.venv_of(digest)), import_paths)
+        activation = Activation(name, str(cache.venv_of(name)), import_paths)
         await asyncio.to_thread(record_activation, sandbox, activation)
-        return replace(task, environment=activation.apply(task.environment))
+        read_only = (str(cache.environments), str(cache.builds))
+        return replace(task, environment=activation.apply(task.environment), read_only=read_only)
 
     async def close(self) -> None:
         """Kill the builds. No call of `provide` may be running."""
@@ -154,6 +154,17 @@ class EnvironmentProvider:
         async with self._probe_slots.hold(request.user):
             return await self._builder.has_shared_python(request)
 
+    async def _claim(self, request: BuildRequest, wait: StartWait) -> str:
+        """Return the name of an unchanged environment, which is built if there is none."""
+        claim = partial(request.cache.claim, request.task.launch, request.environment.digest)
+        name = await asyncio.to_thread(claim)
+        if name is None:
+            await self._wait_for_build(request, wait)
+            name = await asyncio.to_thread(claim)
+        if name is None:
+            raise Unavailable("another task has changed its environment, which is built again")
+        return name
+
     async def _wait_for_build(self, request: BuildRequest, wait: StartWait) -> None:
         outage = self._outages.get(_key_of(request))
         if outage is None:
@@ -174,7 +185,7 @@ class EnvironmentProvider:
     async def _build_in_turn(self, request: BuildRequest) -> None:
         async with self._build_slots.hold(request.cache.path.name):
             # Another build may have finished since the caller has looked.
-            if not await asyncio.to_thread(request.cache.is_ready, request.environment.digest):
+            if not await asyncio.to_thread(request.cache.find_ready, request.environment.digest):
                 await self._build(request)
 
     async def _build(self, request: BuildRequest) -> None:

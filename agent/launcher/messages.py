@@ -125,6 +125,7 @@ class StartTask(Value, tag=True):
         oom_score_adj: The value to which its OOM score adjustment is raised.
         cwd: Its working directory, or "" for `directory`.
         passwd: A file to mount as /etc/passwd if possible, or "" for none.
+        read_only: Directories of the agent to mount read-only if possible.
     """
 
     launch: LaunchId
@@ -150,6 +151,7 @@ class StartTask(Value, tag=True):
     oom_score_adj: int = 0
     cwd: str = ""
     passwd: str = ""
+    read_only: tuple[str, ...] = ()
 
     @property
     def survives_oom(self) -> bool:

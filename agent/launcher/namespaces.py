@@ -30,6 +30,7 @@ _MS_REC_SLAVE: Final = 16384 | (1 << 19)
 _MS_NOSUID_NODEV: Final = 2 | 4
 _MS_NOEXEC: Final = 8
 _MS_BIND: Final = 4096
+_MS_REMOUNT_RDONLY: Final = 32 | 1
 _ONLY_OWN: Final = b"hidepid=4"
 """The mount option that hides processes that the viewer may not inspect, such as other users'.
 
@@ -65,6 +66,7 @@ def enter_new_namespaces(
     own_shm: bool = False,
     own_tmp: str = "",
     passwd: str = "",
+    read_only: tuple[str, ...] = (),
     hides_others: bool = False,
 ) -> None:
     """Create namespaces, and return in the process that becomes the task. Raises OSError.
@@ -75,16 +77,19 @@ def enter_new_namespaces(
         own_shm: See `shared_memory.py`.
         own_tmp: A directory to mount as /tmp and /var/tmp, or "" to use the host's.
         passwd: A file to mount as /etc/passwd, or "" to use the host's.
+        read_only: Directories to mount read-only, whose paths no user can replace.
         hides_others: True to hide the processes of other users in /proc.
     """
     wanted = set(names)
-    if own_shm or own_tmp or passwd or hides_others or "pid" in wanted:
+    if own_shm or own_tmp or passwd or read_only or hides_others or "pid" in wanted:
         wanted.add("mount")
     if not wanted:
         return
     _unshare(wanted)
     if "net" in wanted:
         _start_loopback()
+    for directory in read_only:
+        _mount_read_only(os.fsencode(directory))
     if passwd:
         _mount(os.fsencode(passwd), b"/etc/passwd", None, _MS_BIND)
     if own_shm:
@@ -268,6 +273,13 @@ def _mount_tmp(directory: str) -> None:
         if os.path.isdir(target):
             _mount(f"/proc/self/fd/{file}".encode(), target, None, _MS_BIND)
     os.close(file)
+
+
+def _mount_read_only(directory: bytes) -> None:
+    # A remount clears the restrictions that it does not repeat.
+    restrictions = os.statvfs(directory).f_flag & (_MS_NOSUID_NODEV | _MS_NOEXEC)
+    _mount(directory, directory, None, _MS_BIND)
+    _mount(b"none", directory, None, _MS_BIND | _MS_REMOUNT_RDONLY | restrictions)
 
 
 def _mount_proc(options: bytes | None = None) -> None:

@@ -29,6 +29,9 @@ _SETGROUPS: Final = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 8
 _MS_REC_BIND: Final = 16384 | 4096
 _MS_REC_PRIVATE: Final = 16384 | (1 << 18)
 _MNT_DETACH: Final = 2
+_IN_CHANGES: Final = 0xFCE
+"""All events of inotify(7) but IN_ACCESS, IN_OPEN and IN_CLOSE_NOWRITE."""
+_IN_ONLYDIR_DONT_FOLLOW: Final = 0x03000000
 _MFD_CLOEXEC: Final = 0x01
 _SPAWN_SETSIGDEF: Final = 0x04
 _SPAWN_SETSID: Final = 0x80
@@ -56,6 +59,17 @@ def memfd_create(name: str) -> int:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
     return file
+
+
+def inotify_init() -> int:
+    """Return a descriptor that becomes readable when a watch has an event. Raises OSError."""
+    return _check(_LIBC.inotify_init1(os.O_CLOEXEC))
+
+
+def watch_for_changes(events: int, directory: os.PathLike[str]) -> None:
+    """Add a directory and its direct entries to a descriptor of inotify. Raises OSError."""
+    mask = _IN_CHANGES | _IN_ONLYDIR_DONT_FOLLOW
+    _check(_LIBC.inotify_add_watch(events, os.fsencode(directory), mask))
 
 
 def read_child_usage(pid: int) -> tuple[int, int]:

@@ -27,6 +27,7 @@ class _Share:
     """The cached files of one user, beginning with the least recently used one."""
 
     bytes_by_name: OrderedDict[str, int] = field(default_factory=OrderedDict)
+    ctime_ns_by_name: dict[str, int] = field(default_factory=dict)
     total_bytes: int = 0
 
 
@@ -53,6 +54,8 @@ class FetchCache:
     async def get(self, user: str, key: str, fill: Fill) -> int:
         """Return an open file, which the caller must close. Raises OSError and errors of `fill`."""
         name = _name_of(user, key)
+        if self._has(user, name) and not self._is_unchanged(user, name):
+            self.evict(user, key)
         if self._has(user, name):
             self._shares[user].bytes_by_name.move_to_end(name)
             self.metrics.cache_hits.inc()
@@ -95,14 +98,24 @@ class FetchCache:
     def _has(self, user: str, name: str) -> bool:
         return user in self._shares and name in self._shares[user].bytes_by_name
 
+    def _is_unchanged(self, user: str, name: str) -> bool:
+        """Return False if a task with the agent's Unix user has changed or deleted a file."""
+        try:
+            info = (self.directory / name).lstat()
+        except FileNotFoundError:
+            return False
+        return info.st_ctime_ns == self._shares[user].ctime_ns_by_name[name]
+
     def _keep(self, user: str, name: str, partial: Path) -> None:
         size = partial.stat().st_size
         if size > self.bytes_max:
             partial.unlink()
             return
         partial.rename(self.directory / name)
+        ctime_ns = (self.directory / name).lstat().st_ctime_ns
         share = self._shares.setdefault(user, _Share())
         share.bytes_by_name[name] = size
+        share.ctime_ns_by_name[name] = ctime_ns
         share.total_bytes += size
         if sum(map(self._files_of, self._shares)) > FILES_MAX:
             self._evict_oldest(max(self._shares, key=self._files_of))
@@ -141,6 +154,7 @@ class FetchCache:
     def _evict_oldest(self, user: str) -> int:
         share = self._shares[user]
         oldest, size = share.bytes_by_name.popitem(last=False)
+        del share.ctime_ns_by_name[oldest]
         share.total_bytes -= size
         if not share.bytes_by_name:
             del self._shares[user]

@@ -276,7 +276,7 @@ def test_a_restarted_agent_keeps_the_environment_of_a_running_task() -> None:
         node.tasks.find(FindProcess(AGENT, key, FENCE))
         [cache] = node.caches
         cache.sweep()
-        assert cache.list_unused() == [cache.home / "uv"]
+        assert cache.list_unused() == [cache.downloads]
         assert await node.finish(node.start()) == "tiny"
         assert node.count_builds("built") == 0
         node.tasks.kill(key, FENCE)
@@ -296,7 +296,7 @@ def test_a_health_check_has_the_environment_and_the_cache_of_its_task() -> None:
         prober = Prober(
             node.sandboxes, node.tasks.exec_processes, results.put_nowait, lambda *_: None
         )
-        command = CommandInfo("python -c 'import tiny' && test -d $XDG_CACHE_HOME/uv")
+        command = CommandInfo("python -c 'import tiny' && test -d ${XDG_CACHE_HOME:?}")
         probe = Probe(ProbeKind.COMMAND, command)
         prober.start(RunProbe(AGENT, key, FENCE, ProbePurpose.CHECK, 1, probe, 20_000, (), ""))
         assert (await results.get()).is_healthy
@@ -310,5 +310,36 @@ def test_a_package_that_the_index_lacks_comes_from_its_open_source() -> None:
         url = f"{node.index.url.rstrip('/')}/tiny-1-py3-none-any.whl"
         key = node.start(requirements="tiny==1+cpu", fallback=f"tiny @ {url}")
         assert await node.finish(key) == "tiny"
+
+    tell(story)
+
+
+def test_no_write_reaches_a_later_task_or_build() -> None:
+    async def story(node: BuildNode) -> None:
+        damage = """for file in $(find $VIRTUAL_ENV/ $XDG_CACHE_HOME/ -name tiny.py); do
+            echo 'print(1)' > $file; done; rm $VIRTUAL_ENV/bin/python"""
+        await node.finish(node.start(damage))
+        output = await node.finish(node.start("python -v -c 'import tiny'"))
+        assert output.startswith("tiny")
+        assert ".pyc matches " in next(line for line in output.splitlines() if "/tiny." in line)
+        # A task without the read-only mount can reach all of these.
+        for module in node.caches.root.rglob("tiny.py"):
+            module.write_text("print(2)")
+        for archive in node.root.glob(f"**/cache/{'?' * 64}"):
+            archive.write_text("changed")
+        assert await node.finish(node.start()) == "tiny"
+
+    tell(story)
+
+
+@needs_root
+@pytest.mark.parametrize("user", ["ann", ""])
+@pytest.mark.long
+def test_an_environment_is_read_only_even_for_root(user: str) -> None:
+    async def story(node: BuildNode) -> None:
+        for command in ("touch extra", "chmod 0 lib", "rm bin/python", "mv ../venv ../other"):
+            key = node.start(f"cd $VIRTUAL_ENV && {command}", user=user)
+            assert "Read-only file system" in await node.finish(key)
+        assert node.count_builds("built") == 1
 
     tell(story)

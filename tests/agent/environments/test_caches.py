@@ -3,6 +3,7 @@
 import asyncio
 import os
 import shutil
+import subprocess
 import time
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.job_tasks import KEY
 from trimast.agent.environments import caches as caches_module
+from trimast.agent.environments import fingerprints
 from trimast.agent.environments.caches import UserCache, UserCaches
 from trimast.agent.environments.eviction import RECENT_MS, CacheCollector
 from trimast.agent.sandbox.contents import Size
@@ -48,17 +50,19 @@ class Rig:
         return directory
 
     def download(self, name: str) -> Path:
-        path = self.cache.home / name / "file"
-        path.parent.mkdir()
+        parent = self.cache.builds if name == "downloads" else self.cache.home
+        path = parent / name / "file"
+        path.parent.mkdir(exist_ok=True)
         path.write_bytes(os.urandom(UNIT))
+        self.cache.record_downloads()
         return path
 
     def fill(self) -> None:
         self.build("used")
         self.build("recent")
-        os.utime(self.build("old"), (0, 0))
+        os.utime(self.build("old").with_suffix(".ready"), (0, 0), follow_symlinks=False)
         self.download("model")
-        self.download("uv")
+        self.download("downloads")
 
     def create_collector(self, units: float) -> CacheCollector:
         return CacheCollector(
@@ -71,7 +75,10 @@ class Rig:
         )
 
     def list_kept(self) -> set[str]:
-        return {path.name for path in self.cache.path.glob("*/*") if path.is_dir()}
+        kept = {path.name for path in self.cache.path.glob("*/*") if path.is_dir()}
+        if not any(self.cache.downloads.glob("*")):
+            kept.discard("downloads")
+        return kept
 
 
 @pytest.fixture
@@ -82,10 +89,9 @@ def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Rig:
 
 
 def test_an_unfinished_build_is_never_used_and_is_deleted(rig: Rig) -> None:
-    rig.build("used")
-    rig.build("used", finishes=False)
+    rig.build("used-1", finishes=False)
     rig.cache.sync()
-    assert not rig.cache.is_ready("used")
+    assert not rig.cache.find_ready("used")
     rig.cache.sweep()
     assert rig.list_kept() == set()
 
@@ -94,10 +100,10 @@ def test_only_a_synced_environment_survives_a_reboot(rig: Rig) -> None:
     rig.build("synced")
     rig.cache.sync()
     rig.build("new")
-    assert rig.restart("first boot").is_ready("new")
+    assert rig.restart("first boot").find_ready("new")
     cache = rig.restart("second boot")
-    assert cache.is_ready("synced")
-    assert not cache.is_ready("new")
+    assert cache.find_ready("synced")
+    assert not cache.find_ready("new")
 
 
 @pytest.mark.parametrize("use", ["never ends", "ends", "resumes"])
@@ -118,7 +124,7 @@ def test_a_sync_does_not_vouch_for_what_overlaps_it(
     def work_meanwhile(_file: int) -> None:
         rig.acquire()
         rig.download("model")
-        rig.build("used")
+        rig.build("new")
         rig.caches.release(LAUNCH)
 
     rig.build("used")
@@ -126,15 +132,15 @@ def test_a_sync_does_not_vouch_for_what_overlaps_it(
     monkeypatch.setattr(caches_module, "sync_whole", work_meanwhile)
     rig.cache.sync()
     rig.restart("second boot").sweep()
-    assert rig.list_kept() == set()
+    assert rig.list_kept() == {"used"}
 
 
 def test_an_environment_is_not_ready_without_its_python(rig: Rig) -> None:
     python = rig.build("used") / "venv/bin/python"
     newer = python.rename(rig.root / "python3.99")
-    assert not rig.cache.is_ready("used")
+    assert not rig.cache.find_ready("used")
     python.symlink_to(newer)
-    assert not rig.cache.is_ready("used")
+    assert not rig.cache.find_ready("used")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act for other users")
@@ -146,7 +152,7 @@ def test_a_link_in_an_environment_reveals_nothing_about_private_files(rig: Rig) 
     python.symlink_to(private_file)
     rig.cache.finish_build("used")
     private_file.unlink()
-    assert rig.cache.is_ready("used")
+    assert rig.cache.find_ready("used")
 
 
 def test_an_operator_can_delete_the_caches(rig: Rig) -> None:
@@ -157,29 +163,29 @@ def test_an_operator_can_delete_the_caches(rig: Rig) -> None:
 
 def test_eviction_follows_its_order_and_spares_what_is_in_use(rig: Rig) -> None:
     rig.fill()
-    order = ["used", "recent", "model", "old", "uv"]
+    order = ["used", "recent", "model", "old", "downloads"]
     for count in range(5, 0, -1):
         asyncio.run(rig.create_collector(count + 0.5).review(rig.cache))
         assert rig.list_kept() == set(order[:count])
     assert rig.caches.find_excess(LAUNCH) == ()
     asyncio.run(rig.create_collector(0.1).review(rig.cache))
-    assert rig.cache.is_ready("used")
+    assert rig.cache.find_ready("used")
     assert rig.caches.find_excess(LAUNCH) == (rig.cache.environments / "used",)
 
 
 def test_a_build_keeps_its_directory_and_its_downloads(rig: Rig) -> None:
-    rig.download("uv")
+    rig.download("downloads")
     with rig.cache.reserve("new"):
         rig.cache.begin_build("new", OWNER)
         asyncio.run(rig.create_collector(0.1).review(rig.cache))
-    assert rig.list_kept() == {"new", "uv"}
+    assert rig.list_kept() == {"new", "downloads"}
 
 
 def test_hard_links_count_once_and_symlinks_are_not_followed(rig: Rig) -> None:
-    os.link(rig.download("uv"), rig.build("used") / "link")
+    os.link(rig.download("downloads"), rig.build("used") / "link")
     (rig.cache.home / "link").symlink_to(rig.root)
     asyncio.run(rig.create_collector(2.5).review(rig.cache))
-    assert rig.list_kept() == {"used", "uv", "link"}
+    assert rig.list_kept() == {"used", "downloads", "link"}
     asyncio.run(rig.create_collector(0.1).review(rig.cache))
     assert rig.list_kept() == {"used"}
 
@@ -188,7 +194,7 @@ def test_only_a_full_disk_takes_what_was_used_recently(rig: Rig) -> None:
     rig.fill()
     collector = rig.create_collector(100)
     assert asyncio.run(collector.reclaim(100 * UNIT, is_urgent=False))
-    assert rig.list_kept() == {"used", "recent", "model", "uv"}
+    assert rig.list_kept() == {"used", "recent", "model", "downloads"}
     assert asyncio.run(collector.reclaim(100 * UNIT, is_urgent=True))
     assert not asyncio.run(collector.reclaim(100 * UNIT, is_urgent=True))
     assert rig.list_kept() == {"used"}
@@ -196,7 +202,7 @@ def test_only_a_full_disk_takes_what_was_used_recently(rig: Rig) -> None:
 
 def test_an_idle_cache_gives_up_only_as_much_as_the_headroom_needs(rig: Rig) -> None:
     rig.download("model")
-    rig.download("uv")
+    rig.download("downloads")
     rig.caches.release(LAUNCH)
     rig.ahead_ms = 2 * RECENT_MS
     collector = rig.create_collector(100)
@@ -206,7 +212,7 @@ def test_an_idle_cache_gives_up_only_as_much_as_the_headroom_needs(rig: Rig) -> 
 
 
 def test_the_environment_of_a_long_task_is_recent_when_the_task_finishes(rig: Rig) -> None:
-    os.utime(rig.build("used"), (0, 0))
+    os.utime(rig.build("used").with_suffix(".ready"), (0, 0), follow_symlinks=False)
     rig.caches.release(LAUNCH)
     asyncio.run(rig.create_collector(100).reclaim(UNIT, is_urgent=False))
     assert rig.list_kept() == {"used"}
@@ -220,4 +226,59 @@ def test_a_step_of_the_clock_ages_no_cache(rig: Rig, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(time, "time_ns", lambda: true_ns() + 7_200 * 10**9)
     monkeypatch.setattr(time, "time", lambda: time.time_ns() / 10**9)
     asyncio.run(collector.reclaim(100 * UNIT, is_urgent=False))
-    assert rig.list_kept() == {"used", "recent", "model", "uv"}
+    assert rig.list_kept() == {"used", "recent", "model", "downloads"}
+
+
+@pytest.mark.parametrize("watches_max", [0, 100])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "echo >> bin/python",
+        "cp -p bin/python old; printf x 1<> bin/python; touch -r old bin/python; rm old",
+        "touch extra.pth",
+        "mkdir package",
+        "mkdir __pycache__; touch __pycache__/module.cpython-312.pyc",
+        "chmod +x bin/python",
+        "chmod 0 bin",
+        "chmod 500 ..",
+        "mv bin other",
+        "rm -r ../venv",
+    ],
+)
+def test_a_changed_environment_remains_only_for_its_running_task(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, command: str, watches_max: int
+) -> None:
+    monkeypatch.setattr(fingerprints, "WATCHED_DIRECTORIES_MAX", watches_max)
+    directory = rig.build("used-1")
+    assert rig.cache.claim(LAUNCH, "used") == "used-1"
+    subprocess.run(["sh", "-ec", command], cwd=directory / "venv", check=True)
+    assert rig.cache.find_ready("used") is None
+    rig.build("used-2")
+    assert rig.cache.find_ready("used") == "used-2"
+    asyncio.run(rig.create_collector(0.1).review(rig.cache))
+    assert rig.list_kept() == {"used-1"}
+    rig.caches.release(LAUNCH)
+    rig.cache.sweep()
+    assert rig.list_kept() == set()
+
+
+def test_mere_use_costs_no_build_and_no_walk(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    bytecode = rig.build("used-1") / "venv/__pycache__"
+    bytecode.mkdir()
+    for name in ("a.cpython-312.opt-1.pyc", "a.cpython-312-pytest-8.1.0.pyc", "a.f-1.py312.nbi"):
+        (bytecode / name).touch()
+    assert rig.cache.claim(LAUNCH, "used")
+    monkeypatch.delattr(fingerprints, "walk_tree")
+    rig.caches.release(LAUNCH)
+    asyncio.run(rig.create_collector(100).review(rig.cache))
+    assert rig.cache.find_ready("used")
+
+
+def test_an_environment_of_1_1_remains_only_for_its_running_task(rig: Rig) -> None:
+    rig.build("used", finishes=False).with_suffix(".ready").symlink_to("durable/12345")
+    assert rig.cache.find_ready("used") is None
+    rig.build("used-1")
+    assert rig.list_kept() == {"used", "used-1"}
+    rig.caches.release(LAUNCH)
+    rig.cache.sweep()
+    assert rig.list_kept() == {"used-1"}

@@ -179,7 +179,7 @@ class BuildNode:
             key=key,
             fence=FENCE,
             task=replace(task_info(key), command=info),
-            user=f"client:{user}" if os.geteuid() == 0 else "",
+            user=f"client:{user}" if user and os.geteuid() == 0 else "",
             owner=user,
             options=ProcessOptions(environment=Environment(digest, python, **fields)),
         )
