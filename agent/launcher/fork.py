@@ -134,7 +134,7 @@ class Spawner:
                 own_shm=order.own_shm and self._can_own_shm,
                 own_tmp=own_tmp,
                 passwd=order.passwd if self._can_own_shm else "",
-                read_only=order.read_only if self._can_own_shm else (),
+                read_only=order.read_only,
                 hides_others=self._can_hide and order.user is not None,
             )
             self._set_up(order)

@@ -293,6 +293,7 @@ class Greeting(Value, tag=True):
         isolation: How tasks are limited: one of the kinds in `agent/launcher/cgroups/interface.py`.
         isolation_reason: Why cgroups are unavailable, if `isolation` is PROCESS.
         can_close_devices: True if the launcher can deny tasks access to devices.
+        can_mount: True if the launcher obeys `StartTask.read_only`.
     """
 
     version: int
@@ -301,6 +302,7 @@ class Greeting(Value, tag=True):
     isolation: str = PROCESS
     isolation_reason: str = ""
     can_close_devices: bool = False
+    can_mount: bool = False
 
 
 class TaskReport(Value, tag=True):

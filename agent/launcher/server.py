@@ -242,6 +242,7 @@ class Launcher:
                 isolation=self._cgroups.kind,
                 isolation_reason=self._cgroups.reason,
                 can_close_devices=self._can_close_devices,
+                can_mount=self._supervisor.can_mount,
             )
         )
 

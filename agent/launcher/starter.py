@@ -36,6 +36,7 @@ class Starter:
         self._mark = mark_of(os.getpid())
         if (own_shm := PrivateShm()).error:
             log("shm_not_isolated", reason=own_shm.error)
+        self.can_mount = not own_shm.error
         self.slots = Slots(cgroups, own_shm)
         hide_error = try_in_child(hide_others)
         if hide_error:
@@ -64,6 +65,8 @@ class Starter:
         to_fork: list[StartTask] = []
         failed: dict[LaunchId, StartFailure] = {}
         for order in orders:
+            if order.read_only and not self.can_mount:
+                order = replace(order, read_only=())
             is_vforked = not is_protected and can_vfork(order)
             try:
                 order = self.slots.place(order, is_entered=is_vforked)

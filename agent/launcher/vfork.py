@@ -231,7 +231,7 @@ def can_vfork(order: StartTask) -> bool:
         and order.user is None
         and not order.own_tmp
         and not order.passwd
-        and (not order.read_only or os.geteuid() != 0)
+        and not order.read_only
         and order.terminal is None
         and order.streams is None
         and order.bridge is None

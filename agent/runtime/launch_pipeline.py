@@ -4,7 +4,7 @@ import asyncio
 import errno
 import os
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -178,6 +178,8 @@ class LaunchFetcher:
     Args:
         on_fetched: Called with the launch, its `Prepared`, and its failure or None.
         on_postponed: Called whenever an instance waits out a transient error.
+        wait_for_turn: Waits until the predecessor of a launch cannot change their environment any
+            more. It returns False if the launch is revoked.
         store_probe: If None, stores are not tested.
         environments: None if the preparer refuses tasks with an environment.
     """
@@ -188,10 +190,13 @@ class LaunchFetcher:
         sandboxes: Sandboxes,
         on_fetched: Callable[[LaunchId, Prepared, StartFailed | None], None],
         on_postponed: Callable[[ev.StartPostponed], None],
+        *,
+        wait_for_turn: Callable[[StartProcess], Awaitable[bool]],
         store_probe: StoreProbe | None = None,
         environments: EnvironmentProvider | None = None,
     ) -> None:
         self._environments = environments
+        self._wait_for_turn = wait_for_turn
         self._store_probe = store_probe
         self._fetcher = fetcher
         self._sandboxes = sandboxes
@@ -254,6 +259,8 @@ class LaunchFetcher:
                     await self._download(order, sandbox, user, wait, prepared[0].bounds)
                 if order.options.environment is not None:
                     assert self._environments is not None
+                    if not await self._wait_for_turn(order):
+                        return revoked_event(run)
                     start, container = prepared
                     start = await self._environments.provide(order, start, wait)
                     return start, container

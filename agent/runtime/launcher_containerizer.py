@@ -162,6 +162,7 @@ class LauncherContainerizer:
             sandboxes,
             self._on_fetched,
             on_event,
+            wait_for_turn=self._wait_for_turn,
             store_probe=store_probe,
             environments=environments,
         )
@@ -348,6 +349,16 @@ class LauncherContainerizer:
             self._provide_container(run, outcome)
         self._cancelled.discard(run)
 
+    async def _wait_for_turn(self, order: StartProcess) -> bool:
+        """Wait for a predecessor that can write to its environment. Return False if it fails."""
+        if order.predecessor is None or self.link.can_mount:
+            return True
+        held = self._held.get(order.predecessor)
+        is_live = held is not None and not held.has_ended
+        if is_live or self._prefetch_queue.is_unsent(order.predecessor):
+            return await self._prefetch_queue.wait_for_exit(order.predecessor)
+        return True  # The launcher knows its outcome.
+
     def _on_fetched(self, run: LaunchId, prepared: Prepared, failure: StartFailed | None) -> None:
         if self._is_closed:
             return
@@ -392,6 +403,7 @@ class LauncherContainerizer:
         # once, as it does behind a task that has finished long ago.
         self.link.send(msg.CancelStart(run))
         self._on_event(event)
+        self._prefetch_queue.on_exit(run, has_succeeded=False)
         successor = self._prefetch_queue.release(run)
         if successor is not None:
             self._fail(revoked_event(successor.launch))
@@ -450,6 +462,8 @@ class LauncherContainerizer:
             self._submit(run, ProcessPaused(*run, held.is_paused))
         if not is_running:
             held.has_ended = True
+            has_succeeded = report.exit_code == 0 and held.last_signal is None
+            self._prefetch_queue.on_exit(run, has_succeeded=has_succeeded)
             self._submit_end(run, held, report)
 
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
@@ -499,10 +513,23 @@ class PrefetchQueue:
     def __init__(self) -> None:
         self._unsent: set[LaunchId] = set()
         self._successors: dict[LaunchId, StartTask] = {}
+        self._exits: dict[LaunchId, asyncio.Future[bool]] = {}
 
     def begin(self, launch: LaunchId) -> None:
         """Note that the start of a task is being prepared."""
         self._unsent.add(launch)
+
+    def is_unsent(self, launch: LaunchId) -> bool:
+        return launch in self._unsent
+
+    async def wait_for_exit(self, launch: LaunchId) -> bool:
+        """Wait for a launch that is unsent or live, and return whether it has succeeded."""
+        exited = self._exits.setdefault(launch, asyncio.Future())
+        return await asyncio.shield(exited)
+
+    def on_exit(self, launch: LaunchId, *, has_succeeded: bool) -> None:
+        if launch in self._exits:
+            self._exits.pop(launch).set_result(has_succeeded)
 
     def must_wait(self, start: StartTask) -> bool:
         """Keep the order and return True if it must not be sent yet."""

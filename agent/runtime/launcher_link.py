@@ -65,6 +65,7 @@ class LauncherLink:
             `agent/launcher/cgroups/interface.py`.
         isolation_reason: The reason why `isolation` is only PROCESS, if it is.
         can_close_devices: Whether the launcher can deny tasks access to devices.
+        can_mount: Whether the launcher can make directories read-only for a task.
     """
 
     def __init__(
@@ -79,6 +80,7 @@ class LauncherLink:
         self.isolation = PROCESS
         self.isolation_reason = ""
         self.can_close_devices = False
+        self.can_mount = False
         self._cgroups_root = cgroups_root
         self.pid = 0
         self.starts = 0
@@ -235,6 +237,7 @@ class LauncherLink:
         self.isolation = greeting.isolation
         self.isolation_reason = greeting.isolation_reason
         self.can_close_devices = greeting.can_close_devices
+        self.can_mount = greeting.can_mount
         for damage in greeting.damage:
             log.error("launcher_record_damaged", kept=damage)
 

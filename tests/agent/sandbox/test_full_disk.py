@@ -10,6 +10,7 @@ import pytest
 from tests.harness import conditions
 from tests.harness.faults.small_disks import fill_up, needs_small_disks, small_disk, use_up_inodes
 from trimast.agent.environments.caches import UserCache
+from trimast.agent.environments.fingerprints import Fingerprints
 from trimast.agent.sandbox.volumes import DATA, Volumes, list_job_volumes
 from trimast.agent.server.journal import JournalWriter
 from trimast.model.agent import VolumeRecord
@@ -45,7 +46,7 @@ def test_a_volume_that_fills_the_disk_is_freed_before_it_is_reported(disk: Path)
 
 
 def test_a_cache_that_fills_the_disk_is_evicted(disk: Path) -> None:
-    cache = UserCache(disk, "incarnation")
+    cache = UserCache(disk, "incarnation", Fingerprints())
     entry = cache.home / "models"
     entry.mkdir(parents=True)
     fill_up(entry)
