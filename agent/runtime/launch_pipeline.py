@@ -190,10 +190,9 @@ class LaunchFetcher:
         sandboxes: Sandboxes,
         on_fetched: Callable[[LaunchId, Prepared, StartFailed | None], None],
         on_postponed: Callable[[ev.StartPostponed], None],
-        *,
-        wait_for_turn: Callable[[StartProcess], Awaitable[bool]],
         store_probe: StoreProbe | None = None,
         environments: EnvironmentProvider | None = None,
+        wait_for_turn: Callable[[StartProcess], Awaitable[bool]] | None = None,
     ) -> None:
         self._environments = environments
         self._wait_for_turn = wait_for_turn
@@ -259,7 +258,7 @@ class LaunchFetcher:
                     await self._download(order, sandbox, user, wait, prepared[0].bounds)
                 if order.options.environment is not None:
                     assert self._environments is not None
-                    if not await self._wait_for_turn(order):
+                    if self._wait_for_turn is not None and not await self._wait_for_turn(order):
                         return revoked_event(run)
                     start, container = prepared
                     start = await self._environments.provide(order, start, wait)

@@ -316,7 +316,7 @@ def test_a_package_that_the_index_lacks_comes_from_its_open_source() -> None:
 
 def test_no_write_reaches_a_later_task_or_build() -> None:
     async def story(node: BuildNode) -> None:
-        damage = """for file in $(find $VIRTUAL_ENV/ $XDG_CACHE_HOME/ -name tiny.py); do
+        damage = """for file in $(find ${VIRTUAL_ENV:?} ${XDG_CACHE_HOME:?} -name tiny.py); do
             echo 'print(1)' > $file; done; rm $VIRTUAL_ENV/bin/python"""
         await node.finish(node.start(damage))
         output = await node.finish(node.start("python -v -c 'import tiny'"))
