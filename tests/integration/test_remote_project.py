@@ -209,7 +209,7 @@ def test_the_first_attempt_survives_a_failover_and_a_power_cut_during_a_build(
 
         def has_unpacked_a_package() -> bool:
             assert program.poll() is None
-            return bool(find_in_cache(agent, user, "cache/uv/archive-*/*"))
+            return bool(find_in_cache(agent, user, "builds/downloads/uv/archive-*/*"))
 
         assert eventually(has_unpacked_a_package, COMMAND_TIMEOUT_S)
         remote.cut_power()
