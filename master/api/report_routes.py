@@ -48,7 +48,7 @@ class JobDefinition:
     Attributes:
         fields: The main job fields, without most that have their default value. `memory` is in MiB,
             `env` has only the names, and `items` the first 20. Users who may not read the job's
-            output do not get `command`, `cwd`, `env`, `items` and `health`.
+            output do not get `command`, `cwd`, `env`, `items`, `health` and `provenance`.
         may_read_output: Whether the caller may read the job's output and files.
         may_control: Whether the caller may cancel, hold and retry the job.
     """

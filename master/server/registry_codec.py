@@ -21,6 +21,7 @@ from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
@@ -54,6 +55,7 @@ from trimast.model.access import AuthorityRecord, Grant, Handover, IdentityRecor
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, JobName, MasterId
+from trimast.model.jobs.provenance import intern_provenance
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
@@ -126,22 +128,39 @@ class _Header(Value):
 
 
 class _StoredJob(Value):
-    """A job with its bit sets as bytes, because MessagePack integers have only 64 bits."""
+    """A job with its bit sets as bytes, because MessagePack integers have only 64 bits.
+
+    Attributes:
+        provenance_from: An earlier job of the snapshot that has this job's provenance, or None.
+    """
 
     record: FlatJobRecord
     failed: bytes
     again: bytes
     withdrawn: bytes
+    provenance_from: JobName | None = None
 
     @classmethod
-    def from_record(cls, job: JobRecord) -> "_StoredJob":
-        bit_sets = map(_to_bytes, (job.failed, job.again, job.withdrawn))
-        return cls(replace(flatten_record(job), failed=0, again=0, withdrawn=0), *bit_sets)
+    def from_record(cls, job: JobRecord, first_jobs: dict[bytes, JobName]) -> "_StoredJob":
+        """Convert a job, and add it to `first_jobs` if it is the first with its provenance."""
+        provenance_from = first_jobs.get(job.info.provenance)
+        if provenance_from is not None:
+            job = replace(job, info=replace(job.info, provenance=b""))
+        elif job.info.provenance:
+            first_jobs[job.info.provenance] = job.info.name
+        failed, again, withdrawn = map(_to_bytes, (job.failed, job.again, job.withdrawn))
+        record = replace(flatten_record(job), failed=0, again=0, withdrawn=0)
+        return cls(record, failed, again, withdrawn, provenance_from)
 
-    def to_record(self, *, is_evicted: bool) -> JobRecord:
+    def to_record(self, earlier: JobsState, *, is_evicted: bool) -> JobRecord:
         stored = (self.failed, self.again, self.withdrawn)
         failed, again, withdrawn = (int.from_bytes(bits, "little") for bits in stored)
         record = restore_record(self.record, is_evicted=is_evicted)
+        if self.provenance_from is not None:
+            source = earlier.find(self.provenance_from)
+            if source is None:
+                raise BadMessage(f"not a registry snapshot: job {self.provenance_from} is missing")
+            record = replace(record, info=replace(record.info, provenance=source.info.provenance))
         return replace(record, failed=failed, again=again, withdrawn=withdrawn)
 
 
@@ -232,6 +251,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         revoked_masters=access.revoked_masters,
         retired_masters=access.retired_masters,
     )
+    first_jobs: dict[bytes, JobName] = {}
     return {
         "header": [header],
         "backups": [snapshot.backups],
@@ -269,13 +289,13 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "handovers": access.handovers.values(),
         "retired_hosts": access.retired_hosts.items(),
         "operations": snapshot.operations,
-        "jobs": (_StoredJob.from_record(job) for job, _ in snapshot.jobs),
+        "jobs": (_StoredJob.from_record(job, first_jobs) for job, _ in snapshot.jobs),
         "instances": (
             (job.info.name, number, instance)
             for job, instances in snapshot.jobs
             for number, instance in instances
         ),
-        "past_jobs": map(_StoredJob.from_record, snapshot.past_jobs),
+        "past_jobs": (_StoredJob.from_record(job, first_jobs) for job in snapshot.past_jobs),
         "unused_attempts": snapshot.unused_attempts,
         # Release 1.0 does not know this section, so an unused counter is left out.
         "slurm_ids": {snapshot.slurm_ids} - {IdCounter()},
@@ -421,9 +441,9 @@ class SnapshotDecoder:
             case "operations":
                 state.add_operation(record)
             case "jobs":
-                state.jobs.restore(record.to_record(is_evicted=False))
+                state.jobs.restore(record.to_record(state.jobs, is_evicted=False))
             case "past_jobs":
-                state.jobs.put_past(record.to_record(is_evicted=True))
+                state.jobs.put_past(record.to_record(state.jobs, is_evicted=True))
             case "unused_attempts":
                 name, attempt = record
                 state.jobs.unused_attempts[name] = attempt
@@ -432,6 +452,7 @@ class SnapshotDecoder:
             case "attempts":
                 state.jobs.attempts.restore(record)
             case "manifests":
+                force_setattr(record, "provenance", intern_provenance(record.provenance))
                 state.jobs.manifests.put(record)
             case "manifest_pages":
                 prefix, number, page = record

@@ -11,6 +11,7 @@ from trimast.model.jobs.image_reference import is_tag
 from trimast.model.jobs.info import JobInfo, JobPolicy
 from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
+from trimast.model.jobs.provenance import decode_provenance
 from trimast.model.task import image_name_of
 from trimast.model.units import duration_text
 from trimast.model.value import Value
@@ -185,6 +186,7 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
     command_line = command.value if command.shell else list(command.arguments)
     return {
         command_key: command_line,
+        "provenance": decode_provenance(info.provenance),
         "cwd": info.run.cwd,
         "stdin": info.run.options.has_stdin,
         "env": sorted(name for name, _ in command.environment),

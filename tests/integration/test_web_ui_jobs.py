@@ -244,3 +244,16 @@ def test_a_service_is_rolled_back_and_scaled_from_its_page(shared_cluster: Clust
         page.get_by_label("New count").fill("2")
         confirm("Scale to 2")
         expect(figure(page, "Healthy")).to_have_text("2")
+
+
+@pytest.mark.long
+def test_the_definition_shows_what_the_job_ran(shared_cluster: ClusterFile) -> None:
+    provenance = {"commit": "abc123", "is_dirty": True, "packages": ["six==1.12.0"]}
+    with (
+        a_job(shared_cluster, "traced", "true", provenance=provenance),
+        a_page(shared_cluster.masters[0].http) as page,
+    ):
+        go(page, "job/traced?tab=definition")
+        expect(page.get_by_text("abc123 (dirty)")).to_be_visible()
+        page.get_by_text("1 package").click()
+        expect(page.get_by_text("six==1.12.0")).to_be_visible()

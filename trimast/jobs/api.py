@@ -6,13 +6,16 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from trimast.jobs.description import check_description
+from trimast.jobs.environment import inherits_environment
 from trimast.jobs.environments.attachment import attach_sources, detach_environment
 from trimast.jobs.environments.sources import choose_for_command, is_environment_optional
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.errors import JobFailed
+from trimast.jobs.provenance import collect_provenance
 from trimast.jobs.script_files import refuse_directives
 from trimast.model.identity import IdentityKind
+from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT
 from trimast.model.jobs.names import LAST
 from trimast.net.api_client import (
     ABSENT_AGENT_STATES,
@@ -34,6 +37,7 @@ from trimast.net.responses import (
     AttemptRow,
     InstanceRow,
     JobActionResult,
+    JobDefinition,
     JobDetails,
     JobExplanation,
     JobReport,
@@ -96,7 +100,13 @@ class JobApi:
         check_description(fields)
         refuse_directives(fields)
         sources = choose_for_command(fields, is_local=self.is_local)
-        return attach_sources(self.api, fields, sources, is_local=self.is_local)
+        body, summary = attach_sources(self.api, fields, sources, is_local=self.is_local)
+        if body.get("provenance") is None:  # An engine has collected its own.
+            inherits = inherits_environment(fields, is_local=self.is_local)
+            runs_in_place = inherits and not fields.get("cwd")
+            if provenance := collect_provenance(summary, runs_in_place=runs_in_place):
+                body["provenance"] = provenance
+        return body, summary
 
     def _submit_once(
         self, body: dict[str, Any], check_index: int | None, owner: str | None
@@ -127,13 +137,22 @@ class JobApi:
         except InvalidRequest as error:
             if body.get("environment") and old_messages.is_environment_unknown(str(error)):
                 raise MasterOutdated("environments need release 1.1 on all masters") from None
-            raise
+            if "provenance" not in body or not old_messages.is_provenance_unknown(str(error)):
+                raise
+            older_body = {field: value for field, value in body.items() if field != "provenance"}
+            submission = self._submit_once(older_body, check_index, owner)
+            submission["notes"] = [*submission.get("notes", ()), PROVENANCE_NOT_KEPT]
         return submission
 
     def show(self, name: str, number: int | None = None) -> JobDetails:
         """Return the `JobDetails`, with only one instance if its number is given."""
         shown: JobDetails = self.api.get(_path(name), instance=number)
         return shown
+
+    def definition(self, name: str) -> dict[str, Any]:
+        """Return the main fields of a job, as far as the caller may read them."""
+        definition: JobDefinition = self.api.get(f"{_path(name)}/definition")
+        return definition["fields"]
 
     def addresses(self, name: str) -> list[Address]:
         """Return the addresses of the ready instances. This works without a leader."""

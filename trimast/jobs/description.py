@@ -124,6 +124,7 @@ _CLIENT_RULES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "groups": (_is_paths, "a list such as ['test']"),
     "python_version": (lambda value: isinstance(value, str), "a string such as '3.12'"),
     "environment": (lambda value: isinstance(value, dict), "a mapping (for variables, use `env`)"),
+    "provenance": (lambda value: isinstance(value, dict), "a mapping"),
     "clean": (lambda value: isinstance(value, bool), "true or false"),
 }
 """A test and a description of the valid values of each field that clients use.

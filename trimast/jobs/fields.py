@@ -119,6 +119,29 @@ class EnvironmentFields(TypedDict, total=False):
     """Module that tests `shared_python`."""
 
 
+class ProvenanceFields(TypedDict, total=False):
+    """The origin of a job's code and packages, at the time of its submission."""
+
+    commit: str | None
+    """Git commit that was checked out."""
+    is_dirty: bool | None
+    """Whether there were changes or untracked files. Default: unknown."""
+    program: str | None
+    """Program that has started an engine."""
+    python: str | None
+    """Version of Python, or a range."""
+    file_count: int | None
+    """Number of uploaded files. Range: 0 to 9007199254740992. Default: `0`."""
+    file_bytes: int | None
+    """Their total size in bytes. Range: 0 to 9007199254740992. Default: `0`."""
+    files: str | Sequence[str] | None
+    """Their sizes by path. A path that ends with `*` sums up several."""
+    packages: list[str] | tuple[str, ...] | None
+    """Packages, as requirements."""
+    is_truncated: bool | None
+    """Whether `files` or `packages` was too long to keep. Default: `false`."""
+
+
 class _CommonFields(TypedDict, total=False):
     """The fields that apply to every kind of job."""
 
@@ -150,6 +173,8 @@ class _CommonFields(TypedDict, total=False):
     """Files and archives to download into the sandbox."""
     environment: EnvironmentFields | None
     """Python environment to run in, which clients derive from `requirements`."""
+    provenance: ProvenanceFields | None
+    """Commit, files and packages that the job remembers. Clients fill it in."""
     image: str | None
     """Container image to run in."""
     volumes: list[str] | tuple[str, ...] | None

@@ -8,7 +8,7 @@ from urllib.parse import quote, unquote, urlsplit
 from msgspec.structs import replace
 
 from trimast.model.jobs.choices import ROTATED
-from trimast.model.strings import validate_argument
+from trimast.model.strings import hide_credentials, validate_argument
 from trimast.model.value import Value
 
 SCHEMES: Final = ("http", "https", "file", "s3", "gs", "az", "trimast")
@@ -181,13 +181,7 @@ def redact_uri(value: str) -> str:
 
     The password, query and fragment are removed, since they may contain secrets.
     """
-    bare = re.split("[?#]", value, maxsplit=1)[0]
-    if bare != value:
-        value = f"{bare}{value[len(bare)]}***"
-    scheme, separator, rest = value.partition("://")
-    authority, slash, path = rest.partition("/")
-    if separator and "@" in authority:
-        value = f"{scheme}://***@{authority.rpartition('@')[2]}{slash}{path}"
+    value = hide_credentials(value)
     if len(value) > 200:
         value = f"{value[:200]}..."
     return repr(value)

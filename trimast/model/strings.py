@@ -89,3 +89,25 @@ def describe_lag(entries: int) -> str:
     if not is_countable_lag(entries):
         return "waiting for a snapshot"
     return f"{entries} log entries behind"
+
+
+def hide_credentials(uri: str) -> str:
+    """Return a URI without its user, password, query and fragment, which may contain secrets."""
+    bare = uri.partition("?")[0].partition("#")[0]
+    if bare != uri:
+        uri = f"{bare}{uri[len(bare)]}***"
+    scheme, separator, rest = uri.partition("://")
+    authority, slash, path = rest.partition("/")
+    if separator and "@" in authority:
+        return f"{scheme}://***@{authority.rpartition('@')[2]}{slash}{path}"
+    return uri
+
+
+def redact_urls(text: str) -> str:
+    """Apply `hide_credentials` to each URL in a string. A URL ends at a space."""
+    start, *parts = text.split("://")
+    redacted = [start]
+    for part in parts:
+        address, space, rest = part.partition(" ")
+        redacted += [hide_credentials(f"://{address}"), space, rest]
+    return "".join(redacted)

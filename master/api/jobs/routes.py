@@ -59,7 +59,7 @@ from trimast.master.views.restore_hold import validate_job_release
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
-from trimast.model.jobs.choices import LOST_MAX
+from trimast.model.jobs.choices import LOST_MAX, PROVENANCE_NOT_KEPT
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
 from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
@@ -506,7 +506,7 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     before = call.registry.jobs.records.get(job.name)
     if not call.registry.has_rules_of_1_2:
         _check_owner(call, command)
-        command = replace(command, owner="")
+        command = replace(command, info=replace(job, provenance=b""), owner="")
     try:
         async with require_files(hold_files, call, command):
             response = await call.commit(command)
@@ -519,6 +519,8 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     log.info("job_submitted", job=job.name, instances=job.count)
     stored = call.registry.jobs.find(job.name)
     notes = list(list_notes(job))
+    if job.provenance and not command.info.provenance:
+        notes.append(PROVENANCE_NOT_KEPT)
     if before is not None and stored is not None:
         is_repeated = bool(request_id) and before.request_id == request_id
         if before.info.runs_like(job) and not (command.pulls or is_repeated):

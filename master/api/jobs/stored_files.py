@@ -70,7 +70,8 @@ def _find_files(registry: RegistryState, command: _Start) -> dict[str, JobName]:
     if isinstance(command, SubmitJob):
         known = records.get(command.info.name)
         if known is not None and command.request_id:
-            is_repeated = known.request_id == command.request_id and known.info == command.info
+            info = command.info.inherit_provenance(known.info)
+            is_repeated = known.request_id == command.request_id and known.info == info
             if is_repeated:
                 return {}  # The job was accepted, and its files may have expired since.
         return dict.fromkeys(files_of(command.info), command.info.name)

@@ -1,6 +1,6 @@
 """Has agents write the pending manifests of jobs, since masters may not write to stores.
 
-Each revision is a file of its own with fixed contents. So an order may be repeated, by any leader
+Each revision is a file of its own with fixed results. So an order may be repeated, by any leader
 and to any agent, and a late one does no harm.
 """
 
@@ -14,6 +14,7 @@ from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.eviction import FinishManifests
+from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.model.agent_link import ManifestWritten, WriteManifest
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId
@@ -34,6 +35,7 @@ COST_MAX: Final = 2_000
 """The work of one event loop iteration. Encoding one instance costs 1."""
 _EXAMINE_COST: Final = 2
 _TRY_COST: Final = 50
+_PROVENANCE_BYTES_PER_COST: Final = 8
 _STRANGERS_MAX: Final = 64
 _BACKLOG_MIN: Final = 200
 
@@ -57,6 +59,7 @@ def write_manifests(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if write.due_ms <= now_ms and len(memory.awaited.get(write.destination, ())) < AWAITED_MAX:
             effects += _try(state, write, now_ms)
             spent += _TRY_COST + manifest.job.count
+            spent += len(manifest.provenance) // _PROVENANCE_BYTES_PER_COST
     if memory.finished:
         effects.append(propose(state, FinishManifests(tuple(memory.finished)), now_ms))
         memory.finished.clear()
@@ -93,14 +96,28 @@ def _try(state: LeaderState, write: ManifestWrite, now_ms: int) -> list[LeaderEf
     write.encoder = None
     write.due_ms = now_ms + RESPONSE_TIMEOUT_MS
     state.retention.begin_wait(write, link.link_id)
+    if _may_learn_definition(state, link.agent_id, manifest):
+        data = encoder.finish(manifest.command, manifest.provenance)
+    else:
+        data = encoder.finish()
     order = WriteManifest(
         store=manifest.store,
         is_default_store=manifest.is_default_store,
         prefix=manifest.job.prefix,
         revision=manifest.revision,
-        data=encoder.finish(),
+        data=data,
     )
     return [SendOrder(link.link_id, order)]
+
+
+def _may_learn_definition(state: LeaderState, agent_id: AgentId, manifest: PendingManifest) -> bool:
+    """Return False for an agent that the constraints exclude, perhaps out of distrust."""
+    if agent_id in manifest.attempts.agents:
+        return True
+    agent = state.registry.agents.get(agent_id)
+    if agent is None:
+        return False
+    return all(constraint.accepts(agent.info.attributes) for constraint in manifest.constraints)
 
 
 def _choose_writer(state: LeaderState, write: ManifestWrite) -> AgentLink | None:

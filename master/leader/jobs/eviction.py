@@ -91,7 +91,9 @@ def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs 
     unstored.sort(key=attrgetter("done"))
     displaced, spared = yield from _split_surplus(unstored, UNSTORED_JOBS_MAX)
     oversized, _ = yield from _split_surplus(
-        spared + recent, PAST_BYTES_MAX, lambda job: attempts.size_of(job.info.name)
+        spared + recent,
+        PAST_BYTES_MAX,
+        lambda job: attempts.size_of(job.info.name) + len(job.info.provenance),
     )
     yield from _batch(expired + displaced + oversized, from_past=True)
 

@@ -9,11 +9,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import add
 from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.records import JobRecord, JobState
+from trimast.model.jobs.info import Constraint, JobInfo
 from trimast.model.jobs.manifest import UNFINISHED, InstanceResult, InstanceState, JobSummary
+from trimast.model.jobs.provenance import summarize_command
 from trimast.model.value import Value
 
 _INSTANCES_PER_WEIGHT: Final = 1_000
@@ -26,6 +30,8 @@ class PendingManifest(Value):
         revision: The log index of that moment. It also increases across a restore.
         failed, cancelled: Little-endian bit sets of instances.
         skew_ms: The skew of the wall time in `job`; see `registry/clock.py`.
+        command, provenance: What the job ran. Both are empty before the rules of release 1.2.
+        constraints: Those of the job, which limit the agents that may learn what it ran.
     """
 
     job: JobSummary
@@ -36,6 +42,18 @@ class PendingManifest(Value):
     cancelled: bytes
     attempts: JobAttempts
     skew_ms: int = 0
+    command: str = ""
+    provenance: bytes = b""
+    constraints: tuple[Constraint, ...] = ()
+
+    def with_definition(self, info: JobInfo) -> "PendingManifest":
+        """Return a manifest that also says what the job ran."""
+        return replace(
+            self,
+            command=summarize_command(info.run.template.command),
+            provenance=info.provenance,
+            constraints=info.policy.constraints,
+        )
 
     @property
     def clock_ms(self) -> ClusterMs:

@@ -18,8 +18,10 @@ from trimast.master.registry.jobs.records import (
     size_of,
     size_of_history,
 )
+from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId
+from trimast.model.jobs.provenance import summarize_command
 
 FINISHED_JOBS_MAX: Final = 1_000
 """How many finished jobs are listed, besides needed ones; see master/leader/jobs/eviction.py."""
@@ -207,6 +209,8 @@ class JobsState:
         if attempts.has_stored:
             state = self.state_of(record)
             manifest = describe_job(record, state, attempts, self.commit_index, at_ms)
+            if self.has_rules_of_1_2:
+                manifest = manifest.with_definition(info)
             skew_ms = record.end_skew_ms if record.ended_at_ms else self.skew_ms
             self.manifests.put(replace(manifest, skew_ms=skew_ms))
 
@@ -243,7 +247,13 @@ class JobsState:
         if not self.has_rules_of_1_1:
             self._retire_as_in_1_0(job)
             return
-        self.put_past(self.records[job].result)
+        record = self.records[job]
+        result = record.result
+        if self.has_rules_of_1_2:  # Earlier rules keep the program, but not its arguments.
+            command = CommandInfo(summarize_command(record.info.run.template.command))
+            template = replace(result.info.run.template, command=command)
+            result = replace(result, info=result.info.with_run(template=template))
+        self.put_past(result)
         self._unlist(job)
         self.attempts.earlier.pop(job, None)
 

@@ -115,7 +115,7 @@ class SubmitJob(JobCommand):
             return refused(RefusalReason.INVALID, f"volumes: {error}")
         if known is None:
             return self._add_job(state, commit)
-        info = self.info
+        info = self.info.inherit_provenance(known.info)
         if self.keeps_count and not info.run.items:
             info = replace(info, count=known.info.count)
         if info.policy.scale is not None:  # The count of the job file is only the initial one.
@@ -209,7 +209,7 @@ class SubmitJob(JobCommand):
     ) -> str | None:
         """Return an error if this job would exceed the user's budget, or None."""
         known = state.jobs.records.get(self.info.name)
-        if budget is None or (known is not None and known.info == self.info):
+        if budget is None or (known and known.info == self.info.inherit_provenance(known.info)):
             return None
         if self._is_repeated(state):
             return None
@@ -227,7 +227,7 @@ class SubmitJob(JobCommand):
         if self.check_index is not None or self.owner:
             return 3
         if self.pulls or self.keeps_count or self.pinned_image:
-            return 2
+            return max(2, find_required_version(self.info))
         return find_required_version(self.info)
 
 
@@ -528,7 +528,7 @@ def _with_version(state: RegistryState, info: JobInfo, version: JobInfo) -> JobI
 
 def _repeats(state: RegistryState, info: JobInfo, rejected: JobInfo) -> bool:
     """Return whether a submission changes nothing that may have made an update fail."""
-    if _with_version(state, info, rejected) != info:
+    if _with_version(state, info, rejected) != info.inherit_provenance(rejected):
         return False
     if not state.has_rules_of_1_1:
         return True
@@ -543,7 +543,7 @@ def _has_failed_pull(state: RegistryState, job: JobRecord) -> bool:
     """Return whether the rejected version differs from the current one only in its image."""
     if job.rejected is None or not state.has_rules_of_1_1:
         return False
-    return job.info.with_version_of(job.rejected) == job.info
+    return job.info.with_version_of(job.rejected) == job.info.inherit_provenance(job.rejected)
 
 
 def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:

@@ -27,13 +27,14 @@ from trimast.model.jobs.info import (
     UpdatePace,
 )
 from trimast.model.jobs.process_options import ProcessOptions
+from trimast.model.jobs.provenance import intern_provenance
 from trimast.model.jobs.routes import Routes, parse_routes
 from trimast.model.task import TaskInfo
 from trimast.model.value import Value
 
 _ADDED_FIELDS: Final = [
     (field.name, field.type, field.default)
-    for part in (JobRun, ProcessOptions, JobPolicy)
+    for part in (JobRun, ProcessOptions, JobPolicy, JobInfo)
     for field, _ in list_added_fields(part)
 ]
 
@@ -184,7 +185,7 @@ def _restore_job(job: FlatJob, *, needs_routes: bool = True) -> JobInfo:
         values["routes"] = parse_routes(job.name, job.template.labels)
     run = JobRun(**_select_fields(JobRun, values))
     policy = JobPolicy(**_select_fields(JobPolicy, values))
-    return JobInfo(job.name, job.count, run, policy)
+    return JobInfo(job.name, job.count, run, policy, intern_provenance(additions["provenance"]))
 
 
 def _select_fields(kind: type[Struct], values: dict[str, Any]) -> dict[str, Any]:

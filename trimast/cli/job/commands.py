@@ -2,7 +2,7 @@
 
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import click
@@ -11,6 +11,7 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs, resolve_masters
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.job.progress import JobWatch
+from trimast.cli.job.provenance import describe_provenance
 from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import Row, json_option
 from trimast.jobs.api import JobApi
@@ -67,7 +68,7 @@ def job() -> None:
 @click.option("--addresses", is_flag=True, help="Print only HOST:PORT of each healthy instance.")
 @json_option
 def show(name: str, target: Target, addresses: bool, as_json: bool) -> None:
-    """Show a job's progress, time left, durations, failure groups and active instances.
+    """Show what a job runs, its progress, durations, failure groups and active instances.
 
     NAME.3 selects one instance.
     """
@@ -79,12 +80,13 @@ def show(name: str, target: Target, addresses: bool, as_json: bool) -> None:
         report: JobReport | None = None
         if number is None and not addresses:
             report = client.report(shown["job"]["name"])
+        fields = {} if addresses else client.definition(shown["job"]["name"])
     if addresses:
         print("".join(f"{address}\n" for address in shown["addresses"]), end="")
     elif as_json:
-        print(json.dumps(_to_json(shown, report), indent=2))
+        print(json.dumps(_to_json(shown, report, fields), indent=2))
     else:
-        _print(shown, report)
+        _print(shown, report, fields)
 
 
 @job.command()
@@ -287,11 +289,12 @@ _add_action("forget", "Remove a finished job from the job list.", "is removed", 
 cancel: Final = job.commands["cancel"]
 
 
-def _to_json(shown: JobDetails, report: JobReport | None) -> Row:
+def _to_json(shown: JobDetails, report: JobReport | None, fields: Row) -> Row:
+    document = {**shown, "command": fields.get("command"), "provenance": fields.get("provenance")}
     if report is None:
-        return shown
+        return document
     return {
-        **shown,
+        **document,
         "failure_groups": report["failure_groups"],
         "durations": report["durations"],
         "timing": report["timing"],
@@ -299,7 +302,7 @@ def _to_json(shown: JobDetails, report: JobReport | None) -> Row:
     }
 
 
-def _print(shown: JobDetails, report: JobReport | None) -> None:
+def _print(shown: JobDetails, report: JobReport | None, fields: Row) -> None:
     row = shown["job"]
     title = f"{row['name']}  {row['state']}"
     if row["reason"]:
@@ -326,6 +329,12 @@ def _print(shown: JobDetails, report: JobReport | None) -> None:
     if not has_grouped_failures:
         for failure in shown["failures"]:
             _print_failure(failure)
+    _print_topics(describe_provenance(fields))
+
+
+def _print_topics(lines: Iterable[tuple[str, str]]) -> None:
+    for topic, text in lines:
+        print(printable(f"  {topic + ':':<11}{text}"))
 
 
 def _describe_version(row: JobRow) -> str:
@@ -338,8 +347,7 @@ def _describe_version(row: JobRow) -> str:
 
 
 def _print_report(row: JobRow, report: JobReport) -> None:
-    for topic, text in describe_report(row, report):
-        print(printable(f"  {topic + ':':<11}{text}"))
+    _print_topics(describe_report(row, report))
     if row["failed"] and row["count"] > 1:
         name = row["name"]
         groups = report["failure_groups"]

@@ -20,6 +20,7 @@ import msgspec
 from trimast.cli.job import option_table
 from trimast.cli.job.options import JobOption
 from trimast.jobs.description import RESERVED_BY_DASK, RESERVED_BY_MAP
+from trimast.model.jobs.provenance import ProvenanceSpec
 from trimast.model.jobs.spec import (
     ClientJobSpec,
     CronSpec,
@@ -44,6 +45,7 @@ _SPECS: Final[dict[str, type[Spec]]] = {
     "uris": UriSpec,
     "secrets": SecretSpec,
     "environment": EnvironmentSpec,
+    "provenance": ProvenanceSpec,
 }
 _HEADER: Final = '''"""The options of `trimast submit` and `trimast run`.
 

@@ -8,6 +8,7 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs, resolve_masters
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.job.progress import JobWatch
+from trimast.cli.job.provenance import describe_commit
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import printable
 from trimast.model.units import format_timestamp
@@ -28,7 +29,7 @@ def versions(name: str, target: Target, as_json: bool) -> None:
     with open_jobs(target) as client:
         history = client.versions(name)["versions"]
     rows = [dict(version) if as_json else _summarize(version) for version in history]
-    columns = ("version", "state", "submitted", "failures", "last_failure")
+    columns = ("version", "state", "submitted", "commit", "failures", "last_failure")
     print_rows(rows, columns, as_json=as_json, empty_message="no versions")
 
 
@@ -42,6 +43,7 @@ def _summarize(version: VersionRow) -> Row:
         "version": version["version"],
         "state": version["state"],
         "submitted": submitted_at_ms and format_timestamp(submitted_at_ms),
+        "commit": describe_commit(version["fields"]),
         "failures": version["failure_count"],
         "last_failure": last_failure,
     }

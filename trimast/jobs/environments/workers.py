@@ -19,6 +19,7 @@ from trimast.jobs.environments.sources import asks_for_environment, choose_for_e
 from trimast.jobs.environments.summary import summarize
 from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.project_files import warn_once
+from trimast.jobs.provenance import collect_engine_provenance
 from trimast.net.errors import InvalidRequest
 
 RETRY_AFTER_S: Final = 300.0
@@ -126,6 +127,11 @@ def prepare_workers(
     job["project"] = NONE
     job["requirements"] = NONE
     command = [python or sys.executable]
+    if job.get("provenance") is None:
+        shares_interpreter = command == [sys.executable] and not job.get("image")
+        job["provenance"] = collect_engine_provenance(
+            summary, shares_interpreter=shares_interpreter
+        )
     if job.get("environment"):
         command = [*_CHOOSE_PYTHON, *command]
     return WorkerSetup(command, job, import_paths, str(sources.project or ""))

@@ -85,3 +85,8 @@ class Surge(StrEnum):
 SLURM_IDS: Final = "TRIMAST_SLURM_IDS"
 """A job asks for numeric ids by setting this variable to "". The leader fills in the ids of the job
 and of the instance, with a space between them. Masters of release 1.0 leave it empty."""
+
+
+PROVENANCE_NOT_KEPT: Final = (
+    "the commit, files and packages are not recorded until all masters run release 1.2"
+)

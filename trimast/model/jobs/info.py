@@ -200,12 +200,16 @@ class JobInfo(Value):
     """A validated job. `JobSpec` defines the fields that users write, and their defaults.
 
     A new field goes into one of the parts, and is marked with `Since`.
+
+    Attributes:
+        provenance: Where the files and packages of `run` came from; see `provenance.py`.
     """
 
     name: JobName
     count: int
     run: JobRun
     policy: JobPolicy
+    provenance: Annotated[bytes, Since(3)] = b""
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
@@ -242,7 +246,16 @@ class JobInfo(Value):
                 update=replace(self.policy.update, surges=surges),
                 max_unavailable=other.policy.max_unavailable,
             )
-        return replace(placed, run=other.run)
+        return replace(placed, run=other.run, provenance=other.provenance)
+
+    def inherit_provenance(self, earlier: "JobInfo") -> "JobInfo":
+        """Return the job with the provenance of an earlier one, if both have the same tasks.
+
+        A submission that differs only in its commit is then equal to the earlier one.
+        """
+        if self.provenance == earlier.provenance or not self.runs_like(earlier):
+            return self
+        return replace(self, provenance=earlier.provenance)
 
     def with_run(self, **changes: Any) -> "JobInfo":
         """Return a copy in which these fields of `run` are changed."""

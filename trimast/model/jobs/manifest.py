@@ -7,11 +7,12 @@ import re
 import zlib
 from collections.abc import Iterable
 from itertools import groupby
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct, json
 
 from trimast.model.jobs.choices import COUNT_MAX
+from trimast.model.jobs.provenance import decode_provenance
 
 MANIFESTS_DIRECTORY: Final = "manifests"
 UNFINISHED: Final = "unfinished"
@@ -45,16 +46,19 @@ class JobSummary(Struct, frozen=True, omit_defaults=True):
     mixed_inputs: tuple[str, ...] = ()
 
 
-class JobManifest(Struct, frozen=True):
+class JobManifest(Struct, frozen=True, omit_defaults=True):
     """A job, and the results of all its instances.
 
     Attributes:
         instances: From instance 0 on, the number of consecutive instances with each result.
+        command, provenance: What the job ran, if that is known; see `provenance.py`.
     """
 
     version: int
     job: JobSummary
     instances: list[tuple[_Count, InstanceResult]]
+    command: str = ""
+    provenance: dict[str, Any] | None = None
 
 
 class ManifestEncoder:
@@ -78,9 +82,10 @@ class ManifestEncoder:
             self._data += self._compressor.compress(separator + json.encode((length, result)))
             self.count += length
 
-    def finish(self) -> bytes:
-        """Return the contents of the file."""
-        self._data += self._compressor.compress(b"]}\n")
+    def finish(self, command: str = "", provenance: bytes = b"") -> bytes:
+        """Return the contents of the file. `provenance` is in its stored form."""
+        last_fields = json.encode({"command": command, "provenance": decode_provenance(provenance)})
+        self._data += self._compressor.compress(b"]," + last_fields.removeprefix(b"{") + b"\n")
         return bytes(self._data + self._compressor.flush())
 
 

@@ -26,6 +26,7 @@ from trimast.model.jobs.names import ANY_END
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
 from trimast.model.jobs.process_options import Environment, ProcessOptions
+from trimast.model.jobs.provenance import encode_provenance
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.jobs.routes import Routes, check_route_size, parse_routes
 from trimast.model.jobs.secrets import validate_secret_name, validate_variable
@@ -107,7 +108,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         secrets=_build_secrets(spec),
         routes=_build_routes(spec, template),
     )
-    job = JobInfo(JobName(spec.name or ""), count, run, policy)
+    job = JobInfo(JobName(spec.name or ""), count, run, policy, encode_provenance(spec.provenance))
     check_job(job)
     return job
 

@@ -33,6 +33,7 @@ from trimast.model.jobs.choices import (
     Surge,
 )
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
+from trimast.model.jobs.provenance import ProvenanceSpec
 from trimast.model.jobs.results import OUTPUTS_MAX
 from trimast.model.jobs.secrets import USES_MAX
 from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
@@ -356,6 +357,10 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     environment: Annotated[
         EnvironmentSpec | None,
         doc("Python environment to run in, which clients derive from `requirements`.", option=None),
+    ] = None
+    provenance: Annotated[
+        ProvenanceSpec | None,
+        doc("Commit, files and packages that the job remembers. Clients fill it in.", option=None),
     ] = None
     image: Annotated[str, doc("Container image to run in.", metavar="IMAGE")] = ""
     volumes: Annotated[

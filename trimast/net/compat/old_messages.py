@@ -29,6 +29,11 @@ def is_environment_unknown(message: str) -> bool:
     return "unknown field 'environment'" in message
 
 
+def is_provenance_unknown(message: str) -> bool:
+    """Return whether a master before release 1.2 has refused a job for its field `provenance`."""
+    return "unknown field 'provenance'" in message
+
+
 def is_internal_error(details: str) -> bool:
     """Return whether the status INTERNAL comes from a master, and not from gRPC itself."""
     return "caused an internal error" in details

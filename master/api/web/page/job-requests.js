@@ -58,7 +58,7 @@ export function jobRequests(state) {
   const is_large = state.responses.timeline?.data?.count > FEW_ATTEMPTS;
   return {
     job,
-    definition: { path: `${path}/definition`, interval_ms: Infinity, needs_leader: true, version: [row.index, row.version, row.count] },
+    definition: { path: `${path}/definition`, interval_ms: Infinity, needs_leader: true, version: [row.index, row.version, row.count, row.modify_index] },
     versions: row.is_service && { path: `${path}/versions`, needs_leader: true, ...pace(INTERVAL_MS) },
     explanation: isExplained(row, query) && { path: `${path}/explanation`, interval_ms: SLOW_INTERVAL_MS, needs_leader: true },
     report: !row.is_cron && { path: `${path}/report`, needs_leader: Boolean(row.calls), ...pace(INTERVAL_MS) },

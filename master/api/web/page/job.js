@@ -10,6 +10,7 @@ import { durations, failures, sizing } from "./job-report.js";
 import { failedCallsSource, isExplained, logSource, tabOf, tabsOf } from "./job-requests.js";
 import { logViewer } from "./logs.js";
 import { buttons, jobOperations } from "./operations.js";
+import { provenancePanel } from "./provenance.js";
 import { replicas, rollout, serviceBadge, serviceFigures, serviceInputs, serviceOperations, versions } from "./service.js";
 import { hashOf } from "./state.js";
 import { timeline } from "./timeline.js";
@@ -127,14 +128,15 @@ function definition({ responses }, _actions, { job: row }) {
     if (Array.isArray(value)) return value.join(", ") + (name === "items" && value.length < row.count ? ", …" : "");
     return typeof value === "object" ? Object.entries(value).map((pair) => pair.join(": ")).join(", ") : value === true ? "yes" : value;
   };
-  return panel("Definition", { wide: true }, loaded(responses.definition, ({ fields, may_read_output }) => [
+  const fieldsPanel = panel("Definition", { wide: true }, loaded(responses.definition, ({ fields, may_read_output }) => [
     facts([
-      ...Object.entries(fields).filter(([name]) => name !== "env").map(([name, value]) => [name, show(name, value), name === "command" || name === "items"]),
+      ...Object.entries(fields).filter(([name]) => name !== "env" && name !== "provenance").map(([name, value]) => [name, show(name, value), name === "command" || name === "items"]),
       ["owner", row.owner], ["version", row.version], ["submitted", new Date(row.submitted_at_ms).toLocaleString("en-GB")],
     ]),
     fields.env && h("details", { class: "cause" }, h("summary", {}, count(fields.env.length, "environment variable")), h("code", {}, fields.env.join(", "))),
     !may_read_output && h("p", { class: "quiet" }, "The command is shown only to users who may read the output of this job."),
   ]));
+  return [fieldsPanel, provenancePanel(responses.definition?.data?.fields)];
 }
 
 /** @param {string | string[]} command */

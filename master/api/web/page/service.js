@@ -7,6 +7,7 @@ import { ago, count, number } from "./format.js";
 import { h } from "./dom.js";
 import { instanceLink } from "./job-instances.js";
 import { describeCause } from "./job-report.js";
+import { commitOf } from "./provenance.js";
 
 /** @param {Api.JobRow} row */
 export function serviceBadge({ healthy, count: total }) {
@@ -67,6 +68,7 @@ export function versions({ responses, now }) {
     ["Version", (row) => `version ${row.version}`],
     ["State", (row) => badge(row.state)],
     ["Runs", ({ fields }) => h("code", {}, [fields.image, fields.command ?? fields.args].flat().filter(Boolean).join(" ").slice(0, 120))],
+    ["Commit", ({ fields }) => commitOf(fields)],
     ["Submitted", (row) => when(row.submitted_at_ms)],
     ["Rollout ended", (row) => when(row.decided_at_ms)],
     ["Failures", (row) => number(row.failure_count), true],
