@@ -259,6 +259,11 @@ class Builder:
         install = (uv, "pip", "install", f"--python={venv}", "--no-deps", *wheels)
         await self._install_packages(workspace, install, variables)
 
+        # uv has compiled the packages, but not a downloaded interpreter. Like pip, this ignores
+        # files with syntax errors, which many packages have as templates or test data.
+        compile_rest = (f"{venv}/bin/python", "-IS", "-m", "compileall", "-qq", str(directory))
+        await self._run_step(workspace, compile_rest, variables)
+
     async def _install_packages(
         self, workspace: _Workspace, install: Sequence[str], variables: dict[str, str]
     ) -> None:
@@ -273,11 +278,6 @@ class Builder:
             return
         check_index(output)
         raise BuildFailed(summarize(output) or "uv has failed", output)
-
-        # uv has compiled the packages, but not a downloaded interpreter. Like pip, this ignores
-        # files with syntax errors, which many packages have as templates or test data.
-        compile_rest = (f"{venv}/bin/python", "-IS", "-m", "compileall", "-qq", str(directory))
-        await self._run_step(workspace, compile_rest, variables)
 
     def _check_executable(self, cache: Path) -> None:
         if os.statvfs(cache).f_flag & os.ST_NOEXEC:
