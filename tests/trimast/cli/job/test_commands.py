@@ -29,7 +29,12 @@ def test_unreachable_instances_are_listed_apart(api: ApiClient, leader: FakeMast
 @told
 def test_an_unhealthy_instance_is_shown_with_the_reason(api: ApiClient, leader: FakeMaster) -> None:
     row = an_instance(task_id="web.0.0", state="unhealthy", agent_id="S1", message="status 500")
-    shown = call(leader, "job show web.0", {"GET /v1/jobs/web": details(a_job(), instances=[row])})
+    responses = {
+        "GET /v1/jobs/web": details(a_job(), instances=[row]),
+        "GET /v1/jobs/web/definition": {"fields": {"command": ["serve", "a b"]}},
+    }
+    shown = call(leader, "job show web.0", responses)
+    assert "command:   serve 'a b'" in shown.stdout
     assert "  web.0.0  unhealthy: status 500  S1\n" in shown.stdout
     assert "  1 instance: " in shown.stdout
 
