@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.clients.python_projects import enter_project, run_uv
+from tests.harness.clients.python_projects import a_pyproject, enter_project, run_uv
 from tests.harness.cluster.local_cluster import StartCluster
 from trimast import jobs
+from trimast.jobs.description import BadDescription
 from trimast.model.jobs.choices import BUILD_FAILED
 
 pytestmark = pytest.mark.long
@@ -68,3 +69,21 @@ def test_commands_run_with_their_packages_and_failures_are_explained(
             abs, range(3), chunk=1, project="..", return_exceptions=True, requirements="../uv.lock"
         )
     assert str(raised.value).count("Creating virtual environment") == 1
+
+
+def test_extras_and_groups_reach_commands_and_engines(
+    start_cluster: StartCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project = enter_project(tmp_path, monkeypatch)
+    optional = (
+        '[project.optional-dependencies]\nold = ["alpha"]\n[dependency-groups]\ntest = ["beta"]'
+    )
+    (project / "pyproject.toml").write_text(a_pyproject("lab") + optional)
+    run_uv("lock")
+    cluster = start_cluster(masters=1)
+    monkeypatch.setenv("TRIMAST_MASTERS", ",".join(cluster.master_addresses))
+    for options in ("--extra old", "--clean --group test"):
+        result = trimast(f"run {options} tools/train.py")
+        assert result.stdout == "beta 1.0\n", result.stderr
+    with pytest.raises(BadDescription, match="typo"):
+        jobs.map(abs, [1], project=".", extras=["typo"])

@@ -16,6 +16,7 @@ from trimast.jobs.environment import (
     resolve_client_fields,
     stays_in_sandbox,
 )
+from trimast.jobs.environments.declarations import DependencySelection
 from trimast.jobs.environments.launchers import find_foreign_python, plan_shims, put_shims_on_path
 from trimast.jobs.environments.layout import (
     find_extracted_uris,
@@ -56,6 +57,7 @@ def attach_sources(
             project=sources.project,
             python=fields.get("python_version") or "",
             keeps_versions=is_long_lived(fields),
+            selection=DependencySelection.from_fields(fields),
         )
         archive = obtain_archive(request)
     job = _add_script(fields, sources, is_local=is_local)

@@ -20,7 +20,7 @@ CURRENT: Final = "current"
 """The entry of `requirements` that stands for the packages of the calling interpreter."""
 
 
-class Selection(NamedTuple):
+class DependencySelection(NamedTuple):
     """The optional dependencies of a project that a job asks for, by their normalized names.
 
     Attributes:

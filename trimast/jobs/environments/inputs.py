@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple
 
 from trimast.jobs.environments.declarations import (
     PYPROJECT,
-    Selection,
+    DependencySelection,
     read_inline_metadata,
     read_text,
 )
@@ -42,7 +42,7 @@ class Request(NamedTuple):
     needs: tuple[str, ...] = ()
     is_optional: bool = False
     keeps_versions: bool = False
-    selection: Selection = Selection()
+    selection: DependencySelection = DependencySelection()
 
 
 class Fingerprint(NamedTuple):

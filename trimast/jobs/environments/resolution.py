@@ -19,11 +19,18 @@ from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import (
     CURRENT,
     LOCK,
+    PYLOCK,
     PYPROJECT,
+    REQUIREMENTS,
+    SETUP_SCRIPT,
+    TOOL_LOCKS,
     CannotDescribe,
     ConflictingUrls,
+    DependencySelection,
     Unsatisfiable,
     find_lock,
+    find_project_file,
+    is_lock,
     parse_toml,
     read_inline_metadata,
     read_text,
@@ -32,7 +39,9 @@ from trimast.jobs.environments.declarations import (
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.installed import InstalledPackages
 from trimast.jobs.environments.local_packages import LocalPackages
-from trimast.jobs.environments.locks.uv_check import check_lock
+from trimast.jobs.environments.locks.reader import read_lock
+from trimast.jobs.environments.locks.releases import RecordedReleases
+from trimast.jobs.environments.locks.unsupported import check_supported, find_required_tool
 from trimast.jobs.environments.origins import PackageOrigins, pin_from_lock
 from trimast.jobs.environments.python_versions import AGENT_MINOR, intersect, list_lower_bounds
 from trimast.jobs.environments.uv_commands import Uv
@@ -70,6 +79,9 @@ class _Resolution:
         self._origins = PackageOrigins(request, self._contents, self._uv)
         self._unresolved_files: list[Path] = []
         self._unresolved_lines: list[str] = []
+        self._options: list[str] = []
+        self._releases = RecordedReleases()
+        self._has_project = False
         self._directory = Path.cwd()
         """The directory in which uv finds its settings, and from which relative paths start."""
 
@@ -81,6 +93,11 @@ class _Resolution:
         contents = self._contents
         for entry in self._request.requirements:
             self._add_entry(entry)
+        if self._request.selection != DependencySelection() and not self._has_project:
+            raise BadDescription(
+                "extras and groups need a project; name its lock file or pyproject.toml with"
+                " --requirements, or omit them"
+            )
         may_conflict = len(self._request.requirements) > 1 and bool(contents.pins)
         if self._unresolved_files or self._unresolved_lines or may_conflict:
             self._compile()
@@ -111,36 +128,71 @@ class _Resolution:
             self._unresolved_lines.append(entry)
         elif is_directory or entry.endswith(_PACKAGE_SUFFIXES):
             self._unresolved_lines.append(path.as_uri())
-        elif path.name in (LOCK, PYPROJECT):
-            self._add_project(path.parent)
+        else:
+            self._add_file(path)
+
+    def _add_file(self, path: Path) -> None:
+        check_supported(path)
+        directory = path.parent
+        if is_lock(path):
+            self._add_project(directory, path)
+        elif path.name in (PYPROJECT, SETUP_SCRIPT):
+            self._contents.depend_on("presence", *(parent / LOCK for parent in directory.parents))
+            self._contents.depend_on("presence", *map(path.with_name, (*TOOL_LOCKS, PYLOCK)))
+            self._add_project(directory, find_lock(directory))
         elif path.suffix == ".py" or read_inline_metadata(path) is not None:
             self._add_script(path)
         else:
             self._add_requirements_file(path)
+            project = self._request.project
+            if path.name == REQUIREMENTS and project and directory.is_relative_to(project):
+                self._contents.depend_on("text", directory / PYPROJECT, directory / SETUP_SCRIPT)
+                if find_project_file(directory):
+                    self._add_project(directory, None)
 
-    def _add_project(self, directory: Path) -> None:
+    def _add_project(self, directory: Path, lock: Path | None) -> None:
         pyproject = directory / PYPROJECT
         self._contents.depend_on("text", pyproject, directory / "uv.toml")
-        self._contents.depend_on("presence", *(parent / LOCK for parent in pyproject.parents))
         self._directory = directory
+        self._has_project = True
         table = read_toml(pyproject).get("project", {})
         self._require_python(table.get("requires-python", ""))
-        lock = find_lock(directory)
         if lock is None:
             self._apply_version_file(directory)
-            self._unresolved_files.append(pyproject)
+            self._add_unlocked(directory)
         else:
-            self._contents.depend_on("text", lock, lock.with_name(PYPROJECT))
             self._apply_version_file(directory, lock.parent)
-            self._add_lock(lock, pyproject)
+            self._add_lock(lock, directory)
         self._local_packages.add(directory, may_be_application=True)
 
-    def _add_lock(self, lock: Path, pyproject: Path) -> None:
-        output = self._uv.export(pyproject.parent)
-        locked = read_toml(lock)
-        check_lock(lock, locked, pyproject.parent, self._contents, ())
-        self._require_python(locked.get("requires-python", ""))
-        self._add_pylock(output, pyproject.parent)
+    def _add_unlocked(self, directory: Path) -> None:
+        selection = self._request.selection
+        has_requirements_file = directory / REQUIREMENTS in self._unresolved_files
+        if tool := find_required_tool(directory):
+            if has_requirements_file and selection == DependencySelection():
+                return  # That file is the tool's export.
+            raise CannotDescribe(f"only {tool} can resolve {directory}; run: {tool} lock")
+        groups = list(selection.groups)
+        if selection.has_default_groups and not has_requirements_file:
+            groups += _list_default_groups(directory)
+        self._unresolved_files.append(find_project_file(directory) or directory / PYPROJECT)
+        self._options += [f"--extra={extra}" for extra in selection.extras]
+        self._options += [f"--group={directory / PYPROJECT}:{group}" for group in groups]
+
+    def _add_lock(self, lock: Path, project: Path) -> None:
+        locked = read_lock(lock, project, self._request.selection, self._contents, self._uv)
+        python = locked.get("requires-python", "")
+        try:
+            self._require_python(python)
+        except BadDescription:
+            raise CannotDescribe(
+                f"{lock} is for Python {python}, but the job needs"
+                f" {self._contents.python or '3.8 or later'}; lock again with that version, or"
+                " change --python-version or .python-version"
+            ) from None
+        if len(self._request.requirements) > 1:
+            self._releases.add_lock(lock)
+        self._add_pylock(locked, project)
 
     def _add_script(self, script: Path) -> None:
         lock = script.with_name(f"{script.name}.lock")
@@ -166,6 +218,7 @@ class _Resolution:
         files = [path]
         for file in files:  # The list grows by the files that are included.
             self._contents.depend_on("text", file)
+            self._releases.add_requirements_file(file)
             files += sorted(_list_included(file).difference(files))
 
     def _apply_version_file(self, *directories: Path) -> None:
@@ -192,7 +245,11 @@ class _Resolution:
             text = self._origins.format_for_resolver(self._directory, Path(temporary))
             text += "\n".join(self._unresolved_lines)
             lines.write_text(text, encoding="utf-8")
-            arguments = [str(file) for file in self._unresolved_files]
+            arguments = [*self._options, *map(str, self._unresolved_files)]
+            if constraints := self._releases.format_constraints():
+                locked = Path(temporary, "locked.txt")
+                locked.write_text(constraints, encoding="utf-8")
+                arguments.append(f"--constraints={locked}")
             if text:
                 arguments.append(str(lines))
             try:
@@ -201,11 +258,11 @@ class _Resolution:
                 output = self._compile_widest(arguments)  # They say where Trimast is.
         # The pins so far know their sources, which uv was not told.
         added = [entry for entry in output.get("packages", ()) if not self._is_pinned(entry)]
-        self._add_pylock({"packages": added}, self._directory)
+        self._add_pylock({"packages": map(self._releases.restrict, added)}, self._directory)
 
     def _is_pinned(self, package: Mapping[str, Any]) -> bool:
         pins = self._contents.pins.get(package["name"], ())
-        is_needed_here = "marker" not in package or applies_here(Marker(package["marker"]))
+        is_needed_here = not package.get("marker") or applies_here(Marker(package["marker"]))
         if is_needed_here:  # A lock may have the package only for other platforms.
             return any(applies_here(pin.requirement.marker) for pin in pins)
         return bool(pins)
@@ -229,8 +286,16 @@ class _Resolution:
             location = package.get("directory") or package.get("archive", {})
             if "path" not in location:
                 self._contents.add_pin(pin_from_lock(package, directory))
-            elif "marker" not in package or applies_here(Marker(package["marker"])):
+            elif not package.get("marker") or applies_here(Marker(package["marker"])):
                 self._local_packages.add(directory / location["path"])
+
+
+def _list_default_groups(directory: Path) -> list[str]:
+    """Return the groups that `uv run` installs, whereas `uv pip compile` has no default."""
+    settings = read_toml(directory / PYPROJECT)
+    defaults = settings.get("tool", {}).get("uv", {}).get("default-groups", ["dev"])
+    declared = settings.get("dependency-groups", {})
+    return [group for group in declared if defaults == "all" or group in defaults]
 
 
 def _list_included(file: Path) -> set[Path]:

@@ -72,6 +72,8 @@ def choose_for_command(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
         declaration = _find_default(fields, here, root)
         if script is not None and (declaration is None or not here.is_relative_to(root)):
             declaration = _find_default(fields, script.parent, root)
+    elif _has_selection(fields):  # The job uses the project in place, but not its installation.
+        declaration = _find_default(fields, here, find_project_root(here) or here)
 
     project = None if fields.get("project") == NONE else root
     requirements = _choose_requirements(fields, declaration)
@@ -125,7 +127,7 @@ def choose_for_engine(
         declaration = _find_default(fields, start, root)
         # Without a lock, the installed versions are a better match for the caller's pickles.
         is_locked = (root / LOCK).is_file() or (declaration is not None and is_lock(declaration))
-        if not (is_locked or has_project(fields)):
+        if not (is_locked or has_project(fields) or _has_selection(fields)):
             declaration = None
     if main is not None and main.script and read_inline_metadata(main.script) is not None:
         declaration = main.script
@@ -135,7 +137,10 @@ def choose_for_engine(
 def asks_for_environment(fields: Mapping[str, Any]) -> bool:
     """Return whether the user has asked for an environment, so that the job must not lack it."""
     entries = as_list(fields.get("requirements"))
-    return bool(fields.get("python_version")) or entries not in ([], [NONE])
+    return any(map(fields.get, ("python_version", "extras", "groups"))) or entries not in (
+        [],
+        [NONE],
+    )
 
 
 def is_environment_optional(fields: Mapping[str, Any]) -> bool:
@@ -158,15 +163,20 @@ def _choose_requirements(
     return (str(default),)
 
 
+def _has_selection(fields: Mapping[str, Any]) -> bool:
+    return bool(fields.get("extras") or fields.get("groups"))
+
+
 def _check_request(fields: Mapping[str, Any]) -> None:
-    field = "requirements" if fields.get("requirements") else "python_version"
+    field = next(filter(fields.get, ("requirements", "python_version", "extras", "groups")))
     if fields.get("image"):
         raise BadDescription(f"{field}: {NOT_WITH_IMAGE}")
     if fields.get("environment"):
         raise BadDescription(f"{field}: cannot be combined with `environment`; omit that")
     if NONE in as_list(fields.get("requirements")):
         raise BadDescription(
-            "requirements: `none` cannot be combined with other entries, or with `python_version`"
+            "requirements: `none` cannot be combined with other entries, or with `python_version`,"
+            " `extras` or `groups`"
         )
     version = fields.get("python_version")
     if version and (error := validate_python_request(version)):

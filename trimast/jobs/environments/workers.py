@@ -12,7 +12,7 @@ from trimast.jobs.description import NONE, BadDescription, check_client_fields
 from trimast.jobs.environment import has_project, inherits_environment
 from trimast.jobs.environments.archives import Archive, obtain_archive
 from trimast.jobs.environments.attachment import attach_environment, attach_files
-from trimast.jobs.environments.declarations import CURRENT, Unsatisfiable
+from trimast.jobs.environments.declarations import CURRENT, DependencySelection, Unsatisfiable
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
 from trimast.jobs.environments.sources import asks_for_environment, choose_for_engine
@@ -91,6 +91,7 @@ def prepare_workers(
             project=sources.project,
             python=OWN_PYTHON,
             needs=tuple(needs),
+            selection=DependencySelection.from_fields(fields),
             is_optional=is_optional,
         )
         archive = _obtain_optional(request) if is_optional else obtain_archive(request)
@@ -122,7 +123,7 @@ def prepare_workers(
 
     if is_local and not inherits_environment(fields, is_local=True):
         job["clean"] = True  # The fields that imply it are removed below.
-    for name in ("files", "exclude", "python_version"):
+    for name in ("files", "exclude", "extras", "groups", "python_version"):
         job.pop(name, None)
     job["project"] = NONE
     job["requirements"] = NONE

@@ -10,7 +10,7 @@ from typing import Any, Final
 from trimast.jobs.environments.declarations import (
     PIPFILE,
     CannotDescribe,
-    Selection,
+    DependencySelection,
     normalize_name,
     read_text,
     read_toml,
@@ -20,7 +20,7 @@ _SETTINGS: Final = ("source", "requires", "scripts", "pipfile", "pipenv")
 _SECTION_IN_LOCK: Final = {"packages": "default", "dev-packages": "develop"}
 
 
-def read_pipenv_lock(lock: Path, selection: Selection) -> dict[str, Any]:
+def read_pipenv_lock(lock: Path, selection: DependencySelection) -> dict[str, Any]:
     """Return what `pipenv sync` would install. Raises CannotDescribe."""
     sections = json.loads(read_text(lock))
     meta = sections.pop("_meta")

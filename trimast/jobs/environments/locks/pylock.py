@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from trimast.jobs.environments.declarations import (
     PYPROJECT,
     CannotDescribe,
-    Selection,
+    DependencySelection,
     normalize_name,
     read_toml,
 )
@@ -27,7 +27,7 @@ _LINUX: Final = {"sys_platform": "linux", "platform_system": "Linux", "os_name":
 _INTERPRETER_ABI: Final = re.compile(r"-cp3[0-9]{1,2}-cp3([0-9]{1,2})[mt]?-")
 
 
-def read_pylock(lock: Path, selection: Selection) -> dict[str, Any]:
+def read_pylock(lock: Path, selection: DependencySelection) -> dict[str, Any]:
     """Return the selected packages of a pylock.toml. Raises CannotDescribe."""
     locked = read_toml(lock)
     if not str(locked.get("lock-version")).startswith("1."):

@@ -10,9 +10,8 @@ from trimast.jobs.environments.declarations import (
     PIPFILE,
     PYPROJECT,
     CannotDescribe,
-    Selection,
+    DependencySelection,
     normalize_name,
-    parse_toml,
     read_toml,
 )
 from trimast.jobs.environments.locks.pipenv import read_pipenv_lock
@@ -23,11 +22,11 @@ from trimast.jobs.environments.uv_commands import Uv
 
 
 def read_lock(
-    lock: Path, project: Path, selection: Selection, contents: Contents, uv: Uv
+    lock: Path, project: Path, selection: DependencySelection, contents: Contents, uv: Uv
 ) -> dict[str, Any]:
     """Return the selected packages of a lock, as the data of a pylock.toml.
 
-    Paths start at the directory of the lock, and markers name no extras or groups. A file lacks its
+    Paths start at the project, and markers name no extras or groups. A file lacks its
     URL, and for Pipenv also its name, if the tool does not record it.
 
     Raises:
@@ -37,7 +36,7 @@ def read_lock(
     if lock.name == LOCK:
         output = uv.export(project, *selection.format_options())
         check_lock(lock, read_toml(lock), project, contents, selection.extras)
-        return parse_toml(output, lock)
+        return output
     try:
         if lock.suffix == ".toml":
             locked = read_pylock(lock, selection)

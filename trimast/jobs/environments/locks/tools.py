@@ -1,6 +1,6 @@
 """Reads the locks of Poetry and PDM with the library of that tool, in another interpreter.
 
-An exporter gets a `Selection` as JSON. Its last line of output is the data of a pylock.toml as
+An exporter gets the selection as JSON. Its last line of output is the data of a pylock.toml as
 JSON, or `{"remedy": COMMAND}` if the lock must be written again.
 """
 
@@ -10,13 +10,15 @@ import subprocess
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.jobs.environments.declarations import CannotDescribe, Selection
+from trimast.jobs.environments.declarations import CannotDescribe, DependencySelection
+from trimast.jobs.environments.public_index import PYPI
 from trimast.jobs.environments.uv_commands import OPTIONAL_TIMEOUT_S, Uv
 
-_TESTED_RELEASES: Final = {"poetry": "poetry>=2.5,<2.6", "pdm": "pdm>=2.29,<2.30"}
+_TESTED_RELEASES: Final = {"poetry": "poetry>=2.5,<2.6", "pdm": "pdm[locked]>=2.29,<2.30"}
+"""Without its extra `locked`, PDM 2.29 gets hishel 2, with which it cannot open a session."""
 
 
-def export_with_tool(lock: Path, selection: Selection, uv: Uv) -> dict[str, Any]:
+def export_with_tool(lock: Path, selection: DependencySelection, uv: Uv) -> dict[str, Any]:
     """Return the selected packages of a poetry.lock or a pdm.lock. Raises CannotDescribe."""
     tool = lock.stem
     exporter = Path(__file__).with_name(f"export_{tool}.py")
@@ -31,6 +33,10 @@ def export_with_tool(lock: Path, selection: Selection, uv: Uv) -> dict[str, Any]
     exported: dict[str, Any] = json.loads(output.splitlines()[-1])
     if remedy := exported.get("remedy"):
         raise CannotDescribe(f"{lock} is out of date or incomplete; run: {remedy}")
+    for package in exported["packages"]:
+        files = filter(None, [package.get("sdist"), *package.get("wheels", ())])
+        if lock.stem == "poetry" and any(files):
+            package.setdefault("index", PYPI)  # Poetry records every other source.
     return exported
 
 

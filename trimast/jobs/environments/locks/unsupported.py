@@ -20,14 +20,11 @@ def check_supported(path: Path) -> None:
         raise CannotDescribe(f"only the lock of {path} can be used; run: pipenv lock")
     if path.name in PIXI_FILES:
         tool = "pixi"
-        script = '"$MESOS_SANDBOX/pixi" run --locked COMMAND'
+        script = "./pixi run --locked COMMAND"
     elif path.name in CONDA_FILES or path.suffix in (".yml", ".yaml"):
         tool = "micromamba"
         file = shlex.quote(os.path.relpath(path))
-        script = (
-            f'm="$MESOS_SANDBOX/micromamba"; "$m" create -qy -p ./.conda-env -f {file}'
-            ' && "$m" run -p ./.conda-env COMMAND'
-        )
+        script = f"./{tool} create -qy -p ./.mamba -f {file} && ./{tool} run -p ./.mamba COMMAND"
     else:
         return
     raise CannotDescribe(
@@ -37,14 +34,12 @@ def check_supported(path: Path) -> None:
     )
 
 
-def check_resolvable(directory: Path) -> None:
-    """Raise CannotDescribe if a project without a lock has settings that uv would ignore."""
+def find_required_tool(directory: Path) -> str | None:
+    """Return the tool that must lock a project, because uv would ignore its settings."""
     tools = read_toml(directory / PYPROJECT).get("tool", {})
     poetry = tools.get("poetry", {})
-    needs_tool = {
-        "poetry": "source" in poetry or not poetry.get("package-mode", True),
-        "pdm": bool(tools.get("pdm", {}).keys() & {"source", "resolution"}),
-    }
-    for tool, is_needed in needs_tool.items():
-        if is_needed:
-            raise CannotDescribe(f"only {tool} can resolve {directory}; run: {tool} lock")
+    if "source" in poetry or ("dependencies" in poetry and not poetry.get("package-mode", True)):
+        return "poetry"
+    if tools.get("pdm", {}).keys() & {"source", "resolution"}:
+        return "pdm"
+    return None
