@@ -98,10 +98,10 @@ def test_versions_are_kept_until_an_input_changes(
 @pytest.mark.long
 def test_a_requirements_file_may_include_others_and_local_packages(project: Path) -> None:
     wheel = publish(project / "my wheels", "gamma", "1.0")
-    write_files(project, {"requirements.txt": "-r more.txt", "more.txt": "beta"})
-    assert list_packages(obtain("requirements.txt").data) == ["beta==2.0"]
+    write_files(project, {"base.txt": "-r more.txt", "more.txt": "beta"})
+    assert list_packages(obtain("base.txt").data) == ["beta==2.0"]
     write_files(project, {"more.txt": f"-e .\ngamma @ {wheel.as_uri()}"})
-    assert set(list_packages(obtain("requirements.txt").data)) == {*OF_PROJECT, "wheels/gamma"}
+    assert set(list_packages(obtain("base.txt").data)) == {*OF_PROJECT, "wheels/gamma"}
     assert list_packages(obtain(str(wheel)).data) == ["wheels/gamma"]
 
 
@@ -190,8 +190,8 @@ def test_an_edit_of_an_included_file_is_noticed(
 ) -> None:
     monkeypatch.setenv("PINS", "more.txt")
     for pin in ("beta==1.0", "beta==2.0"):
-        write_files(project, {"requirements.txt": line, "more.txt": pin, "my pins.txt": pin})
-        assert list_packages(obtain("requirements.txt").data) == [pin]
+        write_files(project, {"base.txt": line, "more.txt": pin, "my pins.txt": pin})
+        assert list_packages(obtain("base.txt").data) == [pin]
 
 
 @pytest.mark.long
