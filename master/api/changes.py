@@ -242,7 +242,7 @@ class Change:
 def _outcome_of(error: ApiError) -> RequestOutcome:
     # The message may quote input that the log cannot encode.
     detail = str(error).encode(errors="backslashreplace").decode()
-    return RequestOutcome(Refused(RefusalReason.INVALID, detail[:DETAIL_CHARS_MAX]), error.status)
+    return RequestOutcome(Refused(error.refusal_reason, detail[:DETAIL_CHARS_MAX]), error.status)
 
 
 def _raise_if_refused(outcome: RequestOutcome) -> None:
@@ -250,7 +250,7 @@ def _raise_if_refused(outcome: RequestOutcome) -> None:
     if refusal is None or refusal.reason is RefusalReason.NOTHING_TO_DO:
         return
     if outcome.http_status:
-        raise ApiError(outcome.http_status, refusal.detail)
+        raise ApiError.from_outcome(refusal, outcome.http_status)
     raise ApiError.from_refusal(refusal)
 
 

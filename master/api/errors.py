@@ -44,6 +44,19 @@ class ApiError(Exception):
         error.reason = _REASONS.get(refusal.reason)
         return error
 
+    @classmethod
+    def from_outcome(cls, refusal: Refused, status: int) -> "ApiError":
+        """Return the error that was stored with this status and its `refusal_reason`."""
+        return cls(status, refusal.detail, reason=_REASONS.get(refusal.reason))
+
+    @property
+    def refusal_reason(self) -> RefusalReason:
+        """The form in which the outcome of a request stores `reason`."""
+        for refusal_reason, reason in _REASONS.items():
+            if reason is self.reason:
+                return refusal_reason
+        return RefusalReason.INVALID
+
     @property
     def is_final(self) -> bool:
         """Whether the client takes the error for the outcome, instead of trying again later."""
