@@ -25,7 +25,7 @@ class Archive(NamedTuple):
         data: The tar file from which agents build it.
         python: The version of Python, or a range.
         import_paths: The directories with the project's own packages, relative to the project.
-        built_directories: The packages that are wheels, and must not be imported from their source.
+        generated_files: A tar file with what their builds add to the project, or b"".
         expires_at_s: In seconds since the Unix epoch; None if it does not expire.
         packages, is_locked: See `Summary`.
     """
@@ -34,7 +34,7 @@ class Archive(NamedTuple):
     digest: str
     python: str
     import_paths: list[str]
-    built_directories: list[str]
+    generated_files: bytes
     fingerprints: list[Fingerprint]
     expires_at_s: float | None
     packages: list[str]
@@ -84,7 +84,7 @@ def _resolve(request: Request) -> Archive:
         digest=sha256(data).hexdigest(),
         python=contents.python,
         import_paths=contents.import_paths,
-        built_directories=contents.built_directories,
+        generated_files=contents.pack_generated_files(),
         fingerprints=contents.fingerprints,
         expires_at_s=expires_at_s,
         packages=contents.list_packages(),
@@ -106,6 +106,7 @@ def _load(path: Path) -> Archive | None:
         with path.open("rb") as file:
             header = json.loads(file.readline())
             header["fingerprints"] = [Fingerprint(*row) for row in header["fingerprints"]]
+            header["generated_files"] = file.read(header["generated_files"])
             archive = Archive(data=file.read(), **header)
     except (OSError, ValueError, TypeError, KeyError):
         return None
@@ -117,11 +118,13 @@ def _load(path: Path) -> Archive | None:
 def _store(path: Path, archive: Archive) -> None:
     header = archive._asdict()
     del header["data"]
+    header["generated_files"] = len(archive.generated_files)
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     temporary = path.with_suffix(f".{os.urandom(8).hex()}")
     try:
         with temporary.open("wb") as file:
             file.write(json.dumps(header).encode() + b"\n")
+            file.write(archive.generated_files)
             file.write(archive.data)
         temporary.replace(path)
     finally:

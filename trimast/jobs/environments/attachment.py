@@ -128,7 +128,11 @@ def attach_environment(
         "python": archive.python,
         "import_paths": archive.import_paths,
     }
-    return {**fields, "uris": [*(fields.get("uris") or ()), uri], "environment": environment}
+    uris = list(fields.get("uris") or ())
+    if archive.generated_files:  # They follow the project, and so replace those of an older build.
+        generated = api.upload(archive.generated_files)
+        uris.append({"value": generated, "output_file": ".trimast-generated.tar", "cache": True})
+    return {**fields, "uris": [*uris, uri], "environment": environment}
 
 
 def detach_environment(fields: Mapping[str, Any]) -> dict[str, Any]:

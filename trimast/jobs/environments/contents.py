@@ -13,7 +13,7 @@ from packaging.requirements import Requirement
 
 from trimast.jobs.environments.declarations import normalize_name
 from trimast.jobs.environments.inputs import Aspect, Fingerprint, take_fingerprint
-from trimast.jobs.environments.wheels import Wheel, check_size
+from trimast.jobs.environments.wheels import Member, Wheel, check_size
 
 
 class Pin(NamedTuple):
@@ -56,7 +56,7 @@ class Contents:
     pins: dict[str, list[Pin]] = field(default_factory=dict)
     wheels: dict[str, Wheel] = field(default_factory=dict)
     import_paths: list[str] = field(default_factory=list)
-    built_directories: list[str] = field(default_factory=list)
+    generated_files: dict[Path, Member] = field(default_factory=dict)
     fingerprints: list[Fingerprint] = field(default_factory=list)
     fallback_index: str = ""
     fallback_urls: dict[str, str] = field(default_factory=dict)
@@ -120,13 +120,24 @@ class Contents:
             files["fallback.txt"] = self._format_fallback().encode()
         files["python"] = self.python.encode()
         files["requirements.txt"] = self.format_pins().encode()
-        archive = io.BytesIO()
-        with tarfile.open(fileobj=archive, mode="w") as tar:
-            for name, data in sorted(files.items()):
-                member = tarfile.TarInfo(name)
-                member.size = len(data)
-                tar.addfile(member, io.BytesIO(data))
-        return archive.getvalue()
+        return _write_tar({name: Member(data) for name, data in files.items()})
+
+    def pack_generated_files(self) -> bytes:
+        """Return `Archive.generated_files`."""
+        if not self.generated_files:
+            return b""
+        return _write_tar({str(path): file for path, file in self.generated_files.items()})
+
+
+def _write_tar(files: dict[str, Member]) -> bytes:
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        for name, file in sorted(files.items()):
+            member = tarfile.TarInfo(name)
+            member.size = len(file.data)
+            member.mode = 0o755 if file.is_executable else 0o644
+            tar.addfile(member, io.BytesIO(file.data))
+    return archive.getvalue()
 
 
 def applies_here(marker: Marker | None, extra: str = "") -> bool:

@@ -16,10 +16,10 @@ from trimast.jobs.environments.declarations import (
 )
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
-_BUILD_OUTPUT: Final = ("build", "dist", "target")
+BUILD_OUTPUT: Final = ("build", "dist", "target")
 
 Aspect = Literal[
-    "text", "inline metadata", "presence", "tree", "installed packages", "index settings"
+    "text", "inline metadata", "version", "presence", "tree", "installed packages", "index settings"
 ]
 """The property of a path on which a resolution depends."""
 
@@ -62,15 +62,25 @@ def take_fingerprint(aspect: Aspect, path: Path) -> Fingerprint:
             state = os.path.expandvars(read_text(path))  # Requirements may contain ${NAME}.
         case "inline metadata":
             state = read_inline_metadata(path)
+        case "version":
+            state = read_version_lines(path)
         case "presence":
             state = os.path.exists(path)
         case "tree":
-            state = [_describe_file(file) for file in _walk_sources(str(path))]
+            state = [_describe_file(file) for file in walk_sources(str(path))]
         case "installed packages":
             state = [_describe_file(str(file)) for file in sorted(path.glob("*.dist-info"))]
         case "index settings":
             state = _read_index_settings(path)
     return Fingerprint(aspect, str(path), sha256(ascii(state).encode()).hexdigest())
+
+
+def read_version_lines(module: Path) -> list[bytes]:
+    """Return the lines of a Python file that may set its version; [] if it cannot be read."""
+    with suppress(OSError):
+        lines = module.read_bytes().splitlines()
+        return [line for line in lines if line.lstrip(b"_").lower().startswith(b"version")]
+    return []
 
 
 def _read_index_settings(directory: Path) -> list[object]:
@@ -88,7 +98,7 @@ def _read_index_settings(directory: Path) -> list[object]:
     return [indexes, read_uv_settings(os.environ), *map(read_text, files)]
 
 
-def _walk_sources(top: str) -> Iterator[str]:
+def walk_sources(top: str) -> Iterator[str]:
     """Yield a file, or the files in a directory except those that builds and imports write."""
     if not os.path.isdir(top):
         yield top
@@ -101,7 +111,7 @@ def _walk_sources(top: str) -> Iterator[str]:
         visited.add(real_path)
         ignored = {"__pycache__"}
         if "pyproject.toml" in files or "setup.py" in files:
-            ignored.update(_BUILD_OUTPUT)
+            ignored.update(BUILD_OUTPUT)
         subdirectories[:] = sorted(
             name
             for name in subdirectories

@@ -1,28 +1,44 @@
 """Adds packages from directories and files of this machine to an environment."""
 
 import io
+import os
 import sys
 from collections.abc import Mapping
+from functools import cached_property
 from importlib import metadata
 from pathlib import Path
 from typing import Any, Final
 from zipfile import ZipFile
 
 from trimast.jobs.description import as_list
+from trimast.jobs.environments.build_copies import copy_for_build, list_history_files
 from trimast.jobs.environments.contents import Contents
-from trimast.jobs.environments.declarations import PYPROJECT, normalize_name, read_toml
-from trimast.jobs.environments.inputs import Request, take_fingerprint
+from trimast.jobs.environments.declarations import (
+    PYPROJECT,
+    CannotDescribe,
+    normalize_name,
+    read_toml,
+)
+from trimast.jobs.environments.editable import EditableInstallation, mark_modules
+from trimast.jobs.environments.inputs import (
+    Request,
+    read_version_lines,
+    take_fingerprint,
+    walk_sources,
+)
 from trimast.jobs.environments.programs import find_module
 from trimast.jobs.environments.python_versions import allows_own_python
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import Wheel, read_wheel, write_metadata_wheel
+from trimast.jobs.project_files import ProjectWalk
 
-_GENERATING_TOOLS: Final = ("maturin", "scikit", "meson", "cython", "cmake", "rust", "scm", "vcs")
-"""Parts of the names of build requirements that compile or generate modules."""
+_SETTINGS: Final = (PYPROJECT, "setup.py", "setup.cfg", "MANIFEST.in", "hatch.toml")
+_NO_BUILD_INPUTS: Final = (".py", ".pyi", ".ipynb", ".md", ".rst", ".log", ".out", ".err")
+"""The suffixes of files that change often, and from which builds rarely generate anything."""
 
 
 class LocalPackages:
-    """Adds each package as a wheel, or as an import path if its code is uploaded with the job."""
+    """Adds each package as an editable installation if it is uploaded, and otherwise whole."""
 
     def __init__(self, request: Request, contents: Contents, uv: Uv) -> None:
         self._project = request.project
@@ -51,80 +67,157 @@ class LocalPackages:
         if path.suffix == ".whl":
             self._contents.add_wheel(read_wheel(path))
         else:
-            self._build(path)
+            self._contents.add_wheel(self._build(path, original=path))
 
     def _add_directory(self, directory: Path, *, may_be_application: bool) -> None:
-        self._contents.depend_on("text", directory / PYPROJECT, directory / "setup.py")
+        self._contents.depend_on("text", *(directory / name for name in _SETTINGS))
         settings = read_toml(directory / PYPROJECT)
         table = settings.get("project", {})
-        if "dependencies" in table.get("dynamic", ()):
+        if not table or "dependencies" in table.get("dynamic", ()):
             self._contents.depend_on("tree", *_list_dependency_files(directory, settings))
-        module = normalize_name(table.get("name", "")).replace("-", "_")
+        poetry_table = settings.get("tool", {}).get("poetry", {})
+        module = normalize_name(table.get("name") or poetry_table.get("name", "")).replace("-", "_")
         if module == "trimast":
             self._contents.needs_trimast = True
             return
-        is_package = True
-        if may_be_application:
-            uv_settings = settings.get("tool", {}).get("uv", {})
-            is_package = uv_settings.get("package", "build-system" in settings)
-        root = None
-        if module and _is_pure(directory, settings):
-            root = self._find_import_root(directory, module, is_package=is_package)
-        import_path = self._find_import_path(root)
-        if import_path and (version := _find_version(table)):
-            # The wheel has no code, so an edit does not change the environment.
-            self._contents.add_wheel(write_metadata_wheel(table, version))
-            self._contents.import_paths.append(import_path)
-        elif is_package:
-            self._build_directory(directory)
+        if not may_be_application:
+            self._add_package(directory, table)
+            return
+        root = self._find_import_root(directory, module)
+        if not _is_package(directory, settings, has_module=root is not None):
+            self._add_application(table, root)
+            return
+        try:
+            self._add_package(directory, table)
+        except CannotDescribe as error:
+            error.args = (
+                f"{error}\nThe build gets only the files that are sent. If the project need not be"
+                f" installed, put `package = false` under [tool.uv] in {directory / PYPROJECT}",
+            )
+            raise
 
-    def _build_directory(self, directory: Path) -> None:
-        """Add a wheel. If possible, logs and data beside its source do not make it stale."""
+    def _add_application(self, table: Mapping[str, Any], root: Path | None) -> None:
+        """Make the module of a project without a build importable, with its console scripts."""
+        if root is None or self._project is None or not root.is_relative_to(self._project):
+            return
+        self._contents.import_paths.append(str(root.relative_to(self._project)))
+        if "name" in table and (version := _find_version(table)):
+            self._contents.add_wheel(write_metadata_wheel(table, version))
+
+    def _find_import_root(self, directory: Path, module: str) -> Path | None:
+        """Return the directory with the module that is named after the project, if there is one."""
+        for root in (directory / "src", directory):
+            self._contents.depend_on("presence", root / module, root / f"{module}.py")
+            if module and find_module(root, module):
+                return root
+        return None
+
+    def _add_package(self, directory: Path, table: Mapping[str, Any]) -> None:
+        project = self._project
+        files = []
+        if project is not None and directory.is_relative_to(project):
+            files = [file for file in self._sent_files if file.is_relative_to(directory)]
+        if project is not None and files:
+            wheel = self._add_editable(directory, project, files)
+        else:
+            files = _list_files(directory)
+            wheel = self._add_whole(directory, files)
+        if "version" not in table:
+            self._depend_on_version(wheel.version, directory, files)
+
+    @cached_property
+    def _sent_files(self) -> list[Path]:
+        assert self._project is not None
+        return _list_files(self._project)
+
+    def _add_editable(self, directory: Path, project: Path, files: list[Path]) -> Wheel:
+        """Add a package that tasks import from their sandbox."""
+        contents = self._contents
+        fingerprints = {file: take_fingerprint("tree", file) for file in files}
+        # Settings often name a README or a license that is a link to one outside the project.
+        links = [path for path in directory.iterdir() if path.is_symlink() and path.is_file()]
+        with copy_for_build(directory, {*files, *links}, project) as copy:
+            origins = mark_modules(copy, directory.relative_to(project))
+            built = self._build(copy, original=directory)
+        installation = EditableInstallation(built, origins, project, files)
+        contents.add_wheel(installation.wheel)
+        contents.import_paths += map(str, installation.import_paths)
+        contents.generated_files |= installation.generated
+        for package, home in installation.homes.items():
+            if package.parent not in installation.homes:
+                contents.depend_on("presence", project / home, project / home / "__init__.py")
+        if not (installation.homes or installation.import_paths or installation.installed):
+            contents.depend_on("tree", directory / "src")  # The first module is yet to be written.
+        contents.fingerprints += [fingerprints[file] for file in _list_inputs(installation, files)]
+        return built
+
+    def _add_whole(self, directory: Path, files: list[Path]) -> Wheel:
+        """Add a package that is not uploaded. If possible, logs beside it do not make it stale."""
         sources = _list_sources(directory)
         self._contents.depend_on("tree", *sources)
         whole_tree = take_fingerprint("tree", directory)
-        self._contents.built_directories.append(str(directory))
-        wheel = self._build(directory)
+        # The backend decides whether ignored files inside a package belong to it.
+        paths = [Path(file) for source in sources for file in walk_sources(str(source))]
+        paths += directory.iterdir()
+        with copy_for_build(directory, {*files, *filter(Path.is_file, paths)}, None) as copy:
+            wheel = self._build(copy, original=directory)
+        self._contents.add_wheel(wheel)
         if not _is_made_of(wheel, sources):
             self._contents.fingerprints.append(whole_tree)
+        return wheel
 
-    def _find_import_root(self, directory: Path, module: str, *, is_package: bool) -> Path | None:
-        """Return the directory with the modules, or None if only the build system knows it."""
-        source = directory / "src"
-        for root in (source, directory):
-            self._contents.depend_on("presence", root, root / module, root / f"{module}.py")
-            if find_module(root, module):
-                return root
-        if is_package and source.is_dir() and not (source / "__init__.py").exists():
-            return source
-        return None
+    def _depend_on_version(self, version: str, directory: Path, files: list[Path]) -> None:
+        """Notice a change of a version that the backend takes from Git or from a file."""
+        self._contents.depend_on("tree", *list_history_files(directory))
+        for file in files:
+            if file.stem.strip("_.").lower() in ("version", "about"):
+                self._contents.depend_on("tree", file)
+            elif file.suffix == ".py" and version.encode() in b"".join(read_version_lines(file)):
+                self._contents.depend_on("version", file)
 
-    def _find_import_path(self, root: Path | None) -> str | None:
-        """Return the path that a directory has in the sandbox, if it is uploaded."""
-        if root is None or self._project is None or not root.is_relative_to(self._project):
-            return None
-        if root.is_relative_to(Path(sys.prefix, "src")) and sys.prefix != sys.base_prefix:
-            return None  # pip clones editable packages into the virtual environment.
-        return str(root.relative_to(self._project))
-
-    def _build(self, source: Path) -> Wheel:
+    def _build(self, source: Path, *, original: Path) -> Wheel:
         python = self._contents.python
         if allows_own_python(python):
             python = sys.executable
-        wheel = self._uv.build(source, python)
-        self._contents.add_wheel(wheel)
-        return wheel
+        return self._uv.build(source, python, original=original)
 
 
-def _is_pure(directory: Path, settings: Mapping[str, Any]) -> bool:
-    """Return whether a package can be imported from its source, without a build."""
-    requirements = " ".join(settings.get("build-system", {}).get("requires", ())).lower()
-    if any(tool in requirements for tool in _GENERATING_TOOLS):
-        return False
-    if {"scripts", "gui-scripts", "entry-points"} & set(settings["project"].get("dynamic", ())):
-        return False
-    has_extensions = "ext-modules" in settings.get("tool", {}).get("setuptools", {})
-    return not (has_extensions or (directory / "setup.py").exists())
+def _is_package(directory: Path, settings: Mapping[str, Any], *, has_module: bool) -> bool:
+    """Return whether the tool that manages a project would install it."""
+    tools = settings.get("tool", {})
+    for tool, key in (("uv", "package"), ("poetry", "package-mode"), ("pdm", "distribution")):
+        if key in tools.get(tool, {}):
+            return bool(tools[tool][key])
+    if settings.get("build-system", {}).get("build-backend", "").startswith("poetry"):
+        # `poetry init` names a build system also for a directory of scripts.
+        return has_module or "packages" in tools.get("poetry", {})
+    return "build-system" in settings or "setuptools" in tools or (directory / "setup.py").exists()
+
+
+def _list_files(directory: Path) -> list[Path]:
+    """Return the files that an upload of a directory has, also those behind its links."""
+    entries = list(ProjectWalk(directory, (), skips_unreadable=True))
+    files = [Path(entry.path) for entry in entries if not (entry.is_directory or entry.link)]
+    linked = []
+    for link in (Path(entry.path) for entry in entries if entry.link):
+        target = os.path.realpath(link)
+        linked += [link / file.relative_to(target) for file in files if file.is_relative_to(target)]
+    return files + linked
+
+
+def _list_inputs(installation: EditableInstallation, files: list[Path]) -> list[Path]:
+    """Return the files on which the output of a build may depend. No backend reports them."""
+    outputs = [*installation.generated, *installation.installed]
+    # A module may have been compiled, rewritten or installed as a script.
+    stems = {path.name.partition(".")[0] for path in outputs}
+    has_only_versions = all("version" in stem.lower() for stem in stems)
+    inputs = []
+    for file in files:
+        is_build_script = bool({"build", "setup"}.intersection(file.stem.split("_")))
+        may_be_input = is_build_script or file.suffix not in _NO_BUILD_INPUTS
+        if file.stem in stems or (may_be_input and not has_only_versions):
+            inputs.append(file)
+    return inputs
 
 
 def _find_version(table: Mapping[str, Any]) -> str | None:

@@ -81,12 +81,12 @@ class Uv:
         overrides = {"UV_INDEX": index, "UV_INDEX_STRATEGY": "first-index"} if index else {}
         self._run([*command, "-r", str(requirements)], directory, "download it", overrides)
 
-    def build(self, source: Path, python: str) -> Wheel:
-        """Return the wheel of a directory or a source distribution."""
-        directory = source if source.is_dir() else source.parent
+    def build(self, source: Path, python: str, *, original: Path) -> Wheel:
+        """Return the wheel of a directory or a source distribution, with settings of `original`."""
+        directory = original if original.is_dir() else original.parent
         with TemporaryDirectory(prefix="trimast-") as output:
             command = ["build", "--wheel", "--python", python, "--out-dir", output, str(source)]
-            self._run(command, directory, f"build {source}")
+            self._run(command, directory, f"build {original}")
             [wheel] = Path(output).glob("*.whl")
             return read_wheel(wheel)
 

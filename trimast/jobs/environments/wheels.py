@@ -33,6 +33,17 @@ class Wheel(NamedTuple):
     def name(self) -> str:
         return normalize_name(self.filename.partition("-")[0])
 
+    @property
+    def version(self) -> str:
+        return self.filename.split("-")[1]
+
+
+class Member(NamedTuple):
+    """A file in a wheel."""
+
+    data: bytes
+    is_executable: bool = False
+
 
 def check_size(name: str, size_bytes: int) -> None:
     if size_bytes > BYTES_MAX:
@@ -81,6 +92,37 @@ def write_wheel(
         rows.writerow([record_name, "", ""])
         _add_member(archive, record_name, record.getvalue().encode(), is_executable=False)
     return Wheel(f"{stem}-{_compress_tags(description)}.whl", packed.getvalue())
+
+
+def read_members(wheel: Wheel) -> dict[Path, Member]:
+    """Return the files of a wheel, with `.data` and `.dist-info` for its special directories."""
+    members = {}
+    with zipfile.ZipFile(io.BytesIO(wheel.data)) as archive:
+        for info in archive.infolist():
+            if info.is_dir():
+                continue
+            top, *rest = info.filename.split("/")
+            if rest and top.endswith((".data", ".dist-info")):
+                top = Path(top).suffix
+            path = Path(top, *rest)
+            if top == ".data" and rest[0] in ("purelib", "platlib"):
+                path = Path(*rest[1:])
+            mode = info.external_attr >> 16
+            members[path] = Member(archive.read(info), is_executable=bool(mode & 0o100))
+    return members
+
+
+def rewrite_wheel(members: Mapping[Path, Member]) -> Wheel:
+    """Return a wheel with files as `read_members` returns them."""
+    files = {str(path): member.data for path, member in members.items()}
+    files.pop(".dist-info/RECORD", None)
+    return write_wheel(
+        files[".dist-info/METADATA"].decode(),
+        files,
+        entry_points=files.get(".dist-info/entry_points.txt", b"").decode(),
+        description=files[".dist-info/WHEEL"].decode(),
+        executables={str(path) for path, member in members.items() if member.is_executable},
+    )
 
 
 def write_metadata_wheel(project: Mapping[str, Any], version: str) -> Wheel:

@@ -183,10 +183,6 @@ def _list_import_paths(
         return ()
     directories = [Path(os.path.realpath(entry)) for entry in sys.path]
     if archive is not None:
-        # The source of a built package lacks its compiled modules, and would hide its wheel.
-        built = archive.built_directories
-        hidden = {Path(directory, name) for directory in built for name in ("src", "python")}
-        directories = [directory for directory in directories if directory not in hidden]
         directories += [project / path for path in archive.import_paths]
     if main is not None:
         directories.append(main.directory)

@@ -285,7 +285,7 @@ def test_an_archive_expires_whichever_way_the_clock_moves(
         "",
         "",
         [],
-        [],
+        b"",
         fingerprints=[],
         expires_at_s=expires_at_s,
         packages=[],
