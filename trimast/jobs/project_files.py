@@ -137,6 +137,8 @@ class ProjectWalk:
         if child.name in (".git", "__pycache__") or is_excluded(name, self.exclude):
             return False
         may_be_directory = child.is_symlink() or child.is_dir()
+        if may_be_directory and _is_setuptools_output(child.path):
+            return False
         return not (may_be_directory and any(_has(child, marker) for marker in _CACHE_MARKERS))
 
     def _classify(
@@ -240,6 +242,16 @@ def _is_lfs_pointer(entry: Entry) -> bool:
         return False
     with open(entry.path, "rb") as file:
         return file.read(len(_LFS_HEADER)) == _LFS_HEADER
+
+
+def _is_setuptools_output(directory: str) -> bool:
+    """Return whether a directory has old metadata or modules, which would hide the current ones."""
+    if not directory.endswith("/build"):
+        return directory.endswith(".egg-info")
+    if not any(Path(directory).with_name(name).exists() for name in ("pyproject.toml", "setup.py")):
+        return False
+    patterns = ("bdist.*", "lib.*-*", "temp.*-*", "lib/**/*.py")
+    return any(any(Path(directory).glob(pattern)) for pattern in patterns)
 
 
 def is_excluded(name: str, patterns: Sequence[str]) -> bool:

@@ -33,7 +33,8 @@ def copy_for_build(directory: Path, files: Iterable[Path], project: Path | None)
 
         mirror(directory).mkdir(parents=True, exist_ok=True)
         for file in files:
-            _copy_file(file, mirror(file))
+            if file.name != "CMakeCache.txt":  # It would lead the build to the original.
+                _copy_file(file, mirror(file))
         for parent in directory.relative_to(top).parents:
             for neighbor in (top / parent).iterdir():
                 if neighbor.name not in (".git", *BUILD_OUTPUT) and not mirror(neighbor).exists():

@@ -30,6 +30,7 @@ from trimast.jobs.environments.programs import find_module
 from trimast.jobs.environments.python_versions import allows_own_python
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import Wheel, read_wheel, write_metadata_wheel
+from trimast.jobs.packs import Entry
 from trimast.jobs.project_files import ProjectWalk
 
 _SETTINGS: Final = (PYPROJECT, "setup.py", "setup.cfg", "MANIFEST.in", "hatch.toml")
@@ -142,7 +143,9 @@ class LocalPackages:
         installation = EditableInstallation(built, origins, project, files)
         contents.add_wheel(installation.wheel)
         contents.import_paths += map(str, installation.import_paths)
-        contents.generated_files |= installation.generated
+        for path, member in installation.generated.items():
+            parent = (project / path.parent).resolve()  # Agents unpack nothing through a link.
+            contents.generated_files[parent.relative_to(project) / path.name] = member
         for package, home in installation.homes.items():
             if package.parent not in installation.homes:
                 contents.depend_on("presence", project / home, project / home / "__init__.py")
@@ -196,7 +199,8 @@ def _is_package(directory: Path, settings: Mapping[str, Any], *, has_module: boo
 
 def _list_files(directory: Path) -> list[Path]:
     """Return the files that an upload of a directory has, also those behind its links."""
-    entries = list(ProjectWalk(directory, (), skips_unreadable=True))
+    walk = ProjectWalk(directory, (), skips_unreadable=True)
+    entries = [found for found in walk if isinstance(found, Entry)]
     files = [Path(entry.path) for entry in entries if not (entry.is_directory or entry.link)]
     linked = []
     for link in (Path(entry.path) for entry in entries if entry.link):

@@ -12,7 +12,7 @@ from typing import Any, Final
 from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import CannotDescribe, ConflictingUrls, Unsatisfiable
 from trimast.jobs.environments.inputs import OWN_PYTHON
-from trimast.jobs.environments.wheels import Wheel, read_wheel
+from trimast.jobs.environments.wheels import Wheel, read_members, read_wheel, rewrite_wheel
 from trimast.process import uv_messages
 from trimast.process.package_index import index_variables
 from trimast.process.uv import find_uv
@@ -21,8 +21,6 @@ TIMEOUT_S: Final = 1800
 OPTIONAL_TIMEOUT_S: Final = 120
 _CHARS_SHOWN: Final = 8_000
 _AS_LOCK: Final = ("--no-header", "--format", "pylock.toml")
-_ZIP_EPOCH: Final = "315532800"
-"""The start of 1980, the earliest time that a wheel can record."""
 
 
 class Uv:
@@ -88,7 +86,8 @@ class Uv:
             command = ["build", "--wheel", "--python", python, "--out-dir", output, str(source)]
             self._run(command, directory, f"build {original}")
             [wheel] = Path(output).glob("*.whl")
-            return read_wheel(wheel)
+            # This drops its timestamps. SOURCE_DATE_EPOCH would change a version from Git.
+            return rewrite_wheel(read_members(read_wheel(wheel)))
 
     def _run(
         self,
@@ -97,11 +96,15 @@ class Uv:
         purpose: str,
         overrides: Mapping[str, str] | None = None,
     ) -> str:
-        variables = {**os.environ, **index_variables(os.environ), "SOURCE_DATE_EPOCH": _ZIP_EPOCH}
+        variables = {**os.environ, **index_variables(os.environ)}
         for name in ("UV_LOCKED", "UV_PROJECT", "UV_WORKING_DIR"):  # They contradict our arguments.
             variables.pop(name, None)
         variables.update(overrides or {})
+        scratch = TemporaryDirectory(prefix="trimast-")
         try:
+            if "compile" in command:
+                variables["DIST_EXTRA_CONFIG"] = _redirect_egg_info(scratch.name)
+                variables["SETUPTOOLS_SCM_WRITE_TO_SOURCE"] = "0"
             result = subprocess.run(
                 [find_uv(), "--color", "never", "--no-progress", *command],
                 cwd=directory,
@@ -115,6 +118,8 @@ class Uv:
             )
         except subprocess.TimeoutExpired:
             raise CannotDescribe(f"uv did not {purpose} within {self._timeout_s} s") from None
+        finally:
+            scratch.cleanup()
         if result.returncode == 0:
             return result.stdout
         message = f"uv cannot {purpose}:\n{redact(result.stderr)[-_CHARS_SHOWN:].rstrip()}"
@@ -124,3 +129,13 @@ class Uv:
         if uv_messages.is_unsatisfiable(result.stderr) and command[0] == "pip":
             raise Unsatisfiable(message)
         raise CannotDescribe(message)
+
+
+def _redirect_egg_info(directory: str) -> str:
+    """Return a configuration file with which setuptools writes metadata to a directory.
+
+    uv asks the backend for dynamic dependencies in the user's own directory.
+    """
+    settings = Path(directory, "setuptools.cfg")
+    settings.write_text(f"[egg_info]\negg_base = {directory}\n", encoding="utf-8")
+    return str(settings)

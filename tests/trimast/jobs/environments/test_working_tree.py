@@ -72,7 +72,8 @@ def run_task(archive: Archive, code: str) -> str:
     agent = Path.cwd().with_name("agent")
     shutil.rmtree(agent, ignore_errors=True)
     sandbox = agent / "sandbox"
-    files = [entry for entry in ProjectWalk(Path.cwd(), ()) if not entry.is_directory]
+    selection, _ = ProjectWalk(Path.cwd(), ()).take(entries_max=100)
+    files = [entry for entry in selection.entries if not entry.is_directory]
     write_files(sandbox, {entry.name: Path(entry.path).read_text() for entry in files})
     if archive.generated_files:
         with tarfile.open(fileobj=io.BytesIO(archive.generated_files)) as tar:
@@ -154,7 +155,7 @@ def test_a_version_comes_from_git(project: Path, directory: str, root: str) -> N
     write_files(project, {".gitignore": "_version.py", ".env": "", "docs/index.md": ""})
     write_files(project / directory, {"pyproject.toml": text, "src/kit/__init__.py": ""})
     git("init", "add .", "commit -m first", "tag v2.5")
-    archive = submit(f"{directory}pyproject.toml")
+    archive = submit(f"./{directory}")
     code = "import kit._version as v; print(v.__file__, v.version)"
     assert run_task(archive, code) == f"{directory}src/kit/_version.py 2.5"
     write_files(project / directory, {"src/kit/__init__.py": "EDITED = True"})
