@@ -4,6 +4,7 @@ import io
 import os
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import cached_property
 from importlib import metadata
 from pathlib import Path
@@ -181,7 +182,12 @@ class LocalPackages:
     def _build(self, source: Path, *, original: Path) -> Wheel:
         python = self._contents.python
         if allows_own_python(python):
-            python = sys.executable
+            return self._uv.build(source, sys.executable, original=original)
+        # This machine may lack the job's Python, which only extension modules need.
+        with suppress(CannotDescribe):
+            wheel = self._uv.build(source, sys.executable, original=original)
+            if "py3-none-" in wheel.filename:
+                return wheel
         return self._uv.build(source, python, original=original)
 
 
