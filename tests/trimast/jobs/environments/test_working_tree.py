@@ -59,11 +59,16 @@ def git(*commands: str) -> None:
         subprocess.run(["git", *identity, *command.split()], check=True)
 
 
+def list_modification_times() -> dict[Path, int]:
+    """Describe the working tree. Git may refresh its own index whenever it is asked."""
+    return {path: path.stat().st_mtime_ns for path in Path().rglob("*") if ".git" not in path.parts}
+
+
 def submit(entry: str = "pyproject.toml") -> Archive:
     """Return the archive of the current directory, and check that nothing was written there."""
-    before = {path: path.stat().st_mtime_ns for path in Path().rglob("*")}
+    before = list_modification_times()
     archive = obtain_archive(Request((entry,), Path.cwd()))
-    assert {path: path.stat().st_mtime_ns for path in Path().rglob("*")} == before
+    assert list_modification_times() == before
     return archive
 
 
