@@ -55,6 +55,7 @@ from trimast.model.command import Uri
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.process_options import Environment
 from trimast.model.units import MIB
+from trimast.process import uv_messages
 from trimast.process.tree_walk import walk_tree
 from trimast.process.uv import find_uv
 
@@ -277,6 +278,12 @@ class Builder:
         if output is None:
             return
         check_index(output)
+        if uv_messages.is_unsatisfiable(output) or uv_messages.is_hash_mismatch(output):
+            raise BuildFailed(
+                f"{summarize(output)} (if the agent's index lacks your package, depend on its wheel"
+                " file, which is then sent with the job)",
+                output,
+            )
         raise BuildFailed(summarize(output) or "uv has failed", output)
 
     def _check_executable(self, cache: Path) -> None:

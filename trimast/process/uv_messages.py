@@ -48,3 +48,8 @@ def is_unsatisfiable(output: str) -> bool:
 def has_conflicting_urls(output: str) -> bool:
     """Return whether the requirements name two sources for one package."""
     return "conflicting URLs" in output
+
+
+def is_hash_mismatch(output: str) -> bool:
+    """Return whether a downloaded file is not the one that the requirements name."""
+    return "Hash mismatch" in output

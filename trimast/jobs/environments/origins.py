@@ -10,7 +10,7 @@ import re
 import sys
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from functools import cached_property
+from functools import cached_property, partial
 from importlib.metadata import Distribution
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
@@ -72,14 +72,18 @@ class PackageOrigins:
         """Leave only pins with hashes and without credentials, and add wheels for the others."""
         contents = self._contents
         private = self._separate_private()
-        with TemporaryDirectory(prefix="trimast-") as temporary:
-            fetched = []
-            for pin in private:
-                if self._applies(pin):
-                    distribution = pin.installed or self._fetch(pin, directory, Path(temporary))
-                    fetched.append((pin, distribution))
-                elif pin.hashes and not pin.requirement.url:
-                    contents.add_pin(pin)  # An agent of another kind must not silently lack it.
+        needed = []
+        for pin in private:
+            if self._applies(pin):
+                needed.append(pin)
+            elif pin.hashes and not pin.requirement.url:
+                contents.add_pin(pin)  # An agent of another kind must not silently lack it.
+        with (
+            TemporaryDirectory(prefix="trimast-") as temporary,
+            ThreadPoolExecutor(_PARALLEL_QUERIES) as pool,
+        ):
+            fetch = partial(self._fetch, directory=directory, temporary=Path(temporary))
+            fetched = zip(needed, pool.map(fetch, needed), strict=True)
             # The smallest come first, so that few packages are left over if not all fit.
             for pin, distribution in sorted(fetched, key=lambda pair: _measure(pair[1])):
                 self._deliver(pin, distribution, directory)
@@ -95,7 +99,7 @@ class PackageOrigins:
             elif not pin.installed and self._find_public_hashes(pin):
                 lines.append(str(pin))
             elif self._applies(pin):
-                distribution = pin.installed or self._fetch(pin, directory, temporary)
+                distribution = self._fetch(pin, directory, temporary)
                 wheel = write_wheel(read_metadata(distribution), {})
                 (temporary / wheel.filename).write_bytes(wheel.data)
                 lines.append(f"{name} @ {(temporary / wheel.filename).as_uri()}")
@@ -166,19 +170,23 @@ class PackageOrigins:
         return marker.evaluate(environment)
 
     def _fetch(self, pin: Pin, directory: Path, temporary: Path) -> Distribution:
-        """Let uv download, verify and build a package, and install it below `temporary`."""
+        """Return the installation of a pin. If it has none, uv makes one below `temporary`."""
+        if pin.installed:
+            return pin.installed
         prefix = Path(mkdtemp(dir=temporary))
         logins = self._list_logins(directory)
-        index = ""
+        indexes = {}
         if pin.files and not pin.requirement.url:
             requirements = prefix / "pylock.toml"
             requirements.write_text(_format_lock(pin, logins), encoding="utf-8")
         else:
             requirements = prefix / "requirements.txt"
             requirements.write_text(self._format_with_login(pin, directory), encoding="utf-8")
-            index = add_login(pin.index_url, logins)
+            indexes = _select_indexes(pin, logins)
         try:
-            self._uv.install(requirements, prefix, directory, self._choose_python(), index=index)
+            self._uv.install(
+                requirements, prefix, directory, self._choose_python(), indexes=indexes
+            )
         except (CannotDescribe, Unsatisfiable) as error:
             source = pin.requirement.url or pin.index_url or next(iter(pin.files), "your index")
             raise CannotDescribe(
@@ -207,6 +215,8 @@ class PackageOrigins:
             self._contents.depend_on("tree", path)
             self._send(read_wheel(path))
         elif size_bytes <= room_bytes:
+            if pin.installed:  # Who has patched a package may do so again.
+                self._contents.depend_on("tree", *_list_modules(distribution))
             self._send(_repack(distribution, is_fetched=pin.installed is None))
         elif pin.hashes:
             warn_once(f"{by_version} is too large to send, so the agents' index must have it")
@@ -294,6 +304,17 @@ def _find_url(file: Mapping[str, Any], directory: Path) -> str:
     return str(file.get("url", ""))
 
 
+def _select_indexes(pin: Pin, logins: list[str]) -> dict[str, str]:
+    """Return the variables with which uv takes a pin from its own index."""
+    if not pin.index_url:
+        return {}
+    index = add_login(pin.index_url, logins)
+    variables = {"UV_INDEX": index, "UV_INDEX_STRATEGY": "first-index"}
+    if not pin.hashes:  # If the index lacks the package, nothing else would stop a namesake.
+        variables["UV_DEFAULT_INDEX"] = index
+    return variables
+
+
 def _format_lock(pin: Pin, logins: list[str]) -> str:
     """Return a pylock.toml with the files of a pin, from which uv chooses the one that suits."""
     lines = ['lock-version = "1.0"', 'created-by = "trimast"', "[[packages]]"]
@@ -317,6 +338,11 @@ def _repack(distribution: Distribution, *, is_fetched: bool) -> Wheel:
         return repack_installed(distribution)
     site_packages = Path(str(distribution.locate_file("")))
     return repack_installed(distribution, prefix=str(site_packages.parents[2]))
+
+
+def _list_modules(distribution: Distribution) -> list[Path]:
+    names = {file.parts[0] for file in distribution.files or ()} - {"..", "__pycache__"}
+    return [Path(str(distribution.locate_file(name))) for name in sorted(names)]
 
 
 def _measure(distribution: Distribution) -> int:

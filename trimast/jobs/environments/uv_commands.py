@@ -64,20 +64,24 @@ class Uv:
             return tomllib.loads(self._run([*command, str(file)], directory, f"find {pin}"))
 
     def install(
-        self, requirements: Path, prefix: Path, directory: Path, python: str, *, index: str
+        self,
+        requirements: Path,
+        prefix: Path,
+        directory: Path,
+        python: str,
+        *,
+        indexes: Mapping[str, str],
     ) -> None:
         """Install packages below a prefix as an agent would, without their dependencies.
 
         Args:
-            index: The index to ask first, or "".
+            indexes: Variables of uv. Other users could read a password in its arguments.
         """
         interpreter = sys.executable if python == OWN_PYTHON else python
         command = ["pip", "install", "--no-deps", "--prefix", str(prefix), "--python", interpreter]
         if sys.platform != "linux":
             command += ["--python-platform", "linux"]
-        # Other users of this machine could read a password in the arguments.
-        overrides = {"UV_INDEX": index, "UV_INDEX_STRATEGY": "first-index"} if index else {}
-        self._run([*command, "-r", str(requirements)], directory, "download it", overrides)
+        self._run([*command, "-r", str(requirements)], directory, "download it", indexes)
 
     def build(self, source: Path, python: str, *, original: Path) -> Wheel:
         """Return the wheel of a directory or a source distribution, with settings of `original`."""

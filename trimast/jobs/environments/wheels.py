@@ -55,7 +55,21 @@ def check_size(name: str, size_bytes: int) -> None:
 
 def read_wheel(path: Path) -> Wheel:
     check_size(path.name, path.stat().st_size)
-    return Wheel(path.name, path.read_bytes())
+    wheel = Wheel(path.name, path.read_bytes())
+    if _has_credentials(wheel):
+        return rewrite_wheel(read_members(wheel))
+    return wheel
+
+
+def _has_credentials(wheel: Wheel) -> bool:
+    """Return whether a wheel declares a dependency by a URL with credentials."""
+    try:
+        with zipfile.ZipFile(io.BytesIO(wheel.data)) as archive:
+            names = [name for name in archive.namelist() if name.endswith(".dist-info/METADATA")]
+            metadata = b"".join(map(archive.read, names)).decode(errors="replace")
+    except zipfile.BadZipFile as error:
+        raise CannotDescribe(f"{wheel.filename} is damaged ({error}); replace it") from None
+    return redact_dependencies(metadata) != metadata
 
 
 def write_wheel(

@@ -134,6 +134,8 @@ def test_a_private_repository_is_built_here(host: str, project: Path) -> None:
     run_uv("lock")
     (project.parent / "cache").rename("../old-cache")
     check_sent(pack("uv.lock"))
+    # Without an upload, the project is built too, and its metadata names the repository.
+    check_sent(resolve(Request(("uv.lock",))).pack())
 
 
 def test_a_failed_fetch_names_a_remedy_and_no_credentials(
