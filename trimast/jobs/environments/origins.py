@@ -5,6 +5,7 @@ a namesake. This machine fetches all other packages with its own credentials, an
 """
 
 import json
+import logging
 import os
 import re
 import sys
@@ -43,7 +44,6 @@ from trimast.jobs.environments.wheels import (
     repack_installed,
     write_wheel,
 )
-from trimast.jobs.project_files import warn_once
 
 LARGE_BYTES: Final = 64 * 2**20
 """The installed size above which a package is not sent if agents can download it."""
@@ -219,7 +219,7 @@ class PackageOrigins:
                 self._contents.depend_on("tree", *_list_modules(distribution))
             self._send(_repack(distribution, is_fetched=pin.installed is None))
         elif pin.hashes:
-            warn_once(f"{by_version} is too large to send, so the agents' index must have it")
+            _warn(f"{by_version} is too large to send, so the agents' index must have it")
             self._contents.add_pin(Pin(by_version, pin.hashes))
         else:
             raise _too_large(pin)
@@ -230,7 +230,7 @@ class PackageOrigins:
             [package] = self._uv.locate(str(pin.requirement), directory)["packages"]
         except Unsatisfiable:
             raise _too_large(pin) from None
-        warn_once(
+        _warn(
             f"the installed {pin.requirement} is too large to send, so agents get the one on your"
             " index, without any changes of yours"
         )
@@ -268,7 +268,7 @@ class PackageOrigins:
         for path in self._list_declarations():
             is_uploaded = project is not None and path.is_relative_to(project)
             if is_uploaded and any("$" not in url for url in find_logins(read_text(path))):
-                warn_once(
+                _warn(
                     f"{path} has a URL with credentials, and is a file of the project that is"
                     " uploaded; move them to ~/.netrc"
                 )
@@ -354,3 +354,7 @@ def _too_large(pin: Pin) -> CannotDescribe:
         f"with {pin.requirement.name}, the packages to send exceed {BYTES_MAX >> 20} MiB; use a"
         " lock file that takes it from an index with hashes"
     )
+
+
+def _warn(message: str) -> None:
+    logging.getLogger("trimast").warning("warning: %s", message)

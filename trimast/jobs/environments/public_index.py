@@ -1,7 +1,7 @@
 """Finds out what a package source offers without credentials, and thus to agents."""
 
+import asyncio
 import csv
-import gzip
 import html
 import io
 import json
@@ -9,18 +9,16 @@ import os
 import re
 import ssl
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cached_property
-from hashlib import file_digest
-from http import HTTPStatus
-from http.client import HTTPException
+from hashlib import sha256
 from importlib.metadata import Distribution
 from pathlib import Path
-from typing import Any, Final
-from urllib.error import HTTPError
+from typing import Final, NamedTuple
 from urllib.parse import unquote, urldefrag, urljoin, urlsplit
-from urllib.request import Request, urlopen
+from urllib.request import getproxies, proxy_bypass
 from zipfile import BadZipFile, ZipFile
 
 from packaging.tags import parse_tag
@@ -35,10 +33,21 @@ from trimast.process.package_index import index_variables, read_uv_settings
 PYPI: Final = "https://pypi.org/simple"
 TIMEOUT_S: Final = 20
 _LINK: Final = re.compile(r"href=[\"']([^\"']+)")
-_ERRORS: Final = (OSError, ValueError, EOFError, HTTPException, BadZipFile)
+_ERRORS: Final = (OSError, ValueError, BadZipFile)
+_FIRST_BYTE: Final = {"Range": "bytes=0-0"}
 _TAIL_BYTES: Final = 64 * 1024
 _TAIL_BYTES_PER_FILE: Final = 400
 """A generous size for an entry of the directory at the end of a zip file."""
+
+
+class _NotOffered(OSError):
+    """The server has responded, but not with the file."""
+
+
+class _Response(NamedTuple):
+    url: str
+    content_type: str = ""
+    content_range: str = ""
 
 
 class PublicIndex:
@@ -63,12 +72,10 @@ class PublicIndex:
         if not self._is_reachable:
             return None
         try:
-            with self._open(page, {"Accept": "text/html", "Accept-Encoding": "gzip"}) as response:
-                body = response.read()
-                if response.headers.get("Content-Encoding") == "gzip":
-                    body = gzip.decompress(body)
-                return _parse_page(body.decode(), response.url, Version(version))
-        except (HTTPError, ValueError):
+            body = bytearray()
+            response = self._get(page, {"Accept": "text/html"}, body.extend)
+            return _parse_page(body.decode(), response.url, Version(version))
+        except (_NotOffered, ValueError):
             return {}
         except _ERRORS:
             if page.startswith("file:") and os.path.isdir(unquote(urlsplit(self.url).path)):
@@ -104,9 +111,11 @@ class PublicIndex:
         """Return the hash of a file on any server, or None unless everybody can download it."""
         if has_credentials(url) or not url.startswith("http"):
             return None
-        with suppress(*_ERRORS), self._open(url, {}) as response:
-            if response.headers.get_content_type() != "text/html":  # That is a login form.
-                return known_hash or f"sha256:{file_digest(response, 'sha256').hexdigest()}"
+        digest = sha256()
+        with suppress(*_ERRORS):
+            response = self._get(url, _FIRST_BYTE if known_hash else {}, digest.update)
+            if response.content_type != "text/html":  # That would be a login form.
+                return known_hash or f"sha256:{digest.hexdigest()}"
         return None
 
     def _has_files(self, url: str, files: Mapping[str, str]) -> bool:
@@ -122,17 +131,49 @@ class PublicIndex:
 
     def _read_tail(self, url: str, size_bytes: int) -> bytes:
         # PyPI does not support ranges that count from the end.
-        with self._open(url, {"Range": "bytes=0-0"}) as response:
-            if response.status != HTTPStatus.PARTIAL_CONTENT:
-                return bytes(response.read()[-size_bytes:])
-            total_bytes = int(response.headers.get("Content-Range", "").rpartition("/")[2])
-        start = max(0, total_bytes - size_bytes)
-        with self._open(url, {"Range": f"bytes={start}-{total_bytes - 1}"}) as response:
-            return bytes(response.read())
+        body = bytearray()
+        response = self._get(url, _FIRST_BYTE, body.extend)
+        if response.content_range:  # Otherwise the server has sent the whole file.
+            total_bytes = int(response.content_range.rpartition("/")[2])
+            start = max(0, total_bytes - size_bytes)
+            body.clear()
+            self._get(url, {"Range": f"bytes={start}-{total_bytes - 1}"}, body.extend)
+        return bytes(body[-size_bytes:])
 
-    def _open(self, url: str, headers: Mapping[str, str]) -> Any:
-        request = Request(url, headers={"User-Agent": "trimast", **headers})
-        return urlopen(request, timeout=TIMEOUT_S, context=self._tls)
+    def _get(
+        self, url: str, headers: Mapping[str, str], write: Callable[[bytes], None]
+    ) -> _Response:
+        """Pass the body of a file to `write`. Raises OSError."""
+        if url.startswith("file:"):
+            write(Path(unquote(urlsplit(url).path)).read_bytes())
+            return _Response(url)
+        with ThreadPoolExecutor(1) as pool:  # The caller may have an event loop, as in a notebook.
+            return pool.submit(asyncio.run, self._request(url, headers, write)).result()
+
+    async def _request(
+        self, url: str, headers: Mapping[str, str], write: Callable[[bytes], None]
+    ) -> _Response:
+        import aiohttp  # It is slow to import, and packages from PyPI need no request.
+
+        # With `trust_env`, aiohttp would find the proxy, but also send the logins in ~/.netrc.
+        target = urlsplit(url)
+        proxy = getproxies().get(target.scheme, self._variables.get("ALL_PROXY"))
+        if proxy_bypass(target.netloc):
+            proxy = None
+        timeout = aiohttp.ClientTimeout(connect=TIMEOUT_S, sock_read=TIMEOUT_S)
+        try:
+            async with (
+                aiohttp.ClientSession(timeout=timeout) as session,
+                session.get(url, headers=headers, proxy=proxy, ssl=self._tls) as response,
+            ):
+                if not response.ok:
+                    raise _NotOffered(response.reason)
+                async for chunk in response.content.iter_any():
+                    write(chunk)
+                content_range = response.headers.get("Content-Range", "")
+                return _Response(str(response.url), response.content_type, content_range)
+        except aiohttp.ClientError as error:
+            raise OSError(str(error)) from None
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
