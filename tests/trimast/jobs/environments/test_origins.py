@@ -106,6 +106,7 @@ def test_a_private_package_of_a_project_is_sent(host: str, settings: str) -> Non
     ],
 )
 def test_a_private_package_of_a_requirements_file_is_sent(host: str, text: str) -> None:
+    Path("pyproject.toml").unlink()
     Path("requirements.txt").write_text(text.replace("HOST", host))
     check_sent(pack("requirements.txt"))
 
