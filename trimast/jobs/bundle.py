@@ -10,7 +10,6 @@ from typing import Any, Final
 from trimast.jobs import packs
 from trimast.jobs.description import BadDescription, as_list
 from trimast.jobs.environments.layout import check_reserved_paths, find_base
-from trimast.jobs.environments.summary import Cause, Omission, Selection
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
@@ -21,6 +20,7 @@ from trimast.jobs.project_files import (
     is_excluded,
     select_implicit,
 )
+from trimast.jobs.selection import Cause, Omission, Selection
 from trimast.model.command import Uri, is_link_inside, is_output_name, redact_uri
 from trimast.model.units import format_mib
 from trimast.net.api_client import ApiClient

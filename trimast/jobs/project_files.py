@@ -14,10 +14,10 @@ from typing import Final, NamedTuple
 
 from trimast.auth.identity_directory import KEY_FILE, MASTERS_FILE
 from trimast.jobs.description import BadDescription
-from trimast.jobs.environments.summary import Cause, Omission, Selection
 from trimast.jobs.gitignore import IgnoreRules, TrackedFiles, read_outer_rules
 from trimast.jobs.packs import Entry
 from trimast.jobs.project import can_be_project
+from trimast.jobs.selection import Cause, Omission, Selection
 from trimast.model.units import MIB, format_mib
 
 IMPLICIT_BYTES_MAX: Final = 256 * MIB

@@ -26,7 +26,8 @@ from trimast.jobs.environments.layout import (
     translate_paths,
 )
 from trimast.jobs.environments.sources import Sources
-from trimast.jobs.environments.summary import Selection, Summary, summarize
+from trimast.jobs.environments.summary import Summary, summarize
+from trimast.jobs.selection import Selection
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.net.api_client import ApiClient
 

@@ -5,46 +5,16 @@
 
 import os
 from collections.abc import Iterable, Sequence
-from enum import Enum
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from trimast.jobs.environments.sources import Sources
+from trimast.jobs.selection import Omission, Selection
 
 if TYPE_CHECKING:  # Every submission imports this module, and these are slow to import.
     from trimast.jobs.environments.archives import Archive
     from trimast.jobs.environments.own_environment import Comparison
     from trimast.jobs.packs import Entry
-
-
-class Cause(Enum):
-    """The reason why a job lacks something of its project. The values are shown to the user."""
-
-    IGNORED = "ignored by Git"
-    SECRET = "may be secret"
-    OUTSIDE = "link that leaves the project"
-    UNREADABLE = "not readable"
-    COLLISION = "name taken in the sandbox"
-    LFS_POINTER = "only a Git LFS pointer"
-    EMPTY_SUBMODULE = "submodule not checked out"
-
-
-class Omission(NamedTuple):
-    """A file or a whole directory that a job lacks, with its absolute path on this machine."""
-
-    path: str
-    cause: Cause
-
-
-class Selection(NamedTuple):
-    """The files that travel with a job, and those of its project that do not.
-
-    Attributes:
-        omissions: They include neither caches nor what the user has excluded.
-    """
-
-    entries: Sequence["Entry"] = ()
-    omissions: Sequence[Omission] = ()
 
 
 class Summary(NamedTuple):

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from trimast.jobs.environments.summary import Cause, Omission, Summary
+from trimast.jobs.environments.summary import Summary
+from trimast.jobs.selection import Cause, Omission
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_mib
 

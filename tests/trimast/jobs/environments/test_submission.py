@@ -90,7 +90,9 @@ def test_masters_of_release_1_0_still_take_what_they_took() -> None:
 def test_local_workers_need_nothing() -> None:
     client = JobApi(AcceptingApi(), is_local=True)
     fields = {"masters": "a:1", "project": "none", "requirements": "none"}
-    assert prepare(client, masters="a:1") == WorkerSetup([sys.executable], fields, (), "")
+    setup = prepare(client, masters="a:1")
+    assert setup.fields.pop("provenance")["program"] == "train.py"
+    assert setup == WorkerSetup([sys.executable], fields, (), "")
     assert prepare(client, files=["inline.py"], requirements="none").fields["clean"]
 
 

@@ -1,0 +1,38 @@
+"""The values that say which files travel with a job, and why others do not."""
+
+from collections.abc import Sequence
+from enum import Enum
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:  # Every submission imports this module, and that one is slow to import.
+    from trimast.jobs.packs import Entry
+
+
+class Cause(Enum):
+    """The reason why a job lacks something of its project. The values are shown to the user."""
+
+    IGNORED = "ignored by Git"
+    SECRET = "may be secret"
+    OUTSIDE = "link that leaves the project"
+    UNREADABLE = "not readable"
+    COLLISION = "name taken in the sandbox"
+    LFS_POINTER = "only a Git LFS pointer"
+    EMPTY_SUBMODULE = "submodule not checked out"
+
+
+class Omission(NamedTuple):
+    """A file or a whole directory that a job lacks, with its absolute path on this machine."""
+
+    path: str
+    cause: Cause
+
+
+class Selection(NamedTuple):
+    """The files that travel with a job, and those of its project that do not.
+
+    Attributes:
+        omissions: They include neither caches nor what the user has excluded.
+    """
+
+    entries: Sequence["Entry"] = ()
+    omissions: Sequence[Omission] = ()
