@@ -101,6 +101,18 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 	.venv/moto/bin/python -m pip install -q --disable-pip-version-check 'moto[s3]>=5.1,<6' flask flask-cors
 	@touch $@
 
+# Each lock tool has an environment of its own, in the directory before the colon.
+LOCK_TOOLS := poetry1:poetry==1.8.5 poetry2:poetry==2.5.4 'pdm:pdm==2.29.4 hishel<2' pipenv:pipenv==2026.14.2 piptools:pip-tools==7.7.0 pylock:pip
+.venv/lock-tools/ready: | .venv/ready
+	set -e; for tool in $(LOCK_TOOLS); do \
+		directory=$(@D)/$${tool%:*}; \
+		$(PYTHON) -m venv --clear --without-pip $$directory/venv; \
+		$(PIP) --python $$directory/venv install -q --disable-pip-version-check pip==26.3.1 $${tool#*:}; \
+		mkdir -p $$directory/bin; \
+		find $$directory/venv/bin -type f -name 'p*' -exec ln -sfr {} $$directory/bin ';'; \
+	done
+	@touch $@
+
 .venv/stores/ready: | .venv/ready
 	rm -rf $(@D)
 	micromamba create -qy -p $(CURDIR)/$(@D) -c conda-forge seaweedfs=4.18 rclone=1.73.3 nodejs=22
@@ -181,7 +193,7 @@ rest-tier: test-unprivileged
 test-unprivileged: setup bytecode
 	$(BIN)/python -m tests.unprivileged -q $(CI_TIERS)
 
-long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready .venv/stores/ready
+long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready .venv/stores/ready .venv/lock-tools/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh,iproute2 prometheus-alertmanager victoria-metrics openssh-client)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install_tools,fusermount3,fuse3)

@@ -34,11 +34,11 @@ def a_script(*dependencies: str) -> str:
     return f"# /// script\n# dependencies = {list(dependencies)}\n# ///\n"
 
 
-def publish(index: Path, name: str, version: str, *requirements: str) -> Path:
-    """Add a package whose module has a `VERSION` to an index, and return its wheel."""
+def publish(index: Path, name: str, version: str, *requirements: str, code: str = "") -> Path:
+    """Add a package whose module has a `VERSION` and `code` to an index, and return its wheel."""
     metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
     metadata += "".join(f"Requires-Dist: {requirement}\n" for requirement in requirements)
-    wheel = write_wheel(metadata, {f"{name}.py": f"VERSION = {version!r}\n".encode()})
+    wheel = write_wheel(metadata, {f"{name}.py": f"VERSION = {version!r}\n{code}".encode()})
     path = index / name / wheel.filename
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(wheel.data)
