@@ -16,12 +16,14 @@ def export(extras: list[str], groups: list[str], has_default_groups: bool) -> di
     root = poetry.package
     # This fails in Poetry 1, before it can misjudge a lock of Poetry 2.
     has_markers = poetry.locker.is_locked_groups_and_markers()
+    if not has_markers:
+        root = _read_as_poetry_1(poetry)
     if not poetry.locker.is_fresh():
         return {"remedy": "poetry lock (with Poetry 1, add --no-update)"}
     selected = {"main", *groups}
     if has_default_groups:
         selected |= root.dependency_group_names()
-    locked = poetry.locker.locked_packages() if has_markers else _compute_markers(poetry)
+    locked = poetry.locker.locked_packages() if has_markers else _compute_markers(poetry, root)
     packages = []
     for package, usage in locked.items():
         marker = usage.get_marker(selected).apply({"extra": extras})
@@ -35,7 +37,20 @@ def export(extras: list[str], groups: list[str], has_default_groups: bool) -> di
     }
 
 
-def _compute_markers(poetry: Any) -> Any:
+def _read_as_poetry_1(poetry: Any) -> Any:
+    """Drop the standard tables, which Poetry 1 neither installs nor hashes. Return the package."""
+    from poetry.factory import Factory
+
+    settings = poetry.pyproject.data
+    settings.pop("project", None)
+    settings.pop("dependency-groups", None)
+    poetry.locker.set_pyproject_data(settings)
+    root = Factory.get_package(poetry.package.name, poetry.package.version.text)
+    Factory.configure_package(root, poetry.pyproject, Path.cwd())
+    return root
+
+
+def _compute_markers(poetry: Any, root: Any) -> Any:
     """Let Poetry derive the groups and markers that a lock of Poetry 1 lacks, from that lock."""
     from cleo.io.null_io import NullIO
     from poetry.puzzle.solver import Solver
@@ -43,7 +58,7 @@ def _compute_markers(poetry: Any) -> Any:
 
     locked = poetry.locker.locked_repository().packages
     pool = RepositoryPool.from_packages(locked, poetry.config)
-    solver = Solver(poetry.package, pool, [], locked, NullIO())
+    solver = Solver(root, pool, [], locked, NullIO())
     solver.provider.load_deferred(False)
     return solver.solve().get_solved_packages()
 
