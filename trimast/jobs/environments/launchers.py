@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.own_environment import list_managed_environments
 from trimast.jobs.script_files import SHELLS, is_comment_or_empty, read_script
 
 _TOOLS: Final = ("uv", "poetry", "pdm", "pipenv")
@@ -47,7 +48,8 @@ def strip_launcher(command: Sequence[str], project: Path | None) -> list[str]:
             words = launched
     if words and project is not None and "/bin/" in words[0]:
         program = Path(os.path.abspath(words[0]))
-        if _is_project_venv(program.parent.parent, project):
+        venv = program.parent.parent
+        if _is_project_venv(venv, project) or venv in list_managed_environments(project):
             words[0] = program.name
     return words
 

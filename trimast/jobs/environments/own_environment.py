@@ -45,7 +45,13 @@ def list_environments(project: Path) -> Iterator[Path]:
         yield Path(active)
     yield project / os.environ.get("UV_PROJECT_ENVIRONMENT", ".venv")
     yield from sorted(marker.parent for marker in project.glob("*/pyvenv.cfg"))
-    # Poetry and Pipenv keep environments elsewhere, under a digest of the project's path.
+    yield from list_managed_environments(project)
+    if active:
+        yield Path(active)
+
+
+def list_managed_environments(project: Path) -> Iterator[Path]:
+    """Yield the environments that Poetry and Pipenv keep under a digest of a project's path."""
     if (project / "poetry.lock").exists():
         cache = os.environ.get("XDG_CACHE_HOME", "~/.cache")
         cache = os.environ.get("POETRY_CACHE_DIR", f"{cache}/pypoetry")
@@ -55,8 +61,6 @@ def list_environments(project: Path) -> Iterator[Path]:
         data = os.environ.get("XDG_DATA_HOME", "~/.local/share")
         parent = os.environ.get("WORKON_HOME", f"{data}/virtualenvs")
         yield from _find_by_digest(parent, project / "Pipfile")
-    if active:
-        yield Path(active)
 
 
 def compare_environment(directory: Path, packages: Sequence[str]) -> Comparison | None:
