@@ -17,7 +17,12 @@ from trimast.jobs.environment import (
     stays_in_sandbox,
 )
 from trimast.jobs.environments.declarations import DependencySelection
-from trimast.jobs.environments.launchers import find_foreign_python, plan_shims, put_shims_on_path
+from trimast.jobs.environments.launchers import (
+    find_foreign_python,
+    list_launcher_warnings,
+    plan_shims,
+    put_shims_on_path,
+)
 from trimast.jobs.environments.layout import (
     find_extracted_uris,
     find_start_directory,
@@ -66,6 +71,7 @@ def attach_sources(
     if archive is not None and not inherits_environment(fields, is_local=is_local):
         _warn_about_foreign_python(job["command"])
         if sources.project is not None:
+            _warn_about_launchers(fields["command"], sources.project)
             shims = plan_shims(job["command"], sources.project)
             job["command"] = put_shims_on_path(job["command"], shims)
     job, selection = attach_files(
@@ -171,6 +177,13 @@ def _warn_about_foreign_python(command: str | Sequence[str]) -> None:
             f"`{words}` may select a Python of the agent, which lacks the job's packages; run plain"
             " `python3` to get them, or pass --requirements none"
         )
+
+
+def _warn_about_launchers(command: str | Sequence[str], project: Path) -> None:
+    from trimast.jobs.project_files import warn_once
+
+    for warning in list_launcher_warnings(command, project):
+        warn_once(warning)
 
 
 def _warn_about_archives(fields: Mapping[str, Any], project: Path | None) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.declarations import PIPFILE, PYPROJECT, read_toml
 from trimast.jobs.environments.own_environment import list_managed_environments
 from trimast.jobs.script_files import SHELLS, is_comment_or_empty, read_script
 
@@ -75,6 +76,39 @@ def plan_shims(command: str | Sequence[str], project: Path) -> dict[str, str]:
                 shim = _ACTIVATE_SHIM if program == "activate" else _PROGRAM_SHIM
                 shims[f"{venv.relative_to(project)}/bin/{program}"] = shim
     return shims
+
+
+def list_launcher_warnings(command: str | Sequence[str], project: Path) -> list[str]:
+    """Return a warning for each `pipenv run` or `pdm run` that sets variables on this machine.
+
+    Raises:
+        BadDescription: The launcher would expand the name of a script. A job might instead run a
+            program of that name, such as `test`.
+    """
+    words = _list_shell_words(command)
+    warnings = []
+    for position, (tool, action) in enumerate(pairwise(words)):
+        if (tool, action) == ("pipenv", "run"):
+            scripts = read_toml(project / PIPFILE).get("scripts", {})
+            sets_variables = (project / ".env").is_file()
+        elif (tool, action) == ("pdm", "run"):
+            settings = read_toml(project / PYPROJECT).get("tool", {}).get("pdm", {})
+            scripts = settings.get("scripts", {})
+            sets_variables = any(key in scripts.get("_", {}) for key in ("env", "env_file"))
+        else:
+            continue
+        program = next(iter(_skip_neutral_options(words[position + 2 :])), "")
+        if program in scripts:
+            raise BadDescription(
+                f"command: a job cannot run {program!r}, which is a script of {tool}; give the"
+                f" command that it stands for: {scripts[program]}"
+            )
+        if sets_variables:
+            warnings.append(
+                f"the job lacks the variables that `{tool} run` loads here; pass them with --env"
+                " or --secret"
+            )
+    return warnings
 
 
 def put_shims_on_path(command: str | Sequence[str], shims: dict[str, str]) -> str | Sequence[str]:
