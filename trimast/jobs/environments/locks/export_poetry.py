@@ -19,7 +19,9 @@ def export(extras: list[str], groups: list[str], has_default_groups: bool) -> di
     if not has_markers:
         root = _read_as_poetry_1(poetry)
     if not poetry.locker.is_fresh():
-        return {"remedy": "poetry lock (with Poetry 1, add --no-update)"}
+        if has_markers:
+            return {"remedy": "poetry lock"}
+        return {"remedy": "poetry lock --no-update  # With Poetry 2, omit the option."}
     selected = {"main", *groups}
     if has_default_groups:
         selected |= root.dependency_group_names()
