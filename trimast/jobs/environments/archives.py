@@ -26,6 +26,7 @@ class Archive(NamedTuple):
         python: The version of Python, or a range.
         import_paths: The directories with the project's own packages, relative to the project.
         generated_files: A tar file with what their builds add to the project, or b"".
+        generated_paths: The names in that tar file, which are relative to the project.
         expires_at_s: In seconds since the Unix epoch; None if it does not expire.
         packages, is_locked: See `Summary`.
     """
@@ -35,6 +36,7 @@ class Archive(NamedTuple):
     python: str
     import_paths: list[str]
     generated_files: bytes
+    generated_paths: list[str]
     fingerprints: list[Fingerprint]
     expires_at_s: float | None
     packages: list[str]
@@ -85,6 +87,7 @@ def _resolve(request: Request) -> Archive:
         python=contents.python,
         import_paths=contents.import_paths,
         generated_files=contents.pack_generated_files(),
+        generated_paths=list(map(str, contents.generated_files)),
         fingerprints=contents.fingerprints,
         expires_at_s=expires_at_s,
         packages=contents.list_packages(),

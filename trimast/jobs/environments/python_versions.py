@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from packaging.specifiers import SpecifierSet
+from packaging.version import Version
 
 from trimast.jobs.description import BadDescription
 
@@ -32,7 +33,7 @@ def intersect(requests: Iterable[str]) -> str:
     for request in given:
         if request[0].isdecimal() and _list_oldest_releases(request) == allowed:
             return request
-    return combined
+    return _shorten(combined)
 
 
 def list_lower_bounds(request: str) -> list[str]:
@@ -46,6 +47,18 @@ def list_lower_bounds(request: str) -> list[str]:
     if own_minor > first and own_minor in releases:
         return [releases[first], releases[own_minor]]
     return [releases[first]]
+
+
+def _shorten(request: str) -> str:
+    """Return an equivalent of a range: a minor version, or the range without redundant bounds."""
+    allowed = _to_range(request)
+    minor, *other_minors = _list_oldest_releases(request)
+    if not other_minors and all(f"3.{minor}.{patch}" in allowed for patch in _PATCHES):
+        return f"3.{minor}"
+    specifiers = set(allowed)
+    lower_bounds = [specifier for specifier in specifiers if specifier.operator == ">="]
+    lower_bounds.sort(key=lambda specifier: Version(specifier.version))
+    return ",".join(sorted(map(str, specifiers.difference(lower_bounds[:-1]))))
 
 
 def _to_range(request: str) -> SpecifierSet:

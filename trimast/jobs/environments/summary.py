@@ -57,7 +57,10 @@ def summarize(sources: Sources, selection: Selection, archive: "Archive | None")
     if archive is None:
         return summary
     requirements = [_shorten(entry) for entry in sources.requirements or ()]
+    # The job gets these from its own build, which would replace the user's copies anyway.
+    generated = {os.path.join(sources.project or "", path) for path in archive.generated_paths}
     return summary._replace(
+        omissions=[omission for omission in selection.omissions if omission.path not in generated],
         requirements=requirements,
         packages=archive.packages,
         python=archive.python,

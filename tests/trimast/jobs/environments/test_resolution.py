@@ -70,6 +70,9 @@ def test_an_invalid_entry_is_named(entry: str) -> None:
 
 def test_versions_of_python_are_combined() -> None:
     assert intersect(["3.12", "", ">=3.10"]) == "3.12"
+    assert intersect(["==3.11.*", ">=3.9"]) == "3.11"
+    assert intersect([">=3.9,<4", ">=3.11"]) == "<4,>=3.11"
+    assert intersect([">=3.11,<3.11.4"]) == "<3.11.4,>=3.11"
     assert list_lower_bounds(">=3.8")[0] == "3.11"
     assert list_lower_bounds(">=3.12.3")[0] == "3.12.3"
     assert list_lower_bounds("<3.11") == ["3.10"]
@@ -286,6 +289,7 @@ def test_an_archive_expires_whichever_way_the_clock_moves(
         "",
         [],
         b"",
+        generated_paths=[],
         fingerprints=[],
         expires_at_s=expires_at_s,
         packages=[],

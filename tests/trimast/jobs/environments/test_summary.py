@@ -64,6 +64,7 @@ def test_the_printed_options_add_all_that_was_left_out(root: Path, directory: st
     wanted = {"data/raw/1", ".env", *(f"tables/{number}.csv" for number in range(12))}
     write(" ".join(wanted))
     write("../outside __pycache__/a.pyc a.egg-info/PKG-INFO .venv/pyvenv.cfg")
+    write(".pdm-build/.gitignore .pdm-build/study.pth", "*")
     os.symlink("../outside", "far away")
     os.chdir(directory)
     options = describe_summary(prepare(root))[-1].partition("to add: ")[2]

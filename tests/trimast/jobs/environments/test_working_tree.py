@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness.clients.python_projects import run_uv, unpack, write_files
+from tests.harness.clients.upload_sink import UploadSink
+from trimast.jobs.api import JobApi
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.archives import Archive, obtain_archive
 from trimast.jobs.environments.inputs import Request
@@ -122,6 +124,9 @@ def test_a_generated_module_joins_the_source_and_follows_its_input(project: Path
     write_files(project, files)
     archive = submit()
     assert run_task(archive, "import kit.table") == "kit/table.py"
+    _, summary = JobApi(UploadSink()).prepare({"command": ["true"], "project": str(project)})
+    assert summary.requirements
+    assert not summary.omissions
     write_files(project, {"kit/__init__.py": "EDITED = True"})
     assert archive.is_current()
     write_files(project, {"table.in": ""})
