@@ -45,11 +45,12 @@ def test_a_run_names_the_files_that_it_has_written(
     shared_cluster: ClusterFile, tmp_path: Path
 ) -> None:
     (tmp_path / "input").touch()
-    command = ("--file", "input", "cp", "input", "result")
+    script = "cp input result; mkdir __pycache__; touch __pycache__/module.pyc"
+    command = ("--file", "input", "sh", "-c", script)
     preview = run(shared_cluster, tmp_path, "--dry-run", *command)
     assert b"would be a new job" in preview.stdout
     done = run(shared_cluster, tmp_path, *command)
-    assert b"the job wrote result; to copy here: trimast job fetch cp" in done.stderr
+    assert b"the job wrote result; to copy here: trimast job fetch " in done.stderr
 
 
 def test_an_output_file_is_opened_as_the_user_of_the_task(

@@ -149,7 +149,9 @@ class ProjectWalk:
         if not scope.is_ignored or child.path in scope.tracked:
             return self._describe(name, child)
         can_be_added = os.path.isfile(child) or os.path.isdir(child)
-        if is_clutter(child.name) or not can_be_added:
+        # Tools often ignore their directory from within, with a .gitignore of its own.
+        is_by_product = is_clutter(child.name) or is_clutter(Path(name).parent.name)
+        if is_by_product or not can_be_added:
             return None
         return Omission(child.path, Cause.IGNORED)
 

@@ -39,6 +39,7 @@ def describe_result_files(masters: Masters, client: JobApi, name: str) -> str | 
             listed = [entry.path for entry, _ in islice(listing, ENTRIES_MAX)]
             is_sample |= len(listed) == ENTRIES_MAX
             paths.update(path for path in listed if path and path not in STREAMS)
+    paths = {path for path in paths if "__pycache__" not in path.split("/")}
     if not paths:
         return None
     names = sorted(paths)[:NAMES_SHOWN]
