@@ -19,6 +19,7 @@ from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import (
     CURRENT,
     LOCK,
+    PIPFILE,
     PYLOCK,
     PYPROJECT,
     REQUIREMENTS,
@@ -182,6 +183,8 @@ class _Resolution:
     def _add_lock(self, lock: Path, project: Path) -> None:
         locked = read_lock(lock, project, self._request.selection, self._contents, self._uv)
         python = locked.get("requires-python", "")
+        if lock.stem == PIPFILE and self._request.python:
+            python = ""  # It is only a default, which `pipenv sync --python` overrides too.
         try:
             self._require_python(python)
         except BadDescription:

@@ -1,5 +1,6 @@
 """A job gets the versions of its lock, whichever tool wrote it, or is refused with a remedy."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -153,6 +154,14 @@ def test_a_lock_of_pipenv_is_obeyed(project: Path, index: Path, index_url: str) 
     write_files(project, {"Pipfile": pipfile + 'gamma = "*"'})
     with pytest.raises(BadDescription, match="run: pipenv lock"):
         list_versions()
+
+
+@pytest.mark.parametrize(("requested", "expected"), [("", "3.9"), ("3.12", "3.12")])
+def test_the_python_of_pipenv_is_a_default(project: Path, requested: str, expected: str) -> None:
+    (project / "pyproject.toml").unlink()
+    lock = {"_meta": {"requires": {"python_version": "3.9"}, "sources": []}, "default": {}}
+    write_files(project, {"Pipfile.lock": json.dumps(lock)})
+    assert obtain_archive(Request(("Pipfile.lock",), project, python=requested)).python == expected
 
 
 @pytest.mark.long
