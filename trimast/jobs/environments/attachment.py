@@ -84,6 +84,9 @@ def attach_sources(
         from trimast.jobs.environments.own_environment import list_environments
 
         summary = summary.compared_with(list_environments(sources.project))
+        if archive is None and not (fields.get("requirements") or fields.get("environment")):
+            has_python_code = any(file.name.endswith(".py") for file in summary.files)
+            summary = summary._replace(lacks_declaration=has_python_code)
     return dict(resolve_client_fields(job, is_local=is_local)), summary
 
 

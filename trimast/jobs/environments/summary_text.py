@@ -61,6 +61,8 @@ def join_names(names: Sequence[str], limit: int | None = NAMES_SHOWN) -> str:
 
 def _has_other_environment(summary: Summary) -> bool:
     comparison = summary.comparison
+    if summary.lacks_declaration:
+        return True
     if comparison is None:
         return False
     minor = _find_minor_version(summary.python)
@@ -77,6 +79,8 @@ def _find_minor_version(python: str) -> str | None:
 def _describe_packages(summary: Summary, limit: int | None, *, is_python: bool) -> str:
     if summary.requirements is None:
         parts = ["packages: those of the agent"]
+        if summary.lacks_declaration:
+            parts.append("to choose them, add a requirements.txt or a lock file")
     else:
         source = join_names(summary.requirements, limit) or "no requirements"
         if not summary.is_locked:
@@ -85,7 +89,7 @@ def _describe_packages(summary: Summary, limit: int | None, *, is_python: bool) 
         parts = [f"packages: {len(summary.packages)} from {source}, with Python {python}"]
     comparison = summary.comparison
     if comparison is None:
-        return parts[0]
+        return "; ".join(parts)
     place = _format_path(str(comparison.directory), summary.project)
     if _find_minor_version(summary.python) != comparison.python:
         option = f"--python-version {comparison.python}"

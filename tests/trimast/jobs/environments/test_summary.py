@@ -95,6 +95,12 @@ def test_content_that_git_has_not_fetched_is_named(root: Path) -> None:
     assert "model (only a Git LFS pointer); vendor (submodule not checked out)" in line
 
 
+def test_the_packages_of_the_agent_are_no_silent_default(root: Path) -> None:
+    write("train.py")
+    assert "those of the agent" in describe_summary(prepare(root, requirements=[]))[-1]
+    assert len(describe_summary(prepare(root, requirements="none"))) == 1
+
+
 def test_differences_from_the_users_environment_are_named(root: Path) -> None:
     for package in ("six-1.16.0", "Same_Name-2.0", "extra-1", "pip-25"):
         write(f".venv/lib/python3.11/site-packages/{package}.dist-info/METADATA")
