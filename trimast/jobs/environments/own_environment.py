@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from trimast.jobs.environments.declarations import normalize_name
 
-_TOOLS: Final = ("pip", "setuptools", "trimast", "uv", "wheel")
+_TOOLS: Final = ("pip", "trimast", "uv", "wheel")
 """Environments have these packages although the project does not use them."""
 _DEPENDENCY: Final = re.compile(r"Requires-Dist: ([\w.-]+)")
 
@@ -35,7 +35,10 @@ class Comparison(NamedTuple):
 
     @property
     def has_other_packages(self) -> bool:
-        return bool(self.changed or self.only_here or self.only_in_job)
+        # Old code imports setuptools without declaring it, so it is listed. But `venv` installs it
+        # unasked, so it is no reason for a warning.
+        unmatched = {*self.only_here, *self.only_in_job} - {"setuptools"}
+        return bool(self.changed or unmatched)
 
 
 def list_environments(project: Path) -> Iterator[Path]:

@@ -102,7 +102,7 @@ def test_the_packages_of_the_agent_are_no_silent_default(root: Path) -> None:
 
 
 def test_differences_from_the_users_environment_are_named(root: Path) -> None:
-    for package in ("six-1.16.0", "Same_Name-2.0", "extra-1", "pip-25"):
+    for package in ("six-1.16.0", "Same_Name-2.0", "extra-1", "pip-25", "setuptools-66"):
         write(f".venv/lib/python3.11/site-packages/{package}.dist-info/METADATA")
     packages = ["new==1", "same-name==2.0.0", "six==1.17.0"]
     summary = Summary(root, requirements=["uv.lock"], packages=packages, python="3.12")
@@ -110,7 +110,7 @@ def test_differences_from_the_users_environment_are_named(root: Path) -> None:
         "packages: 3 from uv.lock, with Python 3.12",
         ".venv has Python 3.11 (--python-version 3.11)",
         ".venv differs: six 1.16.0 (job: 1.17.0)",
-        "only in .venv: extra (see --requirements)",
+        "only in .venv: extra, setuptools (see --requirements)",
         "not in .venv: new",
     ]
 
