@@ -67,7 +67,8 @@ TOOLS: Final = {
     "pdm": Tool(f"{_PDM_ADD}; pdm lock -G :all; pdm sync", "pdm run", "pdm sync -G more"),
     "pipenv": Tool("pipenv install", "pipenv run"),
     "piptools": Tool(f"pip-compile requirements.in; {_PIP_INSTALL} -r requirements.txt", ""),
-    "pylock": Tool(f"pip lock -r requirements.in; {_PIP_INSTALL} -r pylock.toml", ""),
+    # pip cannot install its own lock if that has an editable package.
+    "pylock": Tool("pip lock -r requirements.in; uv venv; uv pip sync pylock.toml", ""),
 }
 BACKENDS: Final = {
     "uv_build": Backend("uv_build", "uv_build", '[tool.uv.build-backend]\nmodule-root = "SOURCE"'),

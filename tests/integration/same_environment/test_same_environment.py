@@ -105,11 +105,12 @@ def test_a_project_that_only_the_job_installs_is_named(workplace: Workplace) -> 
 @pytest.mark.parametrize("tool", TOOLS)
 def test_an_environment_that_has_left_its_lock_is_named(workplace: Workplace, tool: str) -> None:
     checkout = workplace.check_out(Combination(tool, "flit", "src"))
+    spelling = SCRIPT
     if add_extra := TOOLS[tool].add_extra:
         checkout.run(add_extra)
-        compare(checkout, Spelling("trimast run --extra more probe.py"), LEFT_OUT)
-    checkout.run(f"{INSTALL} six==1.15.0 mdurl")
-    compare(checkout, SCRIPT, {*LEFT_OUT, "package six", "package mdurl"})
+        spelling = Spelling("trimast run --extra more probe.py")
+    checkout.run(f"{INSTALL} six==1.15.0 tomli")
+    compare(checkout, spelling, {*LEFT_OUT, "package six", "package tomli"})
 
 
 @pytest.mark.long
