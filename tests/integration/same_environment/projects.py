@@ -60,6 +60,11 @@ class Spelling(NamedTuple):
 _PIP_INSTALL: Final = "python3 -m venv --without-pip .venv; pip --python .venv install --no-deps"
 _PDM_ADD: Final = 'test -z "$SHARED" || pdm add --dev --no-sync -e "$SHARED"'
 """The form of a path in the settings of PDM depends on the build backend."""
+_WRITE_PYLOCK: Final = """case $SHARED in
+../*) uv pip compile requirements.in -o pylock.toml ;;
+*) pip lock -r requirements.in ;;
+esac"""
+"""pip supports only local packages below the directory of the lock."""
 TOOLS: Final = {
     "uv": Tool("uv sync", "uv run --no-sync", "uv sync --extra more"),
     "poetry1": Tool("poetry install", "poetry run", "poetry install --extras more"),
@@ -68,7 +73,7 @@ TOOLS: Final = {
     "pipenv": Tool("pipenv install", "pipenv run"),
     "piptools": Tool(f"pip-compile requirements.in; {_PIP_INSTALL} -r requirements.txt", ""),
     # pip cannot install its own lock if that has an editable package.
-    "pylock": Tool("pip lock -r requirements.in; uv venv; uv pip sync pylock.toml", ""),
+    "pylock": Tool(f"uv venv; {_WRITE_PYLOCK}; uv pip sync pylock.toml", ""),
 }
 BACKENDS: Final = {
     "uv_build": Backend("uv_build", "uv_build", '[tool.uv.build-backend]\nmodule-root = "SOURCE"'),
