@@ -1,5 +1,6 @@
 """The command line sends projects and environments, and a real agent builds them."""
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -27,7 +28,11 @@ def test_commands_run_with_their_packages_and_failures_are_explained(
 ) -> None:
     project = enter_project(tmp_path, monkeypatch)
     run_uv("lock")
-    cluster = start_cluster(masters=1)
+    # The agent has its own index, because a client sends what its index lacks.
+    mirror = shutil.copytree(tmp_path / "index", tmp_path / "mirror")
+    with monkeypatch.context() as patch:
+        patch.setenv("UV_DEFAULT_INDEX", mirror.as_uri())
+        cluster = start_cluster(masters=1)
     monkeypatch.setenv("TRIMAST_MASTERS", ",".join(cluster.master_addresses))
     monkeypatch.chdir(project / "tools")
 
@@ -53,7 +58,7 @@ def test_commands_run_with_their_packages_and_failures_are_explained(
     assert conflict.returncode == 2
     assert "No solution found" in conflict.stderr
 
-    (tmp_path / "index/alpha/index.html").write_text("")
+    (mirror / "alpha/index.html").write_text("")
     unbuilt = "--project .. --python-version >=3.11,<4"
     healthy = trimast(
         "submit --wait --service --name updated --update-min-healthy-time 1s sleep 99"
