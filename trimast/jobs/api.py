@@ -8,7 +8,11 @@ from typing import Any, Final
 from trimast.jobs.description import check_description
 from trimast.jobs.environment import inherits_environment
 from trimast.jobs.environments.attachment import attach_sources, detach_environment
-from trimast.jobs.environments.sources import choose_for_command, is_environment_optional
+from trimast.jobs.environments.sources import (
+    adopt_launcher_options,
+    choose_for_command,
+    is_environment_optional,
+)
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.errors import JobFailed
@@ -99,6 +103,7 @@ class JobApi:
         """Do all that precedes a submission; see `attach_sources`. Raises BadDescription."""
         check_description(fields)
         refuse_directives(fields)
+        fields = adopt_launcher_options(fields, is_local=self.is_local)
         sources = choose_for_command(fields, is_local=self.is_local)
         body, summary = attach_sources(self.api, fields, sources, is_local=self.is_local)
         if body.get("provenance") is None:  # An engine has collected its own.

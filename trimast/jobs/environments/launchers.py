@@ -11,7 +11,7 @@ from itertools import dropwhile, pairwise
 from pathlib import Path
 from typing import Final
 
-from trimast.jobs.description import BadDescription
+from trimast.jobs.description import NONE, BadDescription
 from trimast.jobs.environments.declarations import PIPFILE, PYPROJECT, read_toml
 from trimast.jobs.environments.own_environment import list_managed_environments
 from trimast.jobs.script_files import SHELLS, is_comment_or_empty, read_script
@@ -20,6 +20,7 @@ _TOOLS: Final = ("uv", "poetry", "pdm", "pipenv")
 _CONDA_TOOLS: Final = ("conda", "mamba", "micromamba", "pixi")
 _NEUTRAL_OPTIONS: Final = ("--", "--active", "--frozen", "--locked", "--no-sync", "--quiet", "-q")
 """The options of `uv run` that select no other packages."""
+_SELECTING_OPTIONS: Final = {"--extra": "extras", "--group": "groups"}
 _SHIM_DIRECTORY: Final = ".trimast-bin"
 _EXTEND_PATH: Final = f'export PATH="$MESOS_SANDBOX/{_SHIM_DIRECTORY}:$PATH"'
 _PROGRAM_SHIM: Final = '#!/bin/sh\nexec "$VIRTUAL_ENV/bin/${0##*/}" "$@"\n'
@@ -53,6 +54,25 @@ def strip_launcher(command: Sequence[str], project: Path | None) -> list[str]:
         if _is_project_venv(venv, project) or venv in list_managed_environments(project):
             words[0] = program.name
     return words
+
+
+def split_selection(command: Sequence[str]) -> tuple[list[str], dict[str, list[str]]]:
+    """Return a `uv run` without its extras and groups, and those as the fields of a job."""
+    if list(command[1:2]) != ["run"] or os.path.basename(command[0]) != "uv":
+        return list(command), {}
+    selection: dict[str, list[str]] = {}
+    words = list(command[2:])
+    while words := _skip_neutral_options(words):
+        option, _, value = words[0].partition("=")
+        if option == "--no-default-groups":
+            option = "--group"
+            value = NONE
+        if option not in _SELECTING_OPTIONS or len(words) == 1:
+            break
+        del words[0]
+        names = value or words.pop(0)
+        selection.setdefault(_SELECTING_OPTIONS[option], []).extend(names.split(","))
+    return [*command[:2], *words], selection
 
 
 def plan_shims(command: str | Sequence[str], project: Path) -> dict[str, str]:

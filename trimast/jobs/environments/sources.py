@@ -18,7 +18,7 @@ from trimast.jobs.environments.declarations import (
     is_lock,
     read_inline_metadata,
 )
-from trimast.jobs.environments.launchers import strip_launcher
+from trimast.jobs.environments.launchers import split_selection, strip_launcher
 from trimast.jobs.environments.programs import MainProgram, find_program_root, find_python_script
 from trimast.jobs.project import find_project_root
 from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
@@ -38,6 +38,19 @@ class Sources(NamedTuple):
     requirements: tuple[str, ...] | None = None
     script_position: int | None = None
     command: list[str] | None = None
+
+
+def adopt_launcher_options(fields: Mapping[str, Any], *, is_local: bool) -> Mapping[str, Any]:
+    """Move the extras and groups of `uv run` to a job's fields, if its environment replaces uv."""
+    command, selection = split_selection(as_list(fields.get("command")))
+    if not selection:
+        return fields
+    job = {**fields, "command": command}
+    if choose_for_command(job, is_local=is_local).command is None:
+        return fields
+    for field, names in selection.items():
+        job[field] = [*as_list(fields.get(field)), *names]
+    return job
 
 
 def choose_for_command(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
@@ -137,10 +150,8 @@ def choose_for_engine(
 def asks_for_environment(fields: Mapping[str, Any]) -> bool:
     """Return whether the user has asked for an environment, so that the job must not lack it."""
     entries = as_list(fields.get("requirements"))
-    return any(map(fields.get, ("python_version", "extras", "groups"))) or entries not in (
-        [],
-        [NONE],
-    )
+    names_packages = entries not in ([], [NONE])
+    return names_packages or bool(fields.get("python_version")) or _has_selection(fields)
 
 
 def is_environment_optional(fields: Mapping[str, Any]) -> bool:

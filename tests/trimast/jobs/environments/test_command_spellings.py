@@ -50,6 +50,16 @@ def submit(line: str, sandbox: Path) -> dict[str, Any]:
     return sink.job
 
 
+def test_uv_run_selects_extras(project: Path, sandbox: Path) -> None:
+    settings = '[project]\nname = "app"\nversion = "1"\noptional-dependencies.gpu = ["beta"]'
+    write_files(project, {"pyproject.toml": settings})
+    for options in ("--extra gpu", "-q --extra=gpu --no-default-groups"):
+        job = submit(f"-- uv run {options} t.py --extra 1", sandbox)
+        assert job["command"] == ["python3", "t.py", "--extra", "1"]
+        assert job["provenance"]["packages"] == ["beta==2.0"]
+    assert "gpu" in submit("--requirements none -- uv run --extra gpu t.py", sandbox)["command"]
+
+
 def test_every_spelling_runs_in_the_same_place(project: Path, sandbox: Path) -> None:
     venv = project.parent / "built"
     for name in ("bin/python", "bin/python3"):
