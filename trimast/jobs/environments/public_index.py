@@ -22,7 +22,7 @@ from urllib.request import getproxies, proxy_bypass
 from zipfile import BadZipFile, ZipFile
 
 from packaging.tags import parse_tag
-from packaging.utils import parse_sdist_filename, parse_wheel_filename
+from packaging.utils import canonicalize_version, parse_sdist_filename, parse_wheel_filename
 from packaging.version import Version
 
 from trimast.jobs.client_cache import locate_cache_entry
@@ -35,6 +35,7 @@ TIMEOUT_S: Final = 20
 _LINK: Final = re.compile(r"href=[\"']([^\"']+)")
 _ERRORS: Final = (OSError, ValueError, BadZipFile)
 _FIRST_BYTE: Final = {"Range": "bytes=0-0"}
+_HEAD_BYTES: Final = 256 * 1024
 _TAIL_BYTES: Final = 64 * 1024
 _TAIL_BYTES_PER_FILE: Final = 400
 """A generous size for an entry of the directory at the end of a zip file."""
@@ -55,12 +56,13 @@ class PublicIndex:
 
     Attributes:
         url: It may have credentials, in which case the index offers nothing.
+        is_reachable: False after a request has got no response.
     """
 
     def __init__(self) -> None:
         self._variables = index_variables(os.environ)
         self.url = _find_default_index(self._variables).rstrip("/")
-        self._is_reachable = "UV_OFFLINE" not in self._variables
+        self.is_reachable = "UV_OFFLINE" not in self._variables
 
     def list_files(self, name: str, version: str) -> dict[str, str] | None:
         """Return the hashes of a release's files by URL, or None if the index is unreachable."""
@@ -69,7 +71,7 @@ class PublicIndex:
             page += "index.html"
         if has_credentials(f"{self.url}/"):
             return {}
-        if not self._is_reachable:
+        if not self.is_reachable:
             return None
         try:
             body = bytearray()
@@ -80,7 +82,7 @@ class PublicIndex:
         except _ERRORS:
             if page.startswith("file:") and os.path.isdir(unquote(urlsplit(self.url).path)):
                 return {}
-            self._is_reachable = False  # Each further package would wait for the timeout.
+            self.is_reachable = False  # Each further package would wait for the timeout.
             return None
 
     def find_hashes(self, distribution: Distribution) -> tuple[str, ...]:
@@ -130,11 +132,11 @@ class PublicIndex:
         return installed == {name: crc for name, crc in published.items() if _is_compared(name)}
 
     def _read_tail(self, url: str, size_bytes: int) -> bytes:
-        # PyPI does not support ranges that count from the end.
+        # PyPI does not support ranges that count from the end. Most wheels fit into the first.
         body = bytearray()
-        response = self._get(url, _FIRST_BYTE, body.extend)
-        if response.content_range:  # Otherwise the server has sent the whole file.
-            total_bytes = int(response.content_range.rpartition("/")[2])
+        response = self._get(url, {"Range": f"bytes=0-{_HEAD_BYTES - 1}"}, body.extend)
+        total_bytes = int(response.content_range.rpartition("/")[2] or len(body))
+        if len(body) < total_bytes:
             start = max(0, total_bytes - size_bytes)
             body.clear()
             self._get(url, {"Range": f"bytes={start}-{total_bytes - 1}"}, body.extend)
@@ -211,8 +213,10 @@ def _find_default_index(variables: Mapping[str, str]) -> str:
 def _parse_page(page: str, base_url: str, version: Version) -> dict[str, str]:
     """Return the hashes of a release's files by URL. Source: PEP 503."""
     files = {}
+    # A page may have 10,000 links, which are slow to parse. Names may pad a version with zeros.
+    release = "-" + canonicalize_version(version.base_version).replace("0", "")
     for link in _LINK.findall(page):
-        if f"-{version.major}" not in link and not version.epoch:
+        if release not in link.replace("0", "") and not version.epoch:
             continue
         url, fragment = urldefrag(html.unescape(link))
         filename = name_file(url)
