@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from trimast.jobs.errors import (
         CallFailed,
         FailedInstances,
+        JobDiffers,
         JobFailed,
         MixedInputs,
         NeverStarts,
@@ -47,6 +48,7 @@ else:
         "jobs.errors": (
             "CallFailed",
             "FailedInstances",
+            "JobDiffers",
             "JobFailed",
             "MixedInputs",
             "NeverStarts",
@@ -91,6 +93,7 @@ __all__ = [
     "Instance",
     "InvalidRequest",
     "Job",
+    "JobDiffers",
     "JobFailed",
     "MixedInputs",
     "NeverStarts",

@@ -9,7 +9,8 @@ from typing import Any, Final
 
 from trimast.jobs import packs
 from trimast.jobs.description import BadDescription, as_list
-from trimast.jobs.environments.layout import check_reserved_paths, find_base
+from trimast.jobs.environments.layout import check_reserved_paths, find_base, read_exclusions
+from trimast.jobs.environments.redacted_files import redact_files
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
@@ -36,7 +37,12 @@ _log: Final = logging.getLogger("trimast")
 
 
 def upload_files(
-    api: ApiClient, fields: Mapping[str, Any], *, is_implicit: bool = False, is_engine: bool = False
+    api: ApiClient,
+    fields: Mapping[str, Any],
+    *,
+    is_implicit: bool = False,
+    is_engine: bool = False,
+    declarations: Collection[str] = (),
 ) -> tuple[list[dict[str, Any]], Selection]:
     """Upload what the masters lack of a job's `project` and `files`.
 
@@ -46,6 +52,7 @@ def upload_files(
         is_implicit: The user has not named the project, so it has lower limits, and gives way to
             other files of the same name.
         is_engine: Of an implicit project that is too large, send the Python files.
+        declarations: See `redact_files`.
 
     Raises:
         BadDescription: A file cannot be read, two have the same name, or they are too large.
@@ -54,7 +61,9 @@ def upload_files(
     entries: Sequence[Entry] = ()
     for attempt in range(1, ATTEMPTS_MAX + 1):
         try:
-            selection = select_files(fields, is_implicit=is_implicit, is_engine=is_engine)
+            selection = select_files(
+                fields, is_implicit=is_implicit, is_engine=is_engine, declarations=declarations
+            )
             entries = selection.entries
             if fields.get("project") or count_bytes(entries) > packs.PACK_BYTES:
                 return _upload_packs(api, entries, may_recall=attempt == 1), selection
@@ -111,10 +120,14 @@ def _check_size(api: ApiClient, entries: Sequence[Entry]) -> None:
 
 
 def select_files(
-    fields: Mapping[str, Any], *, is_implicit: bool = False, is_engine: bool = False
+    fields: Mapping[str, Any],
+    *,
+    is_implicit: bool = False,
+    is_engine: bool = False,
+    declarations: Collection[str] = (),
 ) -> Selection:
     """Return what `upload_files` sends and leaves out. Raises BadDescription, OSError."""
-    exclude = [os.path.normpath(text).strip("/") for text in as_list(fields.get("exclude"))]
+    exclude = read_exclusions(fields)
     paths = {Path(os.path.abspath(path)) for path in as_list(fields.get("files"))}
     given = Path(fields["project"]) if fields.get("project") else None
     project = Selection()
@@ -149,7 +162,8 @@ def select_files(
     entries.update((entry.name, entry) for entry in named)
     _check_count(entries.values())
     check_reserved_paths(fields, given, entries.keys())
-    return Selection(list(entries.values()), omissions)
+    selection = Selection(list(entries.values()), omissions)
+    return redact_files(selection, declarations, {entry.name for entry in named})
 
 
 def _subtract_named(omissions: Iterable[Omission], named: Collection[Path]) -> list[Omission]:

@@ -44,6 +44,10 @@ class MixedInputs(UserWarning):
     """The instances of a job have read different attempts of an input, which the message names."""
 
 
+class JobDiffers(UserWarning):
+    """A job lacks files of its project, or gets other packages than the user has."""
+
+
 class NeverStarts(UserWarning):
     """No agent can ever run the submitted job. The message gives the reason."""
 

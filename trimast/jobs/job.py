@@ -511,6 +511,7 @@ def submit(
         A handle with which to wait for the job, read its output or cancel it.
 
     Warns:
+        JobDiffers: The job lacks files of its project, or gets other packages than you have.
         NeverStarts: No agent can ever run the job.
 
     Raises:

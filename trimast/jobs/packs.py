@@ -41,6 +41,7 @@ class Entry(NamedTuple):
         size: The bytes of a regular file; otherwise 0.
         link: The target of a link; otherwise "".
         stamp: The ctime in nanoseconds and the inode, which reveal an edit that keeps the mtime.
+        content: The bytes to send instead of those at `path`, or b"".
     """
 
     name: str
@@ -50,6 +51,7 @@ class Entry(NamedTuple):
     mtime_s: float
     link: str
     stamp: tuple[int, ...]
+    content: bytes = b""
 
     @classmethod
     def from_stat(cls, name: str, path: str, info: os.stat_result) -> "Entry":
@@ -69,7 +71,7 @@ class Entry(NamedTuple):
 
     def refreshed(self) -> "Entry":
         """Return a regular file as it is now, and any other entry unchanged. Raises OSError."""
-        if not stat.S_ISREG(self.mode):
+        if self.content or not stat.S_ISREG(self.mode):
             return self
         return Entry.from_stat(self.name, self.path, os.stat(self.path))
 
@@ -163,6 +165,9 @@ def _generate_parts(entries: Iterable[Entry]) -> Iterator[bytes]:
 
 def _read_file(entry: Entry) -> Iterator[bytes]:
     """Yield as many bytes as the entry has, so that a growing log is the same for all readers."""
+    if entry.content:
+        yield entry.content
+        return
     left = entry.size
     with open(entry.path, "rb", buffering=0) as file:
         while left:

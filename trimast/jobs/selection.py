@@ -13,6 +13,7 @@ class Cause(Enum):
 
     IGNORED = "ignored by Git"
     SECRET = "may be secret"
+    CREDENTIALS = "only the credentials in it"
     OUTSIDE = "link that leaves the project"
     UNREADABLE = "not readable"
     COLLISION = "name taken in the sandbox"

@@ -40,7 +40,7 @@ class UploadSink(ApiClient):
                 self.stored[upload.uri] = data
         on_progress(sum(upload.size for upload in uploads))
 
-    def send(self, fields: dict[str, Any], **options: bool) -> dict[str, str]:
+    def send(self, fields: dict[str, Any], **options: Any) -> dict[str, str]:
         """Upload the files of a job, and return the text of each file and the target of links."""
         files = {}
         uris, _ = upload_files(self, fields, **options)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from trimast.jobs.client_cache import locate_cache_entry
-from trimast.jobs.environments.inputs import Fingerprint, Request
+from trimast.jobs.environments.inputs import Fingerprint, Request, list_declarations
 from trimast.model.version import VERSION
 
 LIFETIME_S: Final = 24 * 3600
@@ -29,6 +29,7 @@ class Archive(NamedTuple):
         generated_paths: The names in that tar file, which are relative to the project.
         expires_at_s: In seconds since the Unix epoch; None if it does not expire.
         packages, is_locked: See `Summary`.
+        files, warnings: See `Contents`.
     """
 
     data: bytes
@@ -41,6 +42,11 @@ class Archive(NamedTuple):
     expires_at_s: float | None
     packages: list[str]
     is_locked: bool
+    files: list[str] | None
+    warnings: list[str]
+
+    def list_declarations(self) -> set[str]:
+        return list_declarations(self.fingerprints)
 
     def is_current(self) -> bool:
         if self.expires_at_s is not None:
@@ -63,13 +69,21 @@ def obtain_archive(request: Request) -> Archive:
     """
     path = _choose_path(request)
     archive = _in_use.get(path) or _load(path)
-    if archive is None or not archive.is_current():
+    if (
+        archive is None
+        or archive.files not in (None, list(request.files))
+        or not archive.is_current()
+    ):
         archive = _resolve(request)
         with suppress(OSError):  # The home directory may be read-only or full.
             _store(path, archive)
     if len(_in_use) >= ENTRIES_MAX:
         _in_use.clear()
     _in_use[path] = archive._replace(expires_at_s=None)
+    for warning in archive.warnings:
+        from trimast.jobs.project_files import warn_once  # It is slow to import.
+
+        warn_once(warning)
     return archive
 
 
@@ -79,7 +93,8 @@ def _resolve(request: Request) -> Archive:
     contents = resolve(request)
     data = contents.pack()
     expires_at_s = None
-    if not (contents.is_locked or request.keeps_versions):
+    may_improve = contents.was_offline or not contents.is_locked
+    if may_improve and not request.keeps_versions:
         expires_at_s = time.time() + LIFETIME_S
     return Archive(
         data=data,
@@ -92,12 +107,15 @@ def _resolve(request: Request) -> Archive:
         expires_at_s=expires_at_s,
         packages=contents.list_packages(),
         is_locked=contents.is_locked,
+        files=contents.files,
+        warnings=contents.warnings,
     )
 
 
 def _choose_path(request: Request) -> Path:
     settings = sorted(item for item in os.environ.items() if item[0].startswith(("UV_", "PIP_")))
-    key = ascii((VERSION, request, os.getcwd(), sys.version, sys.path, settings))
+    # Jobs often differ only in their `files`, on which few archives depend.
+    key = ascii((VERSION, request._replace(files=()), os.getcwd(), sys.version, sys.path, settings))
     if request.keeps_versions:  # Other jobs must not displace these entries.
         return locate_cache_entry("service-environments", key)
     return locate_cache_entry("environments", key)

@@ -16,7 +16,6 @@ from trimast.jobs.environment import (
     resolve_client_fields,
     stays_in_sandbox,
 )
-from trimast.jobs.environments.declarations import DependencySelection
 from trimast.jobs.environments.launchers import (
     find_foreign_python,
     list_launcher_warnings,
@@ -58,14 +57,8 @@ def attach_sources(
         from trimast.jobs.environments.archives import obtain_archive
         from trimast.jobs.environments.inputs import Request
 
-        request = Request(
-            requirements=sources.requirements,
-            project=sources.project,
-            python=fields.get("python_version") or "",
-            keeps_versions=is_long_lived(fields),
-            selection=DependencySelection.from_fields(fields),
-        )
-        archive = obtain_archive(request)
+        request = Request.from_fields(fields, sources.requirements, sources.project)
+        archive = obtain_archive(request._replace(keeps_versions=is_long_lived(fields)))
     job = _add_script(fields, sources, is_local=is_local)
     shims = {}
     if archive is not None and not inherits_environment(fields, is_local=is_local):
@@ -75,7 +68,7 @@ def attach_sources(
             shims = plan_shims(job["command"], sources.project)
             job["command"] = put_shims_on_path(job["command"], shims)
     job, selection = attach_files(
-        api, job, sources.project, is_local=is_local, is_engine=False, shims=shims
+        api, job, sources.project, archive, is_local=is_local, is_engine=False, shims=shims
     )
     if archive is not None:
         job = attach_environment(api, job, archive)
@@ -94,6 +87,7 @@ def attach_files(
     api: ApiClient,
     fields: Mapping[str, Any],
     project: Path | None,
+    archive: "Archive | None",
     *,
     is_local: bool,
     is_engine: bool,
@@ -110,7 +104,10 @@ def attach_files(
     if project is not None:
         request["project"] = str(project)
     is_implicit = project is not None and not fields.get("project")
-    uris, selection = upload_files(api, request, is_implicit=is_implicit, is_engine=is_engine)
+    declarations = set() if archive is None else archive.list_declarations()
+    uris, selection = upload_files(
+        api, request, is_implicit=is_implicit, is_engine=is_engine, declarations=declarations
+    )
     if not inherits_environment(fields, is_local=is_local):
         job |= translate_paths(fields, project)
         _warn_about_archives(fields, project)

@@ -50,6 +50,9 @@ class Contents:
         fallback_urls: The open URLs of packages for such agents, by normalized name.
         needs_trimast: The requirements name Trimast, for which the running one will stand in.
         is_locked: The same inputs always give the same result.
+        was_offline: The index was unreachable, so public packages may be among the wheels.
+        files: Those of the request if a build may depend on them, and else None.
+        warnings: They apply to every job that gets this result, also from the cache.
     """
 
     python: str = ""
@@ -62,6 +65,9 @@ class Contents:
     fallback_urls: dict[str, str] = field(default_factory=dict)
     needs_trimast: bool = False
     is_locked: bool = True
+    was_offline: bool = False
+    files: list[str] | None = None
+    warnings: list[str] = field(default_factory=list)
 
     def depend_on(self, aspect: Aspect, *paths: Path) -> None:
         self.fingerprints += [take_fingerprint(aspect, path) for path in paths]
@@ -110,7 +116,7 @@ class Contents:
                 if marker is None or marker.evaluate(platform):
                     packages[name] = f"{name}{pin.requirement.specifier}"
         for name, wheel in self.wheels.items():
-            packages[name] = f"{name}=={wheel.filename.split('-')[1]}"
+            packages[name] = f"{name}=={wheel.version}"
         return [packages[name] for name in sorted(packages)]
 
     def pack(self) -> bytes:

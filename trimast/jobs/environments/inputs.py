@@ -2,24 +2,37 @@
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple, Self
 
+from trimast.jobs.description import as_list
 from trimast.jobs.environments.declarations import (
     PYPROJECT,
     DependencySelection,
     read_inline_metadata,
     read_text,
 )
+from trimast.jobs.environments.layout import read_exclusions
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 BUILD_OUTPUT: Final = ("build", "dist", "target")
+NO_BUILD_INPUTS: Final = (".py", ".pyi", ".ipynb", ".md", ".rst", ".log", ".out", ".err")
+"""The suffixes of files that change often, and from which builds rarely generate anything."""
+_BY_PRODUCTS: Final = ("__pycache__", ".egg-info", "~")
 
 Aspect = Literal[
-    "text", "inline metadata", "version", "presence", "tree", "installed packages", "index settings"
+    "text",
+    "inline metadata",
+    "version",
+    "presence",
+    "tree",
+    "input names",
+    "installed packages",
+    "installed files",
+    "index settings",
 ]
 """The property of a path on which a resolution depends."""
 
@@ -34,6 +47,8 @@ class Request(NamedTuple):
         needs: For an engine, the distributions that its workers import.
         is_optional: The job may work without the environment, so uv is given little time.
         keeps_versions: The result never expires, since newer versions would update the job.
+        files: The absolute paths of the job's `files`.
+        exclude: The patterns of the files that are not uploaded.
     """
 
     requirements: tuple[str, ...]
@@ -43,6 +58,21 @@ class Request(NamedTuple):
     is_optional: bool = False
     keeps_versions: bool = False
     selection: DependencySelection = DependencySelection()
+    files: tuple[str, ...] = ()
+    exclude: tuple[str, ...] = ()
+
+    @classmethod
+    def from_fields(
+        cls, fields: Mapping[str, Any], requirements: tuple[str, ...], project: Path | None
+    ) -> Self:
+        return cls(
+            requirements=requirements,
+            project=project,
+            python=fields.get("python_version") or "",
+            selection=DependencySelection.from_fields(fields),
+            files=tuple(sorted(map(os.path.abspath, as_list(fields.get("files"))))),
+            exclude=read_exclusions(fields),
+        )
 
 
 class Fingerprint(NamedTuple):
@@ -70,9 +100,46 @@ def take_fingerprint(aspect: Aspect, path: Path) -> Fingerprint:
             state = [_describe_file(file) for file in walk_sources(str(path))]
         case "installed packages":
             state = [_describe_file(str(file)) for file in sorted(path.glob("*.dist-info"))]
+        case "input names":
+            state = _list_input_names(path)
+        case "installed files":
+            state = _describe_installed_files(path)
         case "index settings":
             state = _read_index_settings(path)
     return Fingerprint(aspect, str(path), sha256(ascii(state).encode()).hexdigest())
+
+
+def list_declarations(fingerprints: Iterable[Fingerprint]) -> set[str]:
+    """Return the paths of the files from which a resolution has read requirements or settings."""
+    return {path for aspect, path, _ in fingerprints if aspect in ("text", "inline metadata")}
+
+
+def _list_input_names(directory: Path) -> list[str]:
+    """Return the entries of a directory that a pattern in the settings of a build may match."""
+    with suppress(OSError):
+        names = sorted(set(os.listdir(directory)).difference(BUILD_OUTPUT))
+        suffixes = (*NO_BUILD_INPUTS, *_BY_PRODUCTS)
+        return [name for name in names if not (name.startswith(".") or name.endswith(suffixes))]
+    return []
+
+
+def _describe_installed_files(record: Path) -> int:
+    """Return a number that changes with the code or data that the RECORD of a package lists.
+
+    It ignores the ctime, which changes whenever uv links a file into another environment.
+    """
+    site_packages = str(record.parent.parent)
+    total = 0
+    for row in read_text(record).splitlines():
+        name, has_hash, _ = row.partition(",sha")
+        if not has_hash or name.endswith((".pyi", ".h")):  # Bytecode has no hash.
+            continue
+        try:
+            info = os.stat(site_packages + "/" + name.strip('"'))
+        except OSError:
+            continue
+        total += info.st_mtime_ns + info.st_size
+    return total
 
 
 def read_version_lines(module: Path) -> list[bytes]:

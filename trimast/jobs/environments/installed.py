@@ -100,7 +100,9 @@ class InstalledPackages:
         pin = Pin(Requirement(f"{name}=={distribution.version}"), installed=distribution)
         if origin.get("dir_info", {}).get("editable"):
             self._local_packages.add(Path(unquote(url.path)))
-        elif url.scheme == "https" and url.path.endswith(".whl"):
+            return
+        self._contents.depend_on("installed files", *_find_records(name, distribution))
+        if url.scheme == "https" and url.path.endswith(".whl"):
             self._contents.add_pin(pin._replace(files={url.geturl(): None}))
         else:
             self._contents.add_pin(pin)
@@ -180,6 +182,16 @@ def _index_distributions(paths: list[str]) -> dict[str, Distribution]:
             if "Name:" in (distribution.read_text(file) or ""):
                 found.setdefault(normalize_name(distribution.name), distribution)
     return dict(sorted(found.items()))
+
+
+def _find_records(name: str, distribution: Distribution) -> list[Path]:
+    """Return the path of a distribution's RECORD, which `importlib.metadata` does not reveal."""
+    site_packages = Path(str(distribution.locate_file(""))).absolute()
+    return [
+        directory / "RECORD"
+        for directory in site_packages.glob("*.dist-info")
+        if normalize_name(directory.stem.rpartition("-")[0]) == name
+    ]
 
 
 def _read_installer(distribution: Distribution) -> str:

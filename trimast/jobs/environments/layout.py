@@ -43,6 +43,11 @@ def find_task_path(fields: Mapping[str, Any], file: str, project: Path | None) -
     return os.path.relpath(f"/{find_sandbox_path(file, project)}", f"/{start}")
 
 
+def read_exclusions(fields: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the patterns of `exclude`, as they are matched against paths in the sandbox."""
+    return tuple(os.path.normpath(text).strip("/") for text in as_list(fields.get("exclude")))
+
+
 def translate_paths(fields: Mapping[str, Any], project: Path | None) -> dict[str, Any]:
     """Return the fields that must change, so that their paths mean what they mean here."""
     changes: dict[str, Any] = {}

@@ -3,7 +3,7 @@
 import io
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from importlib import metadata
@@ -18,10 +18,12 @@ from trimast.jobs.environments.declarations import (
     PYPROJECT,
     CannotDescribe,
     normalize_name,
+    read_text,
     read_toml,
 )
 from trimast.jobs.environments.editable import EditableInstallation, mark_modules
 from trimast.jobs.environments.inputs import (
+    NO_BUILD_INPUTS,
     Request,
     read_version_lines,
     take_fingerprint,
@@ -32,17 +34,18 @@ from trimast.jobs.environments.python_versions import allows_own_python
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import Wheel, read_wheel, write_metadata_wheel
 from trimast.jobs.packs import Entry
-from trimast.jobs.project_files import ProjectWalk
+from trimast.jobs.project_files import ProjectWalk, is_excluded
 
 _SETTINGS: Final = (PYPROJECT, "setup.py", "setup.cfg", "MANIFEST.in", "hatch.toml")
-_NO_BUILD_INPUTS: Final = (".py", ".pyi", ".ipynb", ".md", ".rst", ".log", ".out", ".err")
-"""The suffixes of files that change often, and from which builds rarely generate anything."""
+_METADATA_FILES: Final = (*_SETTINGS, "README", "LICEN")
+"""The prefixes of the files without which a build fails, although a job may exclude them."""
 
 
 class LocalPackages:
     """Adds each package as an editable installation if it is uploaded, and otherwise whole."""
 
     def __init__(self, request: Request, contents: Contents, uv: Uv) -> None:
+        self._request = request
         self._project = request.project
         self._contents = contents
         self._uv = uv
@@ -119,26 +122,49 @@ class LocalPackages:
         files = []
         if project is not None and directory.is_relative_to(project):
             files = [file for file in self._sent_files if file.is_relative_to(directory)]
+            if not any(Path(entry.path).is_relative_to(directory) for entry in self._entries):
+                self._contents.files = list(self._request.files)  # They decide whether it is sent.
         if project is not None and files:
             wheel = self._add_editable(directory, project, files)
         else:
-            files = _list_files(directory)
+            files = _list_files(_list_entries(directory, ()))
             wheel = self._add_whole(directory, files)
         if "version" not in table:
             self._depend_on_version(wheel.version, directory, files)
 
     @cached_property
-    def _sent_files(self) -> list[Path]:
+    def _entries(self) -> list[Entry]:
         assert self._project is not None
-        return _list_files(self._project)
+        return _list_entries(self._project, self._request.exclude)
+
+    @cached_property
+    def _sent_files(self) -> list[Path]:
+        """The files of the project that are uploaded, including the job's `files`."""
+        assert self._project is not None
+        files = set(_list_files(self._entries))
+        for named in self._request.files:
+            if Path(named).is_relative_to(self._project):
+                files.update(_list_named(named, self._request.exclude))
+        return sorted(files)
 
     def _add_editable(self, directory: Path, project: Path, files: list[Path]) -> Wheel:
         """Add a package that tasks import from their sandbox."""
         contents = self._contents
         fingerprints = {file: take_fingerprint("tree", file) for file in files}
+        parents = {directory, *(file.parent for file in files)}
+        parents.update(Path(entry.path) for entry in self._entries if entry.is_directory)
+        listings = [
+            take_fingerprint("input names", parent)
+            for parent in sorted(parents)
+            if parent.is_relative_to(directory)
+        ]
         # Settings often name a README or a license that is a link to one outside the project.
-        links = [path for path in directory.iterdir() if path.is_symlink() and path.is_file()]
-        with copy_for_build(directory, {*files, *links}, project) as copy:
+        needed = [
+            path
+            for path in directory.iterdir()
+            if path.is_file() and (path.is_symlink() or path.name.startswith(_METADATA_FILES))
+        ]
+        with copy_for_build(directory, {*files, *needed}, project) as copy:
             origins = mark_modules(copy, directory.relative_to(project))
             built = self._build(copy, original=directory)
         installation = EditableInstallation(built, origins, project, files)
@@ -153,6 +179,10 @@ class LocalPackages:
         if not (installation.homes or installation.import_paths or installation.installed):
             contents.depend_on("tree", directory / "src")  # The first module is yet to be written.
         contents.fingerprints += [fingerprints[file] for file in _list_inputs(installation, files)]
+        # A pattern such as *.c may have matched nothing so far.
+        if _generates_files(installation) or "ext_modules" in read_text(directory / "setup.py"):
+            contents.fingerprints += listings
+            contents.files = list(self._request.files)
         return built
 
     def _add_whole(self, directory: Path, files: list[Path]) -> Wheel:
@@ -203,10 +233,24 @@ def _is_package(directory: Path, settings: Mapping[str, Any], *, has_module: boo
     return "build-system" in settings or "setuptools" in tools or (directory / "setup.py").exists()
 
 
-def _list_files(directory: Path) -> list[Path]:
-    """Return the files that an upload of a directory has, also those behind its links."""
-    walk = ProjectWalk(directory, (), skips_unreadable=True)
-    entries = [found for found in walk if isinstance(found, Entry)]
+def _list_entries(directory: Path, exclude: Sequence[str]) -> list[Entry]:
+    walk = ProjectWalk(directory, exclude, skips_unreadable=True)
+    return [found for found in walk if isinstance(found, Entry)]
+
+
+def _list_named(top: str, exclude: Sequence[str]) -> list[Path]:
+    """Return the files of an entry of `files`. Only paths below that entry can be excluded."""
+    files = []
+    for file in map(Path, walk_sources(top)):
+        lineage = (file, *file.parents)[: len(file.relative_to(top).parts)]
+        is_left_out = any(is_excluded(str(path), (".git", *exclude)) for path in lineage)
+        if file.is_file() and not is_left_out:
+            files.append(file)
+    return files
+
+
+def _list_files(entries: list[Entry]) -> list[Path]:
+    """Return the files of an upload, also those behind its links."""
     files = [Path(entry.path) for entry in entries if not (entry.is_directory or entry.link)]
     linked = []
     for link in (Path(entry.path) for entry in entries if entry.link):
@@ -215,17 +259,23 @@ def _list_files(directory: Path) -> list[Path]:
     return files + linked
 
 
+def _generates_files(installation: EditableInstallation) -> bool:
+    """Return whether a build has more output than its version."""
+    outputs = [*installation.generated, *installation.installed]
+    return any("version" not in path.name.lower() for path in outputs)
+
+
 def _list_inputs(installation: EditableInstallation, files: list[Path]) -> list[Path]:
     """Return the files on which the output of a build may depend. No backend reports them."""
     outputs = [*installation.generated, *installation.installed]
     # A module may have been compiled, rewritten or installed as a script.
     stems = {path.name.partition(".")[0] for path in outputs}
-    has_only_versions = all("version" in stem.lower() for stem in stems)
+    generates_files = _generates_files(installation)
     inputs = []
     for file in files:
         is_build_script = bool({"build", "setup"}.intersection(file.stem.split("_")))
-        may_be_input = is_build_script or file.suffix not in _NO_BUILD_INPUTS
-        if file.stem in stems or (may_be_input and not has_only_versions):
+        may_be_input = is_build_script or file.suffix not in NO_BUILD_INPUTS
+        if file.stem in stems or (may_be_input and generates_files):
             inputs.append(file)
     return inputs
 

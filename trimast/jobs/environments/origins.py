@@ -5,7 +5,6 @@ a namesake. This machine fetches all other packages with its own credentials, an
 """
 
 import json
-import logging
 import os
 import re
 import sys
@@ -28,7 +27,7 @@ from trimast.jobs.environments.declarations import (
     normalize_name,
     read_text,
 )
-from trimast.jobs.environments.inputs import OWN_PYTHON, Request
+from trimast.jobs.environments.inputs import OWN_PYTHON, Request, list_declarations
 from trimast.jobs.environments.public_index import PYPI, PublicIndex, match_wheels
 from trimast.jobs.environments.python_versions import (
     allows_own_python,
@@ -47,7 +46,8 @@ from trimast.jobs.environments.wheels import (
 
 LARGE_BYTES: Final = 64 * 2**20
 """The installed size above which a package is not sent if agents can download it."""
-_PARALLEL_QUERIES: Final = 8
+_PARALLEL_QUERIES: Final = 16
+_PARALLEL_FETCHES: Final = 8
 _PYPI_PATH: Final = re.compile(r"/packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/")
 """PyPI stores a file under its digest, and its mirrors and proxies keep that path."""
 _LINUX: Final = {"os_name": "posix", "platform_system": "Linux", "sys_platform": "linux"}
@@ -80,14 +80,13 @@ class PackageOrigins:
                 contents.add_pin(pin)  # An agent of another kind must not silently lack it.
         with (
             TemporaryDirectory(prefix="trimast-") as temporary,
-            ThreadPoolExecutor(_PARALLEL_QUERIES) as pool,
+            ThreadPoolExecutor(_PARALLEL_FETCHES) as pool,
         ):
             fetch = partial(self._fetch, directory=directory, temporary=Path(temporary))
             fetched = zip(needed, pool.map(fetch, needed), strict=True)
             # The smallest come first, so that few packages are left over if not all fit.
             for pin, distribution in sorted(fetched, key=lambda pair: _measure(pair[1])):
                 self._deliver(pin, distribution, directory)
-        self._warn_of_uploaded_logins()
 
     def format_for_resolver(self, directory: Path, temporary: Path) -> str:
         """Return the pins so far, in a form for which uv reads no namesake's dependencies."""
@@ -129,6 +128,8 @@ class PackageOrigins:
         if is_from_pypi and pin.hashes:
             return pin.hashes
         hashes = self._query_default_index(pin)
+        if not self._index.is_reachable:
+            self._contents.was_offline = True
         if hashes and self._index.url.startswith("http") and self._index.url != PYPI:
             self._contents.fallback_index = self._index.url
         return hashes
@@ -215,11 +216,11 @@ class PackageOrigins:
             self._contents.depend_on("tree", path)
             self._send(read_wheel(path))
         elif size_bytes <= room_bytes:
-            if pin.installed:  # Who has patched a package may do so again.
-                self._contents.depend_on("tree", *_list_modules(distribution))
             self._send(_repack(distribution, is_fetched=pin.installed is None))
         elif pin.hashes:
-            _warn(f"{by_version} is too large to send, so the agents' index must have it")
+            self._contents.warnings.append(
+                f"{by_version} is too large to send, so the agents' index must have it"
+            )
             self._contents.add_pin(Pin(by_version, pin.hashes))
         else:
             raise _too_large(pin)
@@ -230,7 +231,7 @@ class PackageOrigins:
             [package] = self._uv.locate(str(pin.requirement), directory)["packages"]
         except Unsatisfiable:
             raise _too_large(pin) from None
-        _warn(
+        self._contents.warnings.append(
             f"the installed {pin.requirement} is too large to send, so agents get the one on your"
             " index, without any changes of yours"
         )
@@ -253,25 +254,11 @@ class PackageOrigins:
             requirement.url = requirement.url.replace(url, with_login)
         return str(Pin(requirement, pin.hashes))
 
-    def _list_declarations(self) -> list[Path]:
-        fingerprints = self._contents.fingerprints
-        aspects = ("text", "inline metadata")
-        return sorted({Path(item.path) for item in fingerprints if item.aspect in aspects})
-
     def _list_logins(self, directory: Path) -> list[str]:
-        texts = [*self._request.requirements, *map(read_text, self._list_declarations())]
+        paths = map(Path, sorted(list_declarations(self._contents.fingerprints)))
+        texts = [*self._request.requirements, *map(read_text, paths)]
         text = os.path.expandvars(" ".join(texts))
         return [*find_logins(f"{text} {self._index.url}"), *list_poetry_logins(directory)]
-
-    def _warn_of_uploaded_logins(self) -> None:
-        project = self._request.project
-        for path in self._list_declarations():
-            is_uploaded = project is not None and path.is_relative_to(project)
-            if is_uploaded and any("$" not in url for url in find_logins(read_text(path))):
-                _warn(
-                    f"{path} has a URL with credentials, and is a file of the project that is"
-                    " uploaded; move them to ~/.netrc"
-                )
 
 
 def pin_from_lock(package: Mapping[str, Any], directory: Path) -> Pin:
@@ -340,11 +327,6 @@ def _repack(distribution: Distribution, *, is_fetched: bool) -> Wheel:
     return repack_installed(distribution, prefix=str(site_packages.parents[2]))
 
 
-def _list_modules(distribution: Distribution) -> list[Path]:
-    names = {file.parts[0] for file in distribution.files or ()} - {"..", "__pycache__"}
-    return [Path(str(distribution.locate_file(name))) for name in sorted(names)]
-
-
 def _measure(distribution: Distribution) -> int:
     return sum(file.size or 0 for file in distribution.files or ())
 
@@ -354,7 +336,3 @@ def _too_large(pin: Pin) -> CannotDescribe:
         f"with {pin.requirement.name}, the packages to send exceed {BYTES_MAX >> 20} MiB; use a"
         " lock file that takes it from an index with hashes"
     )
-
-
-def _warn(message: str) -> None:
-    logging.getLogger("trimast").warning("warning: %s", message)

@@ -2,18 +2,21 @@
 
 import os
 import shlex
+import sys
+import warnings
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 from trimast.jobs.environments.summary import Summary
+from trimast.jobs.errors import JobDiffers
 from trimast.jobs.selection import Cause, Omission
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_mib
 
 NAMES_SHOWN: Final = 5
-_ADDED_BY_NAME: Final = (Cause.IGNORED, Cause.SECRET, Cause.OUTSIDE)
+_ADDED_BY_NAME: Final = (Cause.IGNORED, Cause.SECRET, Cause.CREDENTIALS, Cause.OUTSIDE)
 _COMMANDS: Final = {
     Cause.LFS_POINTER: "git lfs pull",
     Cause.EMPTY_SUBMODULE: "git submodule update --init",
@@ -39,16 +42,24 @@ def describe_summary(summary: Summary, limit: int | None = NAMES_SHOWN) -> list[
 
 
 def warn_about_differences(summary: Summary) -> None:
-    """Warn a Python program, once, if its job lacks files or gets other packages."""
+    """Warn a Python program if its job lacks files or gets other packages."""
     lines = []
     if _has_other_environment(summary):
         lines.append(_describe_packages(summary, NAMES_SHOWN, is_python=True))
     if summary.omissions:
         lines.append(_describe_omissions(summary, NAMES_SHOWN, is_python=True))
     for line in lines:
-        from trimast.jobs.project_files import warn_once  # It is slow to import.
+        warnings.warn(printable(line), JobDiffers, stacklevel=_find_user_level())
 
-        warn_once(printable(line))
+
+def _find_user_level() -> int:
+    """Return the `stacklevel` at which the caller's warning names a line outside of Trimast."""
+    level = 1
+    frame = sys._getframe(level)
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith("trimast."):
+        frame = frame.f_back
+        level += 1
+    return level
 
 
 def join_names(names: Sequence[str], limit: int | None = NAMES_SHOWN) -> str:

@@ -12,7 +12,7 @@ from trimast.jobs.description import NONE, BadDescription, check_client_fields
 from trimast.jobs.environment import has_project, inherits_environment
 from trimast.jobs.environments.archives import Archive, obtain_archive
 from trimast.jobs.environments.attachment import attach_environment, attach_files
-from trimast.jobs.environments.declarations import CURRENT, DependencySelection, Unsatisfiable
+from trimast.jobs.environments.declarations import CURRENT, Unsatisfiable
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
 from trimast.jobs.environments.sources import asks_for_environment, choose_for_engine
@@ -86,19 +86,13 @@ def prepare_workers(
     )
     archive = None
     if sources.requirements is not None:
-        request = Request(
-            requirements=sources.requirements,
-            project=sources.project,
-            python=OWN_PYTHON,
-            needs=tuple(needs),
-            selection=DependencySelection.from_fields(fields),
-            is_optional=is_optional,
-        )
+        request = Request.from_fields(fields, sources.requirements, sources.project)
+        request = request._replace(python=OWN_PYTHON, needs=tuple(needs), is_optional=is_optional)
         archive = _obtain_optional(request) if is_optional else obtain_archive(request)
 
     try:
         job, selection = attach_files(
-            cluster.api, fields, sources.project, is_local=is_local, is_engine=True
+            cluster.api, fields, sources.project, archive, is_local=is_local, is_engine=True
         )
     except (BadDescription, InvalidRequest) as error:
         if sources.project is None or has_project(fields):

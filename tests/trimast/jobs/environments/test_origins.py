@@ -17,16 +17,20 @@ import pytest
 
 from tests.harness.clients.python_projects import (
     a_pyproject,
+    a_script,
     list_packages,
     publish,
     run_uv,
     unpack,
     write_files,
 )
+from tests.harness.clients.upload_sink import UploadSink
+from trimast.jobs.api import JobApi
 from trimast.jobs.description import BadDescription
-from trimast.jobs.environments import origins
+from trimast.jobs.environments import archives, origins
 from trimast.jobs.environments.inputs import Request
 from trimast.jobs.environments.resolution import resolve
+from trimast.jobs.project_files import warn_once
 
 LOGIN = "ann:hidden"
 WHEEL = "beta/beta-1.0-py3-none-any.whl"
@@ -193,7 +197,48 @@ def test_an_installed_package_that_differs_from_the_public_one_is_sent(
         )
     with monkeypatch.context() as patch:
         patch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
-        archives = [pack("current"), pack("current", "alpha")]
-    for archive in archives:
+        packed = [pack("current"), pack("current", "alpha")]
+    for archive in packed:
         check_sent(archive)
         assert list_packages(archive) == ["alpha==1.0", "wheels/beta"]
+
+
+@pytest.mark.parametrize("is_offline", [False, True])
+def test_the_first_edit_of_an_installed_package_is_noticed(
+    project: Path, monkeypatch: pytest.MonkeyPatch, is_offline: bool
+) -> None:
+    pack("alpha")  # The resolver is imported while `sys.path` is complete.
+    site = project.parent / "site"
+    run_uv("pip", "install", "--target", site, "--no-cache", "alpha")
+    with monkeypatch.context() as patch:
+        if is_offline:
+            patch.setenv("UV_OFFLINE", "1")
+        patch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
+        first = archives.obtain_archive(Request(("current",)))
+        assert first.is_current()
+        assert (first.expires_at_s is not None) == is_offline
+        (site / "beta.py").write_text("patched = True")
+        check_sent(archives.obtain_archive(Request(("current",))).data)
+
+
+@pytest.mark.parametrize("name", ["inline.py", "packages.list"])
+def test_no_upload_has_the_login_of_a_declaration(host: str, name: str) -> None:
+    requirement = f"beta @ http://{LOGIN}@{host}/private/{WHEEL}"
+    Path(name).write_text(a_script(requirement) if name == "inline.py" else requirement)
+    sink = UploadSink()
+    JobApi(sink).prepare({"command": ["inline.py"], "requirements": [name]})
+    uploaded = b"".join(sink.stored.values())
+    assert host.encode() in uploaded
+    assert b"hidden" not in uploaded
+
+
+def test_a_cached_environment_repeats_its_warning(
+    host: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(origins, "BYTES_MAX", 0)
+    monkeypatch.setenv("UV_INDEX", f"http://{LOGIN}@{host}/private")
+    for _ in range(2):
+        archives._in_use.clear()
+        warn_once.cache_clear()
+        archives.obtain_archive(Request(("beta",)))
+    assert caplog.text.count("too large to send") == 2

@@ -294,5 +294,7 @@ def test_an_archive_expires_whichever_way_the_clock_moves(
         expires_at_s=expires_at_s,
         packages=[],
         is_locked=False,
+        files=None,
+        warnings=[],
     )
     assert archive.is_current() is is_current

@@ -14,6 +14,7 @@ from tests.harness.clients.python_projects import write_files
 from tests.harness.clients.upload_sink import UploadSink
 from trimast.cli.job import dry_run
 from trimast.cli.job.submit import run, submit
+from trimast.jobs import JobDiffers
 from trimast.jobs.api import JobApi
 from trimast.jobs.environments.own_environment import list_environments
 from trimast.jobs.environments.summary import Summary
@@ -73,17 +74,34 @@ def test_the_printed_options_add_all_that_was_left_out(root: Path, directory: st
     assert not summary.omissions
 
 
-def test_python_is_warned_once_about_the_rest_of_a_directory(
-    root: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_python_is_warned_about_the_rest_of_a_directory(root: Path) -> None:
     write(".gitignore", "data")
     write("data/sent data/rest")
-    for _ in range(2):
+    with pytest.warns(JobDiffers) as caught:
         warn_about_differences(prepare(root, files=["data/sent"]))
-    warn_about_differences(prepare(root, exclude=["data"]))
-    assert caplog.messages == [
-        "warning: left out: data/rest (ignored by Git); to add: files=['data/rest']"
-    ]
+    [warning] = caught
+    assert (
+        str(warning.message) == "left out: data/rest (ignored by Git); to add: files=['data/rest']"
+    )
+    assert warning.filename == __file__
+    assert not prepare(root, exclude=["data"]).omissions
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "sent"),
+    [
+        ("pip.conf", "index-url = https://ann:hid$d@en@corp/a", "index-url = https://corp/a"),
+        ("requirements/a.txt", "a @ git+https://hidden@corp/a@v1", "a @ git+https://corp/a@v1"),
+        ("uv.lock", 'a = "http://corp?rev=1&token=hidden"', 'a = "http://corp?rev=1&token="'),
+        ("pyproject.toml", 'password = "hidden"', 'password = ""'),
+    ],
+)
+def test_credentials_are_sent_only_on_request(root: Path, name: str, text: str, sent: str) -> None:
+    harmless = "\n# https://ann:${TOKEN}@corp ssh://git@corp é"
+    write(name, text + harmless)
+    assert UploadSink().send({"project": str(root)}) == {name: sent + harmless}
+    assert describe_summary(prepare(root))[-1].endswith(f"--file {name}")
+    assert UploadSink().send({"project": str(root), "files": [name]}) == {name: text + harmless}
 
 
 def test_content_that_git_has_not_fetched_is_named(root: Path) -> None:

@@ -133,6 +133,27 @@ def test_a_generated_module_joins_the_source_and_follows_its_input(project: Path
     assert not archive.is_current()
 
 
+def test_a_build_gets_the_sources_that_are_sent(project: Path) -> None:
+    files = {
+        "pyproject.toml": settings("setuptools.build_meta", "setuptools"),
+        "setup.py": "import glob, pathlib, setuptools\nopen('README.md').close()\n"
+        "pathlib.Path('kit/table.py').write_text(' '.join(sorted(glob.glob('c/*.c'))))\n"
+        "setuptools.setup(packages=['kit'])",
+        ".gitignore": "ignored.c",
+    }
+    write_files(project, files)
+    empty = ["README.md", "kit/__init__.py", "c/a.c", "c/excluded.c", "c/ignored.c"]
+    write_files(project, dict.fromkeys(empty, ""))
+    request = Request(("pyproject.toml",), project, exclude=("excluded.c", "*.md"))
+    assert unpack(obtain_archive(request).generated_files) == {"kit/table.py": b"c/a.c"}
+    archive = obtain_archive(request._replace(files=(f"{project}/c/ignored.c",)))
+    assert unpack(archive.generated_files) == {"kit/table.py": b"c/a.c c/ignored.c"}
+    write_files(project, {"kit/new.py": "", "run.log": ""})
+    assert archive.is_current()
+    write_files(project, {"c/new.c": ""})
+    assert not archive.is_current()
+
+
 def test_a_project_that_cannot_be_built_gets_a_remedy(project: Path) -> None:
     text = settings("uv_build", "uv_build")
     write_files(project, {"pyproject.toml": text})
