@@ -27,7 +27,7 @@ from trimast.master.api.jobs.waiters import JobWaiters
 from trimast.master.api.lockout_routes import LockoutRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.login_routes import LoginRoutes
-from trimast.master.api.master_routes import MasterRoutes
+from trimast.master.api.master_routes import AutopilotRoutes, MasterRoutes
 from trimast.master.api.openapi.document import OpenApiRoutes
 from trimast.master.api.pool_routes import PoolRoutes
 from trimast.master.api.report_routes import ReportRoutes
@@ -46,6 +46,7 @@ from trimast.master.api.web.watch_hub import WatchHub
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.auth.secret_cipher import SecretCipher
+from trimast.master.autopilot.driver import AutopilotDriver
 from trimast.master.config import MasterConfig
 from trimast.master.content.quorum import ContentQuorum
 from trimast.master.content.replicator import ContentReplicator
@@ -70,13 +71,13 @@ from trimast.master.recovery.online_backups import (
     add_backup_metrics,
     read_log_position,
 )
-from trimast.master.replica import Replica, start_replica
+from trimast.master.replica import Replica, configure_gc, start_replica
 from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
 from trimast.master.server.deaf_time import DeafTime
 from trimast.master.server.failover_recorder import FailoverRecorder
 from trimast.master.server.file_watch import FileWatch
-from trimast.master.server.health import CONTACT_AGO_MAX_MS, MasterHealth, add_health_routes
+from trimast.master.server.health import MasterHealth, add_health_routes
 from trimast.master.server.hooks import HookRunner
 from trimast.master.server.leader_check import transfer_before_shutdown
 from trimast.master.server.leadership import Leadership
@@ -105,7 +106,6 @@ from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.event_loop import LoopWatch
 from trimast.process.fair_threads import FairThreads, share_default_threads
 from trimast.process.fatal import make_failed_asserts_fatal, start_critical_task
-from trimast.process.garbage_collector import enable_incremental_gc
 from trimast.process.readiness import SystemdNotify, write_ready_file
 from trimast.protos.trimast.v1 import (
     agent_link_pb2_grpc,
@@ -113,6 +113,7 @@ from trimast.protos.trimast.v1 import (
     content_pb2_grpc,
     scheduler_link_pb2_grpc,
 )
+from trimast.replication.health import CONTACT_AGO_MAX_MS
 from trimast.replication.node.raft_log import RaftLog
 from trimast.replication.storage.data_directory import check_data_format
 
@@ -125,8 +126,6 @@ TRANSFER_TIMEOUT_S: Final = 1.0
 OTHER_CONNECTIONS_MAX: Final = 2_500
 """The connections of the ZooKeeper port and the DNS port. A fifth of them is for DNS."""
 LOOP_WATCH_S: Final = 0.1
-OBJECTS_PER_TASK: Final = 16
-"""The estimated number of objects per task that Python's garbage collector tracks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +142,7 @@ class _LeaderParts:
     backup_source: BackupSource
     backup_sender: BackupSender
     operator_requests: OperatorRequests
+    autopilot: AutopilotDriver
     admission: Admission
     deaf_time: DeafTime
     pauses: PauseDetector
@@ -184,7 +184,7 @@ async def run_master(config: MasterConfig) -> None:
     replica = await start_replica(config)
     # The log is running now. Nothing may await until all of its callbacks are set below.
     leader = _start_leader_parts(config, replica)
-    _configure_gc(replica)
+    configure_gc(replica)
     _add_collector(replica)
     loop_watch = LoopWatch(replica.prometheus, period_s=LOOP_WATCH_S)
     systemd = SystemdNotify()
@@ -212,6 +212,7 @@ async def run_master(config: MasterConfig) -> None:
         for task in background_tasks:
             task.cancel()
         systemd.stopping()
+        replica.replicated_log.announce_stop()
         outcome = await transfer_before_shutdown(
             replica.replicated_log, within_s=TRANSFER_TIMEOUT_S
         )
@@ -319,6 +320,7 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
         backup_source=backup_source,
         backup_sender=backup_sender,
         operator_requests=operator_requests,
+        autopilot=AutopilotDriver(replica, operator_requests, is_provisioned=bool(config.join)),
         admission=admission,
         deaf_time=deaf_time,
         pauses=PauseDetector(monotonic_ms),
@@ -326,15 +328,6 @@ def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
         watch=watch,
         description=description,
         on_epoch=on_epoch,
-    )
-
-
-def _configure_gc(replica: Replica) -> None:
-    # Long garbage collections run only on followers, since a paused leader delays the cluster.
-    enable_incremental_gc(
-        soon=asyncio.get_running_loop().call_soon_threadsafe,
-        in_use=lambda: OBJECTS_PER_TASK * len(replica.registry_log.state.tasks),
-        may_take_long=lambda: replica.leadership.leader is None,
     )
 
 
@@ -530,7 +523,8 @@ def _mount_api(
         BackupRoutes(access.unknown_identities, leader_check, leader.backup_sender),
         uploads,
         LockoutRoutes(access, leader_check),
-        MasterRoutes(leader_check),
+        MasterRoutes(leader_check, leader.autopilot.change_manually),
+        AutopilotRoutes(leader.autopilot),
         StatusRoutes(
             config=config,
             leader_check=leader_check,
@@ -648,6 +642,7 @@ def _start_background_tasks(
         start_critical_task(servers.replicator.run()),
         start_critical_task(servers.content_quorum.run()),
         start_critical_task(leader.deaf_time.run(replica.throttle)),
+        start_critical_task(leader.autopilot.run()),
         start_critical_task(leader.pauses.run()),
         start_critical_task(replica.leadership.publish_clock()),
         start_critical_task(

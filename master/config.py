@@ -13,6 +13,7 @@ from trimast.model.addresses import (
     is_wildcard,
     parse_ip_and_port,
 )
+from trimast.model.identity import is_name
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.specs import field_errors
 from trimast.net.listen_policy import check_may_listen
@@ -46,6 +47,10 @@ class MasterConfig:
 
     A master with an identity announces it at each start, and the cluster follows a change.
     """
+    zone: str = ""
+    """The failure domain of this master, such as a rack. The autopilot spreads voters over zones.
+    """
+
     follow_address: bool = False
     """If this machine no longer has the address `host`, use its address on the route to the other
     masters instead.
@@ -238,6 +243,8 @@ class MasterConfig:
     def __post_init__(self) -> None:
         """Raise a ValueError that names an invalid setting and its valid values."""
         check_may_listen("host", self.host, is_open=self.open or self.identity is not None)
+        if self.zone and not is_name(self.zone):
+            raise ValueError(f"zone: {self.zone!r} must have only letters, digits, '.', '_' or '-'")
         if self.advertise and (not is_host(self.advertise) or is_wildcard(self.advertise)):
             raise ValueError(
                 "advertise must be a host name or an IP address that other machines can reach, "

@@ -1,6 +1,8 @@
 """Starts the replicated log of a master, with the parts that all other parts share."""
 
+import asyncio
 from dataclasses import dataclass, replace
+from typing import Final
 
 from prometheus_client import CollectorRegistry
 
@@ -21,8 +23,12 @@ from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.cpu_priority import CpuPriority
 from trimast.process.event_loop import Throttle
 from trimast.process.fatal import abort_process
+from trimast.process.garbage_collector import enable_incremental_gc
 from trimast.replication.node.fail_stop import Fatal
 from trimast.replication.node.raft_log import RaftLog
+
+OBJECTS_PER_TASK: Final = 16
+"""The estimated number of objects per task that Python's garbage collector tracks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +113,15 @@ async def start_replica(config: MasterConfig) -> Replica:
         directory=directory,
         leader_check=leader_check,
         warm_up=warm_up,
+    )
+
+
+def configure_gc(replica: Replica) -> None:
+    # Long garbage collections run only on followers, since a paused leader delays the cluster.
+    enable_incremental_gc(
+        soon=asyncio.get_running_loop().call_soon_threadsafe,
+        in_use=lambda: OBJECTS_PER_TASK * len(replica.registry_log.state.tasks),
+        may_take_long=lambda: replica.leadership.leader is None,
     )
 
 

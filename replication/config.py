@@ -88,6 +88,9 @@ class ReplicationConfig:
     advertised: PeerAddress | None = None
     """The address at which peers reach this replica. None means the listening address."""
 
+    zone: str = ""
+    """The failure domain of this replica, which it tells its peers."""
+
     announces: bool = False
     """Whether this replica tells its peers `advertised` and its own note.
 

@@ -3,9 +3,13 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import assert_never
+from typing import Final, assert_never
 
 from trimast.model.impairment import Impairment
+
+ENTRIES_BEHIND_MAX: Final = 1_000
+CONTACT_AGO_MAX_MS: Final = 2_000
+"""A follower is unresponsive if it has not acknowledged a message of the leader for this long."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,6 +26,7 @@ class HealthReport:
         sent_s: The time of this report, on the sender's clock.
         echoes: For each peer, `sent_s` of its last report plus the time since that arrived. The
             peer subtracts this from its own clock, which leaves the round-trip time.
+        is_stopping: Whether it is shutting down in an orderly way.
     """
 
     impairment: Impairment | None = None
@@ -32,6 +37,7 @@ class HealthReport:
     round_trip_s: float = 0.0
     sent_s: float = 0.0
     echoes: Mapping[str, float] = field(default_factory=dict)
+    is_stopping: bool = False
 
     def describe_impairment(self) -> str | None:
         """Return the impairment as a clause for people, or None if there is none."""

@@ -77,10 +77,13 @@ class MembershipChange:
     Attributes:
         add: New members by replica id. An existing member gets a new address or a new disk.
         remove: The ids of the members to remove, which may include the leader.
+        precondition: Marks an automatic change. It is called until the seal, and returns a reason
+            to give up, or None. Such a change also gives way to any other.
     """
 
     add: Mapping[str, NewMember] = field(default_factory=dict)
     remove: frozenset[str] = frozenset()
+    precondition: Callable[[], str | None] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +148,8 @@ class MembershipStatus:
             connected. Only a leader has learners.
         command_versions: The newest command version that each member reported, or None if the
             member has not connected since this replica started.
+        is_spare: Whether this replica is on the roster, but not in the configuration.
+        is_changing: Whether this replica is making a change of members.
     """
 
     configuration: Configuration
@@ -152,6 +157,8 @@ class MembershipStatus:
     is_voter: bool
     learners: Mapping[str, int | None]
     command_versions: Mapping[str, int | None] = field(default_factory=dict)
+    is_spare: bool = False
+    is_changing: bool = False
 
 
 # Quorum sizes. Every guarantee of Raft depends on any two majorities sharing a member.

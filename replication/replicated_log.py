@@ -159,6 +159,7 @@ class LogStatus:
     health: HealthReport = field(default_factory=HealthReport)
     sync_age_s: float = 0.0
     can_commit: bool = True
+    zone: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +172,8 @@ class PeerStatus:
         contact_ago_ms: The age of the newest message to which the peer has responded.
         lag_entries: The number of entries that the peer has not acknowledged.
         round_trip_ms: The smoothed round-trip time, or None before the first response.
+        zone: The failure domain of a connected peer, or "".
+        is_stopping: Whether the peer has announced an orderly stop, and has not returned since.
     """
 
     replica_id: str
@@ -179,6 +182,8 @@ class PeerStatus:
     lag_entries: int | None = None
     round_trip_ms: float | None = None
     health: HealthReport | None = None
+    zone: str = ""
+    is_stopping: bool = False
 
 
 class LeadershipListener(Protocol):

@@ -27,9 +27,9 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.supervision import Supervision
 from trimast.model.access import Verb
-from trimast.model.drill import DRILL_PATH, DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
 from trimast.model.identity import is_name
 from trimast.model.ids import JobName, MasterId
+from trimast.net.drill import DRILL_PATH, DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
 from trimast.net.http_peer import HttpPeer, detail_in
 from trimast.replication.node.raft_log import RaftLog
 

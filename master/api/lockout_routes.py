@@ -19,6 +19,7 @@ from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.registry.auth import FinishRotation, SwitchAuthority
 from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.failovers import list_roster
 from trimast.master.registry.lockout import (
     EXPOSURES,
     BeginLockout,
@@ -177,7 +178,7 @@ class LockoutRoutes:
                 revoked.append(f"{kind} {name}")
             if kind is not IdentityKind.MASTER:
                 continue
-            # A master without a vote gets no log, and so could not learn the new keys.
+            # A spare may be absent or belong to the thief, and is cheap to replace.
             if name not in voters or name in suspects.stolen:
                 revoked.append(f"{kind} {name}")
             elif suspects.includes(identity):
@@ -193,9 +194,13 @@ class LockoutRoutes:
                 409,
                 "no master would remain: first join two new masters, and pass --keep for them",
             )
+        removed = sorted(voters.keys() - kept)
+        if removed:  # The spares go first, or the autopilot would give them the vacant votes.
+            spares = [master.name for master in list_roster(registry) if master.name not in voters]
+            removed = [*spares, *removed]
         return LockoutPlan(
             kept_masters=kept,
-            removed_masters=sorted(voters.keys() - kept),
+            removed_masters=removed,
             revoked=revoked,
             masters_without_agent=_find_masters_without_agent(registry, suspects),
         )

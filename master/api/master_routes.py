@@ -1,19 +1,21 @@
 """The routes for the leadership and the set of masters."""
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.router import Body, Call, route
+from trimast.master.autopilot.driver import AutopilotDriver, choose_size
 from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.registry.failovers import ConfigureAutopilot
 from trimast.master.registry.request_outcomes import RequestOutcome
-from trimast.master.server.leader_check import LeaderCheck, await_callback, transfer_leadership
+from trimast.master.server.leader_check import LeaderCheck, transfer_leadership
 from trimast.master.server.operator_requests import LeadershipLost
 from trimast.master.server.peers import MasterAddress
 from trimast.model.access import Verb
 from trimast.model.addresses import split_host_port
+from trimast.model.autopilot import AutopilotStatus
 from trimast.replication.config import ID_PATTERN, PeerAddress
 from trimast.replication.membership import (
     ChangeOutcome,
@@ -118,6 +120,7 @@ class Membership:
 @dataclass(frozen=True, slots=True)
 class MasterRoutes:
     leader_check: LeaderCheck
+    make_change: Callable[[MembershipChange], Awaitable[ChangeOutcome]]
 
     @route("GET", "/v1/masters", Verb.VIEW)
     async def show_membership(self, _call: Call) -> Membership:
@@ -139,9 +142,7 @@ class MasterRoutes:
         await call.claim(configuration.number)
         actions = [f"add master {name}" for name in change.add]
         await call.audit(", ".join(actions + [f"remove master {name}" for name in body.remove]))
-        outcome: ChangeOutcome = await await_callback(
-            partial(replicated_log.change_members, change)
-        )
+        outcome = await self.make_change(change)
         if not isinstance(outcome, ChangeRefused):
             return self._describe(outcome.configuration, {})
         if outcome.cause is ChangeRefusalCause.NOT_LEADING:
@@ -212,3 +213,54 @@ def _parse_change(body: MemberChange) -> MembershipChange:
         note = MasterAddress(member.raft, member.grpc, member.http).note
         added[member.id] = NewMember(PeerAddress(*raft), note)
     return MembershipChange(added, frozenset(body.remove))
+
+
+SIZES: Final = (1, 3, 5, 7)
+
+
+class AutopilotSettings(Body, frozen=True):
+    """The settings to change.
+
+    Attributes:
+        is_on: Whether failed voters are swapped for spares.
+        size: The wanted number of voters: 1, 3, 5 or 7.
+        admit: The ids of removed masters that become spares again.
+    """
+
+    is_on: bool | None = None
+    size: int | None = None
+    admit: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AutopilotRoutes:
+    autopilot: AutopilotDriver
+
+    @route("GET", "/v1/autopilot", Verb.VIEW)
+    async def show_autopilot(self, call: Call) -> AutopilotStatus:
+        """Show the wanted number of voters, the spares, and what the autopilot waits for."""
+        await self.autopilot.initialize()
+        if not call.registry.access.has_authority:
+            raise ApiError(404, "the autopilot needs a cluster with certificates: see trimast init")
+        if not call.registry.autopilot.size:
+            raise ApiError(404, "the autopilot needs release 1.2: first upgrade all masters")
+        status = self.autopilot.status()
+        if status is None:
+            raise NotLeader
+        return status
+
+    @route("POST", "/v1/autopilot", Verb.OPERATE)
+    async def configure_autopilot(self, call: Call, body: AutopilotSettings) -> None:
+        """Turn the autopilot on or off, or change the wanted number of voters."""
+        size = body.size
+        if size is not None and size not in SIZES:
+            raise ApiError(400, f"size: must be 1, 3, 5 or 7, not {size}")
+        status = await self.show_autopilot(call)
+        if unknown := set(body.admit).difference(call.registry.access.master_ids):
+            raise ApiError(400, f"admit: {min(unknown)[:64]!r} is not a master: see trimast access")
+        if size is None and body.is_on and not status.is_on:
+            # The cluster may have grown while the autopilot was off.
+            voters = [master.id for master in status.masters if master.is_voter]
+            size = max(status.size, choose_size(voters))
+        admitted = tuple(sorted(set(body.admit)))
+        await call.commit(ConfigureAutopilot(body.is_on, size, admit=admitted))

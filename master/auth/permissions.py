@@ -16,7 +16,7 @@ from trimast.master.registry.auth import EnrollIdentity
 from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import ConfirmQuorum
-from trimast.master.registry.failovers import BeginDrill
+from trimast.master.registry.failovers import BeginDrill, ConfigureAutopilot
 from trimast.master.registry.jobs.command import validate_start
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import SubmitJob
@@ -38,7 +38,7 @@ from trimast.net.http_guard import Routes
 
 _CLUSTER_COMMANDS: Final = (
     *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),
-    *(ScheduleMaintenance, SetMachineMode, ReleaseHold),
+    *(ScheduleMaintenance, SetMachineMode, ReleaseHold, ConfigureAutopilot),
 )
 
 

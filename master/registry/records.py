@@ -453,6 +453,20 @@ class IdCounter(Value):
     at_ms: int = 0
 
 
+class AutopilotRecord(Value):
+    """The settings of the autopilot.
+
+    Attributes:
+        is_on: Whether it may take the vote from a master.
+        size: The wanted number of voters, or 0 while the cluster has no autopilot.
+        removed: The masters that an operator has removed, which must not become spares.
+    """
+
+    is_on: bool = False
+    size: int = 0
+    removed: tuple[str, ...] = ()
+
+
 class ClusterIdentity(Value):
     """What tells a cluster from another one with the same name and addresses.
 

@@ -10,6 +10,7 @@ from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
     AgentRecord,
+    AutopilotRecord,
     BackupRecord,
     ClusterIdentity,
     FrameworkRecord,
@@ -54,6 +55,7 @@ class RegistrySnapshot:
     usage: list[tuple[int, UsageKey, Resources]] = field(default_factory=list)
     machines: list[MachineRecord] = field(default_factory=list)
     backups: BackupRecord = field(default_factory=BackupRecord)
+    autopilot: AutopilotRecord = field(default_factory=AutopilotRecord)
     identity: ClusterIdentity = field(default_factory=ClusterIdentity)
     removed_agents: list[AgentId] = field(default_factory=list)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
@@ -96,6 +98,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         usage=[(day, use, used) for day, uses in state.usage.items() for use, used in uses.items()],
         machines=list(state.machines.values()),
         backups=state.backups,
+        autopilot=state.autopilot,
         identity=state.identity,
         removed_agents=list(state.removed_agents),
         restore=state.restore,

@@ -24,6 +24,7 @@ from trimast.master.registry.records import (
     AgentExecutorKey,
     AgentRecord,
     AgentState,
+    AutopilotRecord,
     BackupRecord,
     ClusterIdentity,
     FrameworkRecord,
@@ -125,6 +126,7 @@ class RegistryState:
     requests: RequestOutcomes = field(default_factory=RequestOutcomes)
     access: AccessState = field(default_factory=AccessState)
     backups: BackupRecord = field(default_factory=BackupRecord)
+    autopilot: AutopilotRecord = field(default_factory=AutopilotRecord)
     identity: ClusterIdentity = field(default_factory=ClusterIdentity)
     removed_agents: dict[AgentId, None] = field(default_factory=dict)
     restore: RestoreRecord = field(default_factory=RestoreRecord)

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass
-from typing import Final
 
 from aiohttp import web
 
@@ -14,12 +13,8 @@ from trimast.model.ids import MasterId
 from trimast.model.status import CANNOT_COMMIT, MemberHealth
 from trimast.model.strings import describe_lag
 from trimast.net.http_server import json_error
-from trimast.replication.health import HealthReport
+from trimast.replication.health import CONTACT_AGO_MAX_MS, ENTRIES_BEHIND_MAX, HealthReport
 from trimast.replication.replicated_log import LogStatus, PeerStatus
-
-ENTRIES_BEHIND_MAX: Final = 1_000
-CONTACT_AGO_MAX_MS: Final = 2_000
-"""A follower is unresponsive if it has not acknowledged a message of the leader for this long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,13 +34,13 @@ class MasterHealth:
     has_rules: Callable[[], bool]
 
     def validate_ready(self) -> str | None:
-        """Return why this master does not count towards the quorum yet, or None if it does."""
+        """Return why this master is not in service as a voter or a spare, or None if it is."""
         replicated_log = self.leader_check.replicated_log
         membership = replicated_log.membership()
         status = replicated_log.status()
         voters = membership.configuration.members
         peers = [peer for peer in self.peers() if peer.replica_id in voters]
-        error = validate_ready(status, is_voter=membership.is_voter)
+        error = validate_ready(status, is_voter=membership.is_voter or membership.is_spare)
         if error is None and not self.has_rules():
             return (
                 "this master has no access rules yet; if all masters have lost their data, restore "
@@ -59,7 +54,8 @@ class MasterHealth:
         status = replicated_log.status()
         if status.can_commit:
             return self.validate_ready()
-        return _validate_own_state(status, is_voter=replicated_log.membership().is_voter)
+        membership = replicated_log.membership()
+        return _validate_own_state(status, is_voter=membership.is_voter or membership.is_spare)
 
     def members(self) -> list[MemberHealth]:
         """Return the members of the quorum. Only a leader knows their health."""
@@ -139,7 +135,7 @@ def add_health_routes(
 
     `/health` returns 200 as long as the process serves requests, on followers too.
 
-    `/ready` returns 503 until this master votes and has caught up with the log.
+    `/ready` returns 503 until this master votes or is a spare, and has caught up with the log.
     A rolling update that did not wait for it would stop the second of three masters while the first
     is still catching up. It also returns 503 while this master is impaired, lacks a link to a
     running master, or no write can commit.

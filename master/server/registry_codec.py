@@ -26,6 +26,7 @@ from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
     AgentRecord,
+    AutopilotRecord,
     BackupRecord,
     ClusterIdentity,
     FrameworkRecord,
@@ -175,6 +176,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "clock": list[ClockReading],
     "lockout": list[LockoutRecord],
     "identity": list[ClusterIdentity],
+    "autopilot": list[AutopilotRecord],
     "agents": list[AgentRecord],
     "removed_agents": list[AgentId],
     "frameworks": list[FrameworkRecord],
@@ -260,6 +262,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "lockout": {access.lockout} - {None},
         # Earlier releases do not know this section, so it is left out until there is an id.
         "identity": {snapshot.identity} - {ClusterIdentity()},
+        "autopilot": {snapshot.autopilot} - {AutopilotRecord()},
         "agents": snapshot.agents,
         "removed_agents": snapshot.removed_agents,
         "frameworks": snapshot.frameworks,
@@ -377,7 +380,7 @@ class SnapshotDecoder:
                 access.retired_masters = record.retired_masters
             case "lockout":
                 access.lockout = record
-            case "backups" | "clock" | "identity" | "restore" | "slurm_ids":
+            case "autopilot" | "backups" | "clock" | "identity" | "restore" | "slurm_ids":
                 setattr(state, section, record)
             case "instances":
                 state.jobs.set_instance(*record)

@@ -108,6 +108,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         notes={master_id: address.note for master_id, address in masters.items()},
         advertised=_advertised(own_address),
         announces=config.identity is not None and all(map(_is_reachable, astuple(own_address))),
+        zone=config.zone,
         tls=_tls_files(config.identity),
         insecure=config.raft_insecure,
         allow_users=config.allow_users,

@@ -6,14 +6,19 @@ After `wake`, the driver calls `step`, runs what `take_flush` and `take_job` ret
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from random import Random
 
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.health import ElectionCause, HealthReport
-from trimast.replication.membership import ChangeListener, MembershipChange, MembershipStatus
+from trimast.replication.membership import (
+    ChangeListener,
+    MembershipChange,
+    MembershipStatus,
+    NewMember,
+)
 from trimast.replication.node.fail_stop import FailStop
 from trimast.replication.observer import LogObserver
 from trimast.replication.raft.applier import Applier
@@ -119,6 +124,8 @@ class Engine:
             observer=observer,
         )
         self._is_stopped = self._is_stepping = False
+        self._is_stop_announced = False
+        self._stopping_peers: set[str] = set()
         parts = ReplicaParts(
             config=config,
             membership=membership,
@@ -174,6 +181,23 @@ class Engine:
         self._instance.member_changer.begin(change, on_outcome, is_leading=self.is_leading)
         self._wake()
 
+    def set_roster(self, roster: Mapping[str, NewMember]) -> None:
+        """Name the replicas that may vote. Those that are no members get the log as spares.
+
+        A spare counts for no quorum, so replicas need not agree on the roster.
+        """
+        if self._has_stopped:
+            return
+        with self._fail_stop:
+            self._stopping_peers &= {*roster, *self._instance.voters}
+            self._participation.set_roster(roster)
+
+    def announce_stop(self) -> None:
+        """Tell the peers that the coming absence of this replica is planned."""
+        if not self._has_stopped:
+            self._is_stop_announced = True
+            self._send_health_report()
+
     def membership(self) -> MembershipStatus:
         return self._participation.status()
 
@@ -196,6 +220,7 @@ class Engine:
             health=self._health.report,
             sync_age_s=self._health.sync_age_s,
             can_commit=self._instance.can_commit,
+            zone=self._config.zone,
         )
 
     @property
@@ -223,9 +248,12 @@ class Engine:
         return self._participation.info
 
     def peer_status(self, peer: str) -> PeerStatus:
+        info = self._participation.peer_infos.get(peer)
         status = PeerStatus(
             replica_id=peer,
-            connected=peer in self._participation.peer_infos,
+            connected=info is not None,
+            zone="" if info is None else info.zone,
+            is_stopping=peer in self._stopping_peers,
             health=self._health.report_of(peer),
         )
         if not self._instance.core.is_leader:
@@ -244,6 +272,7 @@ class Engine:
         if self._has_stopped:
             return
         with self._fail_stop:
+            self._stopping_peers.discard(peer)
             self._participation.session_opened(peer, info)
             self._wake()
 
@@ -271,6 +300,8 @@ class Engine:
                     self._participation.on_newer_configuration(peer, message.configuration)
                 case HealthReport():
                     self._health.record_report(peer, message)
+                    if message.is_stopping:
+                        self._stopping_peers.add(peer)
                     return
                 case StaleDisk():
                     self._participation.on_stale_disk(message)
@@ -412,7 +443,8 @@ class Engine:
         self._wake()
 
     def _send_health_report(self) -> None:
-        frame = wire.encode_health_report(self._health.report)
+        report = replace(self._health.report, is_stopping=self._is_stop_announced)
+        frame = wire.encode_health_report(report)
         for peer, info in self._participation.peer_infos.items():
             if info.reads_health_reports:
                 self._links.send(peer, frame)

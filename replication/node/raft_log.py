@@ -4,7 +4,7 @@ import asyncio
 import math
 import time
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from random import Random
 from typing import TYPE_CHECKING, Final
 
@@ -12,7 +12,12 @@ import structlog
 
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.health import ElectionCause
-from trimast.replication.membership import ChangeListener, MembershipChange, MembershipStatus
+from trimast.replication.membership import (
+    ChangeListener,
+    MembershipChange,
+    MembershipStatus,
+    NewMember,
+)
 from trimast.replication.node.engine import Engine
 from trimast.replication.node.fail_stop import FailStop, Fatal
 from trimast.replication.node.listening_clock import ListeningClock
@@ -219,6 +224,18 @@ class RaftLog:
         """Return the index and term of the last applied entry."""
         index = self._engine.status().applied_index
         return index, self._wal.term_at(index) or 0
+
+    def set_roster(self, roster: Mapping[str, NewMember]) -> None:
+        """See `Engine.set_roster`."""
+        self._engine.set_roster(roster)
+
+    def announce_stop(self) -> None:
+        """Tell the peers at once that the coming absence of this replica is planned."""
+        self._engine.announce_stop()
+        self._send_queue.send_all()
+
+    def peer_status(self, peer: str) -> PeerStatus:
+        return self._engine.peer_status(peer)
 
     def peers(self) -> list[PeerStatus]:
         return [self._engine.peer_status(peer) for peer in sorted(self._net.contacts)]

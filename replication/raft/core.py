@@ -289,8 +289,9 @@ class RaftCore:
         that term.
         """
         assert term > self.term
-        assert self._any_peer is not None, "a single replica learns of no other term"
-        self.receive_vote_request(self._any_peer, term, last_index=-1, last_term=-1)
+        # A single voter can learn of a newer term only from a learner.
+        sender = self._any_peer or min(self._voters)
+        self.receive_vote_request(sender, term, last_index=-1, last_term=-1)
 
     def receive_append(
         self,

@@ -78,6 +78,7 @@ class _Change:
     term: int
     progress_s: float
     on_outcome: ChangeListener
+    precondition: Callable[[], str | None] | None = None
     lacking: float = math.inf
     probe_index: int | None = None
     probe_s: float = 0.0
@@ -168,6 +169,8 @@ class MembershipChanger:
         if running is not None and running.on_outcome is _log_outcome and running.delay:
             # A readmission starts again and again, so it would keep the operator from the remedy.
             self._fail(ChangeRefusalCause.UNREADY, running.delay.detail)
+        if running is not None and running.precondition is not None and not running.is_sealed:
+            self._fail(ChangeRefusalCause.IN_PROGRESS, "another change was requested")
         refused = self._validate_change(change, is_leading=is_leading)
         if refused is not None:
             self._outcomes.append((on_outcome, refused))
@@ -179,6 +182,8 @@ class MembershipChanger:
             self._outcomes.append((on_outcome, MembershipChanged(current)))
             return
         self._begin(targets, added, on_outcome)
+        assert self._change is not None
+        self._change.precondition = change.precondition
 
     def run(self, *, is_leading: bool) -> Configuration | None:
         """Advance the change. Return the next configuration once, when it must be sealed."""
@@ -193,6 +198,9 @@ class MembershipChanger:
         elif change is None and is_leading:
             self._readmit()
         if change is None or self._change is not change or change.is_sealed or not is_leading:
+            return None
+        if change.precondition is not None and (error := change.precondition()):
+            self._fail(ChangeRefusalCause.UNREADY, error)
             return None
         lacking = self._excess_lag(change)
         if lacking < change.lacking:
@@ -373,7 +381,7 @@ class MembershipChanger:
         members = {name: self._assess(name, change.probe_index) for name in sorted(change.targets)}
         check = QuorumCheck(members, self.membership.replica_id)
         if check.has_passed:
-            return True
+            return change.precondition is None or self._have_added_stored_probe(change, members)
         have_reconnected = self.now_s() >= self._started_s + _RECONNECT_S
         if (check.is_hopeless and have_reconnected) or self.now_s() >= self.deadline_s:
             self._fail(ChangeRefusalCause.NO_QUORUM, check.describe_failure())
@@ -385,6 +393,13 @@ class MembershipChanger:
             cause = ElectionCause.MEMBERS_CHANGED
             self.transfer.begin(successor, lambda _outcome: None, cause=cause, is_leading=True)
         return False
+
+    def _have_added_stored_probe(self, change: _Change, members: Mapping[str, NextMember]) -> bool:
+        """Return whether each new member works now. One that has just failed may look healthy."""
+        late = [name for name in change.added if not members[name].has_probe]
+        if late and self.now_s() >= self.deadline_s:
+            self._fail(ChangeRefusalCause.UNREADY, f"{late[0]} has not stored a new log entry")
+        return not late
 
     def _assess(self, name: str, probe_index: int) -> NextMember:
         if name == self.membership.replica_id:

@@ -56,6 +56,7 @@ class Participation:
         self._sealed: Configuration | None = None
         self._seal_deadline_s = 0.0
         self._learners: Mapping[str, NewMember] = {}
+        self._roster: Mapping[str, NewMember] = {}
         self._is_short_of_space = False
         self.instance: RaftInstance = self._new_instance()
         if self._membership.configuration.number == 0 and parts.config.peers:
@@ -79,6 +80,8 @@ class Participation:
             self.instance.may_campaign(),
             self.instance.member_changer.lacking,
             self._command_versions(),
+            is_spare=self._membership.replica_id in self._spares,
+            is_changing=self.instance.member_changer.is_in_progress,
         )
 
     @property
@@ -103,6 +106,7 @@ class Participation:
             command_version=config.command_version,
             address=config.advertised if config.announces else None,
             note=config.notes.get(config.replica_id, "") if config.announces else "",
+            zone=config.zone,
             reads_health_reports=True,
             is_voter=self._membership.is_voter,
         )
@@ -217,6 +221,7 @@ class Participation:
         log.error("own_disk_is_an_old_copy", starts=local_info.starts, seen_starts=notice.starts)
         self._before_end()
         self.instance.end()
+        self.instance.member_changer.abandon()
         self._membership.replace_disk_id(f"{self._parts.random.getrandbits(128):032x}")
         self._begin()
 
@@ -226,10 +231,38 @@ class Participation:
         if learners == self._learners:
             return
         self._learners = dict(learners)
-        addresses = {name: learner.address for name, learner in learners.items()}
-        self._links.set_contacts(self._handshake.contacts(addresses))
+        self._update_contacts()
         for peer in learners:
             self._open_raft_session(peer)
+
+    def set_roster(self, roster: Mapping[str, NewMember]) -> None:
+        """See `Engine.set_roster`."""
+        if roster == self._roster:
+            return
+        dropped = self._spares.keys() - roster.keys()
+        self._roster = dict(roster)
+        for peer in sorted(dropped & self.peer_infos.keys()):
+            self._restart_session(peer)
+        self._update_contacts()
+        for peer in self._spares:
+            self._open_raft_session(peer)
+        self._wake()
+
+    @property
+    def _spares(self) -> dict[str, NewMember]:
+        members = self._membership.configuration.members
+        # A member may have taken over the address of a dead spare.
+        taken = {member.address for member in members.values()}
+        return {
+            name: spare
+            for name, spare in self._roster.items()
+            if name not in members and spare.address not in taken
+        }
+
+    def _update_contacts(self) -> None:
+        learners = {**self._spares, **self._learners}
+        addresses = {name: learner.address for name, learner in learners.items()}
+        self._links.set_contacts(self._handshake.contacts(addresses))
 
     def _begin(self) -> None:
         for peer in list(self._handshake.peer_infos):
@@ -246,7 +279,7 @@ class Participation:
             # The first tick processes all committed entries at once, however many there are. Run it
             # now, while no follower is waiting for a heartbeat.
             instance.core.tick()
-        self._links.set_contacts(self._handshake.contacts({}))
+        self._update_contacts()
         configuration = self._membership.configuration
         observer = self._parts.observer
         observer.configuration_started(configuration.number, len(configuration.members))
@@ -265,7 +298,9 @@ class Participation:
         instance = self.instance
         if instance.has_session(peer):
             return
-        if peer in instance.voters or peer in instance.member_changer.learners:
+        # Followers open sessions with spares too, since any of them may lead next.
+        is_learner = peer in instance.member_changer.learners or peer in self._spares
+        if peer in instance.voters or is_learner:
             instance.session_opened(peer, is_learner=self._handshake.is_learner(peer))
 
     def _restart_session(self, peer: str) -> None:

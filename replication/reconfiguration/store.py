@@ -15,6 +15,9 @@ from trimast.replication.transport.messages import ReplicaInfo
 
 log = structlog.get_logger(__name__)
 
+_NON_MEMBERS_MAX = 16
+"""The number of spares and former members whose starts are remembered."""
+
 
 class MembershipStore:
     """The durable membership state of one replica.
@@ -79,7 +82,11 @@ class MembershipStore:
         seen = (info.disk_id, info.starts, info.incarnation)
         if self._starts_seen.get(peer) == seen:
             return
+        self._starts_seen.pop(peer, None)
         self._starts_seen[peer] = seen
+        others = [name for name in self._starts_seen if name not in self.configuration.members]
+        for name in others[:-_NON_MEMBERS_MAX]:
+            del self._starts_seen[name]
         self._has_new_starts = True
 
     def take_pending_write(self) -> Callable[[], None] | None:

@@ -38,6 +38,7 @@ class ReplicaInfo:
     note: str = ""
     reads_health_reports: bool = False
     is_voter: bool = False
+    zone: str = ""
 
 
 class NewerConfiguration(Value):

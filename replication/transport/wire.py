@@ -76,6 +76,7 @@ def encode_health_report(report: HealthReport) -> bytes:
         round_trip_us=round(report.round_trip_s * 1e6),
         sent_us=round(report.sent_s * 1e6),
         echoes_us={peer: round(echo_s * 1e6) for peer, echo_s in report.echoes.items()},
+        is_stopping=report.is_stopping,
     )
     return pb.RaftFrame(health_report=wire).SerializeToString()
 
@@ -90,6 +91,7 @@ def _get_health_report(wire: pb.RaftHealthReport) -> HealthReport:
         round_trip_s=wire.round_trip_us / 1e6,
         sent_s=_check_number(wire.sent_us, 0) / 1e6,
         echoes={peer: echo_us / 1e6 for peer, echo_us in wire.echoes_us.items()},
+        is_stopping=wire.is_stopping,
     )
 
 
@@ -119,6 +121,7 @@ def info_to_proto(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
         note=info.note,
         reads_health_reports=info.reads_health_reports,
         is_voter=info.is_voter,
+        zone=info.zone,
     )
 
 
@@ -136,6 +139,7 @@ def info_from_proto(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
         note=wire.note,
         reads_health_reports=wire.reads_health_reports,
         is_voter=wire.is_voter,
+        zone=wire.zone,
     )
 
 

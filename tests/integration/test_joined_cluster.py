@@ -54,7 +54,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]
         for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
         waiting = cluster.set_up("join", for_masters)
         assert "waits for one more master" in waiting
-        assert "If a current master (m1) is lost instead" in waiting
         assert "the masters are m1, m2, m3" in cluster.set_up("join", for_masters)
         assert "runs tasks" in cluster.set_up("join", for_agents)
         yield cluster
@@ -312,18 +311,13 @@ def test_a_lost_master_is_replaced_by_one_command(cluster: JoinedCluster) -> Non
 
 
 @pytest.mark.long
-def test_a_waiting_master_joins_when_a_lost_one_is_removed(cluster: JoinedCluster) -> None:
+def test_a_new_master_at_the_address_of_a_lost_one_gets_its_vote(cluster: JoinedCluster) -> None:
     lost = cluster.machines[2]
     cluster.kill(lost)
     shutil.rmtree(lost)
     at = ("--dir", str(lost), "--address", cluster.address(lost))
     told = cluster.run("join", cluster.token("master"), *at)
-    assert "trimast master remove ID" in told
-    [gone] = {row["id"] for row in json.loads(cluster.run("master", "list", "--json"))} - {
-        "m1",
-        "m2",
-    }
-    assert "tolerates 1 failure" in cluster.run("master", "remove", gone)
+    assert "tolerates 1 failure" in told
 
 
 @pytest.mark.long

@@ -31,6 +31,7 @@ master: Final = ServerGroup(
             "add": ("cluster.members:add", "Add running masters to the quorum."),
             "remove": ("cluster.members:remove", "Remove masters from the quorum."),
             "replace": ("cluster.members:replace", "Replace one master with another."),
+            "autopilot": ("cluster.autopilot:autopilot", "Replace failed masters automatically."),
             "transfer": ("cluster.transfer_leader:transfer_leader", "Move the leadership."),
             "run": ("servers:run_master", "Run a master in the foreground; see its --help."),
         }

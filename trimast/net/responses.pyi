@@ -121,6 +121,16 @@ class AuditCheck(TypedDict):
     last_index: int
     digest: str
 
+# trimast.model.autopilot.AutopilotStatus
+class AutopilotStatus(TypedDict):
+    is_on: bool
+    size: int
+    masters: list[PilotedMaster]
+    failure_tolerance: int
+    survives_zone_loss: bool | None
+    reason: str
+    detail: str
+
 # trimast.model.status.BackupSummary
 class BackupSummary(TypedDict):
     made_at_ms: int | None
@@ -687,6 +697,13 @@ class Permissions(TypedDict):
     roles: list[str]
     users: list[str]
     priority_max: int
+
+# trimast.model.autopilot.PilotedMaster
+class PilotedMaster(TypedDict):
+    id: str
+    is_voter: bool
+    condition: str
+    zone: str
 
 # trimast.master.api.pool_routes.PoolChange
 class PoolChange(TypedDict):

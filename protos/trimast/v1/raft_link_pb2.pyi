@@ -99,6 +99,7 @@ class RaftReplicaInfo(_message.Message):
     NOTE_FIELD_NUMBER: _builtins.int
     READS_HEALTH_REPORTS_FIELD_NUMBER: _builtins.int
     IS_VOTER_FIELD_NUMBER: _builtins.int
+    ZONE_FIELD_NUMBER: _builtins.int
     configuration: _builtins.int
     """The number of its newest configuration, or 0 for none."""
     disk_id: _builtins.str
@@ -120,6 +121,8 @@ class RaftReplicaInfo(_message.Message):
     """It understands RaftHealthReport. Release 1.0 closes the session on such a frame."""
     is_voter: _builtins.bool
     """Its configuration names its disk. Releases before 1.2 omit this field."""
+    zone: _builtins.str
+    """Its failure domain, or empty."""
     def __init__(
         self,
         *,
@@ -135,10 +138,11 @@ class RaftReplicaInfo(_message.Message):
         note: _builtins.str = ...,
         reads_health_reports: _builtins.bool = ...,
         is_voter: _builtins.bool = ...,
+        zone: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "is_voter", b"is_voter", "last_index", b"last_index", "note", b"note", "reads_health_reports", b"reads_health_reports", "starts", b"starts", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "is_voter", b"is_voter", "last_index", b"last_index", "note", b"note", "reads_health_reports", b"reads_health_reports", "starts", b"starts", "term", b"term", "voted_for", b"voted_for", "zone", b"zone"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -180,6 +184,7 @@ class RaftHealthReport(_message.Message):
     ROUND_TRIP_US_FIELD_NUMBER: _builtins.int
     SENT_US_FIELD_NUMBER: _builtins.int
     ECHOES_US_FIELD_NUMBER: _builtins.int
+    IS_STOPPING_FIELD_NUMBER: _builtins.int
     impairment: _builtins.str
     """Why the quorum cannot rely on the sender, such as "disk_stalled", or empty."""
     disk_delay_us: _builtins.int
@@ -192,6 +197,8 @@ class RaftHealthReport(_message.Message):
     """The time in which it can exchange a message with a majority."""
     sent_us: _builtins.int
     """The time of this report, on the sender's monotonic clock."""
+    is_stopping: _builtins.bool
+    """The sender is shutting down in an orderly way."""
     @_builtins.property
     def unreachable(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The members from which it receives no reports."""
@@ -211,10 +218,11 @@ class RaftHealthReport(_message.Message):
         round_trip_us: _builtins.int = ...,
         sent_us: _builtins.int = ...,
         echoes_us: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        is_stopping: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cannot_commit", b"cannot_commit", "cpu_wait_us", b"cpu_wait_us", "disk_delay_us", b"disk_delay_us", "echoes_us", b"echoes_us", "impairment", b"impairment", "round_trip_us", b"round_trip_us", "sent_us", b"sent_us", "unreachable", b"unreachable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cannot_commit", b"cannot_commit", "cpu_wait_us", b"cpu_wait_us", "disk_delay_us", b"disk_delay_us", "echoes_us", b"echoes_us", "impairment", b"impairment", "is_stopping", b"is_stopping", "round_trip_us", b"round_trip_us", "sent_us", b"sent_us", "unreachable", b"unreachable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

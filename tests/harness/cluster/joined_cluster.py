@@ -44,7 +44,7 @@ IN_PROCESS_COMMANDS = {
     *("join", "start", "token", "login", "grant", "revoke", "role", "secret", "hold"),
     *("logins", "logout", "handover"),
     *("submit", "job", "cancel", "logs", "explain"),
-    *("agents", "masters", "jobs", "tasks", "audit", "debug", "prometheus"),
+    *("agents", "master", "masters", "jobs", "tasks", "audit", "debug", "prometheus"),
 }
 """Frequent commands that can share the process of a test. Others may replace their process."""
 

@@ -24,8 +24,8 @@ from trimast.master.registry.versions import validate_supported
 from trimast.master.server.health import validate_follower
 from trimast.master.server.leader_changes import LeaderChanges
 from trimast.master.server.supervision import Supervision, is_restarted_by
-from trimast.model.drill import TimedFault
 from trimast.model.ids import JobName, MasterId
+from trimast.net.drill import TimedFault
 from trimast.replication.replicated_log import PeerStatus
 
 PEER = PeerStatus("m2", connected=True, contact_ago_ms=50, lag_entries=0)

@@ -8,7 +8,7 @@ import pytest
 
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.master_routes import MasterRoutes, MemberChange, Membership, NewMaster
-from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leader_check import LeaderCheck, await_callback
 from trimast.master.server.operator_requests import LeadershipLost
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
@@ -42,7 +42,10 @@ class FakeLog:
         self._outcome = outcome
         own = {MasterId("m1"): MasterAddress("one:5053", "one:5052", "one:5050")}
         directory = PeerDirectory(MasterId("m1"), own, lambda: ONE)
-        self.routes = MasterRoutes(LeaderCheck(cast(Any, None), directory, cast(Any, self)))
+        self.routes = MasterRoutes(
+            LeaderCheck(cast(Any, None), directory, cast(Any, self)),
+            lambda change: await_callback(lambda done: self.change_members(change, done)),
+        )
 
     def membership(self) -> MembershipStatus:
         return MembershipStatus(ONE, "disk-1", is_voter=True, learners={"m4": 900, "m5": None})

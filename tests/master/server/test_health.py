@@ -59,7 +59,9 @@ def test_the_lack_of_a_majority_is_not_the_error_of_one_master(
     can_commit: bool, is_voter: bool
 ) -> None:
     log_status = replace(status(), can_commit=can_commit)
-    replicated_log = Mock(status=lambda: log_status, membership=lambda: Mock(is_voter=is_voter))
+    replicated_log = Mock(
+        status=lambda: log_status, membership=lambda: Mock(is_voter=is_voter, is_spare=False)
+    )
     health = MasterHealth(Mock(replicated_log=replicated_log), list, lambda: None, lambda: True)
     assert (health.find_own_error() is None) is is_voter
     assert (health.validate_ready() is None) is (is_voter and can_commit)

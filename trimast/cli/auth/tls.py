@@ -16,9 +16,8 @@ from trimast.cli.auth.ca_options import (
 )
 from trimast.cli.auth.requests import change_access, show_access
 from trimast.cli.connection import Target, masters_options, resolve_masters
-from trimast.cli.errors import Failed, InvalidUsage, cli_errors
+from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import addresses_at
-from trimast.cli.machines.promotion import find_voting_and_waiting
 from trimast.model.addresses import is_host
 from trimast.model.identity import is_name
 
@@ -125,8 +124,6 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
             raise Failed(
                 "a rotation to another CA is in progress; finish it first: trimast tls rotate"
             )
-    with cli_errors():
-        _, waiting_masters = find_voting_and_waiting(masters)
     if len(authorities) <= 1:
         change_access(masters, "POST", "/v1/authority/rotate", body)
         done = "1 of 3: both authorities are trusted"
@@ -141,18 +138,11 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
         change_access(masters, "POST", "/v1/authority/finish")
         done = "3 of 3: certificates of the old authority are no longer accepted"
         done += "\nJoin tokens name the old authority. Replace those that you have stored."
-        # Waiting masters refuse our new certificate, so this step cannot find their names.
-        done += "\nIf a master has joined but does not vote yet, run `trimast join` on it again."
     print(f"step {done}")
     if not is_switched:
         print(
             "Check `trimast status` before the next step. A master or an agent that misses two "
             "steps may have to join again."
-        )
-    for master in waiting_masters:
-        print(
-            f"{master['id']} does not vote yet, so it cannot follow the rotation. After step 3, "
-            "run `trimast join` on its machine again."
         )
 
 

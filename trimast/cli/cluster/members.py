@@ -6,11 +6,11 @@ from typing import Final
 
 import click
 
+from trimast.cli.cluster.autopilot import fetch_autopilot
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.cluster.member_changes import Member, change_membership, parse_member
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import cli_errors
-from trimast.cli.machines.promotion import admit_waiting
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import is_countable_lag
 from trimast.net.responses import Membership
@@ -33,7 +33,7 @@ retry_timeout_option = click.option(
 @masters_options
 @json_option
 def list_members(target: Target, as_json: bool) -> None:
-    """List the masters, including those that are still catching up."""
+    """List the masters, including spares and those that are still catching up."""
     # Polling a frozen master may take the whole timeout, and another request follows.
     chosen = resolve_masters(target, waits=True)
     with cli_errors():
@@ -70,12 +70,10 @@ def add(new: tuple[str, ...], target: Target, retry_timeout_s: float, as_json: b
 def remove(gone: tuple[str, ...], target: Target, retry_timeout_s: float, as_json: bool) -> None:
     """Remove masters, including stopped ones or the leader. They can then be shut down.
 
-    Masters that have joined and are waiting for an odd number of voters are promoted now.
+    A removed master is no spare either. If a vote is vacant now, a spare gets it.
     """
     masters = resolve_masters(target, waits=True)
     _change(masters, retry_timeout_s, (), gone, as_json)
-    with cli_errors():
-        admit_waiting(masters)
 
 
 @click.command()
@@ -144,4 +142,12 @@ def _rows(masters: Masters) -> list[Row]:
         if lag is not None and is_countable_lag(lag):
             row["lacks"] = lag
         rows.append(row)
+    status = fetch_autopilot(masters)
+    if status is None:
+        return rows
+    for master in status["masters"]:
+        is_running = master["condition"] not in {"unreachable", "stopped"}
+        if is_running and master["id"] not in {*members, *lags}:
+            spare = {"id": master["id"], "state": "spare", "votes": False, "lacks": None}
+            rows.append({**dict.fromkeys(COLUMNS, ""), **spare})
     return rows

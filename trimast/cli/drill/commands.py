@@ -23,7 +23,7 @@ from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, run_async
 from trimast.cli.local.commands import kill_local_leader, local_cluster_errors
 from trimast.cli.output import json_option
 from trimast.local.lifecycle import bring_down, bring_up
-from trimast.model.drill import DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
+from trimast.net.drill import DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
 
 TASKS_DEFAULT: Final = 6
 TEMPORARY_CLUSTER_RESOURCES: Final = "cpus:4;mem:2048;disk:1024"

@@ -21,6 +21,7 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.own_identity import identity_in
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
+from trimast.cli.machines.admission import admit_master
 from trimast.cli.machines.directories import (
     Endpoint,
     Machine,
@@ -33,7 +34,6 @@ from trimast.cli.machines.directories import (
     master_option,
     start_option,
 )
-from trimast.cli.machines.promotion import admit_master
 from trimast.cli.machines.startup import (
     CopyRefused,
     is_running,
@@ -230,9 +230,8 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
     )
     identity = identity_in(enrolled.certificate_pem)
     is_new = old is None or is_refused
-    # The data of a master that was revoked or removed must not be used again.
-    is_obsolete = is_new or (here.data / "configuration").exists()
-    if is_master and identity.name not in enrolled.masters and here.has_data() and is_obsolete:
+    # The data of a master that was revoked must not be used again.
+    if is_master and identity.name not in enrolled.masters and here.has_data() and is_new:
         stop(here)
         here.set_aside(here.data)
     elif is_refused:

@@ -10,7 +10,7 @@ from tests.harness.clients.fake_master import FakeMaster
 from trimast.cli.connection import Masters
 from trimast.cli.drill import faults
 from trimast.cli.errors import Failed
-from trimast.model.drill import DRILL_PATH
+from trimast.net.drill import DRILL_PATH
 
 
 def check(quorum_risks: Iterator[str]) -> str:

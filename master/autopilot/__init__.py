@@ -1,0 +1,1 @@
+"""The autopilot, which steers the set of voting masters toward a wanted size."""

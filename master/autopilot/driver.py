@@ -1,0 +1,202 @@
+"""Runs the autopilot on a master, with the settings and the masters in the registry."""
+
+import asyncio
+import time
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+import structlog
+
+from trimast.auth.principal import ANYBODY, acting_for
+from trimast.master.autopilot.pilot import STEP_S, Autopilot, Fleet
+from trimast.master.autopilot.policy import Change, Goal, Wait
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.auth import RecordAction, RevokeIdentity
+from trimast.master.registry.command import Command
+from trimast.master.registry.failovers import SIZE_DEFAULT, ConfigureAutopilot, list_roster
+from trimast.master.registry.state import RegistryState
+from trimast.master.replica import Replica
+from trimast.master.server.leader_check import await_callback
+from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
+from trimast.master.server.peers import peers_from_text
+from trimast.model.addresses import split_host_port
+from trimast.model.autopilot import Action, AutopilotStatus
+from trimast.model.identity import IdentityKind, audit_name
+from trimast.model.refusal import Refused
+from trimast.replication.membership import (
+    ChangeOutcome,
+    ChangeRefusalCause,
+    ChangeRefused,
+    MembershipChange,
+    NewMember,
+    PeerAddress,
+)
+
+log = structlog.get_logger()
+
+DRILL_RECOVERY_MS: Final = 30_000
+"""How long after the fault of a drill its master still counts as stopped on purpose."""
+
+
+class AutopilotDriver:
+    """Connects the autopilot to the registry. It is idle in a cluster without certificates.
+
+    Args:
+        is_provisioned: Whether masters get their keys from files, with which they may always
+            return. Such keys are never revoked automatically.
+
+    Attributes:
+        observers: Called with each automatic change of the voters, and its outcome.
+    """
+
+    def __init__(
+        self, replica: Replica, requests: OperatorRequests, *, is_provisioned: bool
+    ) -> None:
+        self._replica = replica
+        self._log = replica.replicated_log
+        self._registry = replica.registry_log.state
+        self._requests = requests
+        self._is_provisioned = is_provisioned
+        self._author = audit_name(IdentityKind.MASTER, replica.own_id)
+        self._pilot = Autopilot(self._log, self._on_outcome)
+        self._fleet = Fleet(roster={})
+        self._fleet_version: object = None
+        self._logged: Change | Wait | None = None
+        self._to_forget: str | None = None
+        self.observers: Final[list[Callable[[Change, ChangeOutcome], None]]] = []
+
+    def status(self) -> AutopilotStatus | None:
+        """Return the status, or None on a follower and in a cluster that has no autopilot."""
+        if not self._registry.autopilot.size or not self._log.status().leading:
+            return None
+        self._step()  # The registry may have changed since the last step.
+        return self._pilot.status()
+
+    async def run(self) -> None:
+        """Observe the masters, and steer them while this master leads, until cancelled."""
+        while self._replica.access.identity is not None:
+            with suppress(LeadershipLost):
+                await self.initialize()
+                self._step()
+                if self._to_forget is not None:
+                    revocation = RevokeIdentity(IdentityKind.MASTER, self._to_forget)
+                    await self._commit(revocation, by=self._author)
+            await asyncio.sleep(STEP_S)
+
+    async def initialize(self) -> None:
+        """Store the first settings, once all masters support them. Raises LeadershipLost."""
+        registry = self._registry
+        is_supported = registry.has_rules_of_1_2 and registry.access.has_authority
+        if registry.autopilot.size or not is_supported:
+            return
+        configuration = self._log.membership().configuration
+        # Earlier releases have promised to remove no master, and have not recorded which masters
+        # an operator has removed.
+        is_new_cluster = bool(configuration.origin)
+        removed: list[str] = []
+        if not is_new_cluster:
+            removed = sorted(registry.access.master_ids - configuration.members.keys())
+        size = choose_size(configuration.members)
+        await self._commit(ConfigureAutopilot(is_new_cluster, size, tuple(removed)))
+
+    async def change_manually(self, change: MembershipChange) -> ChangeOutcome:
+        """Make an operator's change so that the autopilot does not undo it.
+
+        The settings come first, since the change ends this leadership. Raises LeadershipLost.
+        """
+        before = self._registry.autopilot
+        if not before.size:
+            return await await_callback(partial(self._log.change_members, change))
+        voters = self._log.membership().configuration.members.keys()
+        count = len((voters - change.remove) | change.add.keys())
+        # Other numbers are steps of a replacement.
+        is_resized = count != len(voters) and count % 2 == 1 and count >= SIZE_DEFAULT
+        settings = ConfigureAutopilot(
+            size=count if is_resized else None,
+            remove=tuple(sorted(change.remove.difference(before.removed, change.add))),
+            admit=tuple(name for name in before.removed if name in change.add),
+        )
+        # A log that is short of space refuses the settings, but the change may be the remedy.
+        refusal = await self._commit(settings)
+        if refusal is None:
+            voters = self._log.membership().configuration.members.keys()
+            spares = self._registry.access.master_ids - voters
+            change = replace(change, remove=change.remove - spares)
+        outcome: ChangeOutcome = await await_callback(partial(self._log.change_members, change))
+        if isinstance(outcome, ChangeRefused) and outcome.cause is not ChangeRefusalCause.UNKNOWN:
+            size = before.size if is_resized else None
+            undo = ConfigureAutopilot(size=size, remove=settings.admit, admit=settings.remove)
+            with suppress(LeadershipLost):
+                await self._commit(undo)
+        return outcome
+
+    def _step(self) -> None:
+        record = self._registry.autopilot
+        goal = Goal(
+            size=record.size,
+            is_on=record.is_on,
+            is_locking_out=self._registry.access.is_locking_out,
+            may_forget=not self._is_provisioned,
+        )
+        decision = self._pilot.step(goal, self._read_fleet(), time.monotonic())
+        self._to_forget = None
+        if isinstance(decision, Change) and decision.action is Action.FORGET:
+            [self._to_forget] = decision.remove
+        if decision != self._logged and record.size and self._log.status().leading:
+            self._logged = decision
+            self._report(decision)
+
+    def _report(self, decision: Change | Wait) -> None:
+        if isinstance(decision, Wait):
+            log.info("autopilot_waits", reason=decision.reason, detail=decision.detail)
+            return
+        log.warning("autopilot_decided", action=decision.action, detail=decision.detail)
+        record = RecordAction(f"autopilot: {decision.detail}")
+        self._replica.leadership.submit(CommandRequested(0, record, by=self._author))
+
+    def _read_fleet(self) -> Fleet:
+        version = (self._registry.access.version, self._registry.autopilot)
+        if version != self._fleet_version:  # Finding the masters visits all identities.
+            self._fleet_version = version
+            self._fleet = _build_fleet(self._registry)
+        changes = self._replica.leader_changes
+        if changes.drill is None:
+            return self._fleet
+        end_ms = changes.drill_at_ms + changes.drill.duration_s * 1000 + DRILL_RECOVERY_MS
+        if self._replica.registry_log.clock.read() >= end_ms:
+            return self._fleet
+        return replace(self._fleet, excused=(changes.drill.master_id,))
+
+    def _on_outcome(self, change: Change, outcome: ChangeOutcome) -> None:
+        for observe in self.observers:
+            observe(change, outcome)
+
+    async def _commit(self, command: Command, by: str = "") -> Refused | None:
+        leader = self._replica.leadership.leader
+        if leader is None:
+            raise LeadershipLost
+        with acting_for(ANYBODY):
+            response = await self._requests.execute(
+                leader, lambda number: CommandRequested(number, command, by=by)
+            )
+        return response.outcome if isinstance(response.outcome, Refused) else None
+
+
+def choose_size(voters: Collection[str]) -> int:
+    """Return the smallest odd size that keeps these voters and tolerates a failure."""
+    return max(SIZE_DEFAULT, len(voters) // 2 * 2 + 1)
+
+
+def _build_fleet(registry: RegistryState) -> Fleet:
+    # A later master may have taken over the address of a dead one.
+    by_address: dict[str, tuple[str, NewMember]] = {}
+    for identity in list_roster(registry):
+        with suppress(ValueError):  # A master without addresses cannot be a spare.
+            [address] = peers_from_text([f"{identity.name}={identity.addresses}"]).values()
+            member = NewMember(PeerAddress(*split_host_port(address.raft)), address.note)
+            by_address[address.raft] = (identity.name, member)
+    roster = dict(by_address.values())
+    return Fleet(roster=roster, retired=registry.access.master_ids - roster.keys())

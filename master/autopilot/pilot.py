@@ -1,0 +1,231 @@
+"""Remembers the health of the masters over time, and applies the policy to a replica.
+
+There is no I/O here, so both a master and the Raft simulator drive it. Followers observe too, so
+the death of a leader is timed from when it happened, and backoff outlasts a failover.
+"""
+
+import math
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, replace
+from typing import Final, Protocol
+
+from trimast.master.autopilot import policy
+from trimast.master.autopilot.policy import Change, Goal, MasterView, QuorumView, Wait
+from trimast.model.autopilot import (
+    Action,
+    AutopilotStatus,
+    MasterCondition,
+    PilotedMaster,
+    WaitReason,
+)
+from trimast.model.backoff import exponential_delay_ms
+from trimast.replication.health import CONTACT_AGO_MAX_MS, ENTRIES_BEHIND_MAX
+from trimast.replication.membership import (
+    ChangeListener,
+    ChangeOutcome,
+    ChangeRefused,
+    MembershipChange,
+    MembershipStatus,
+    NewMember,
+)
+from trimast.replication.replicated_log import LogStatus, PeerStatus
+
+STEP_S: Final = 0.1
+"""The interval at which a driver calls `Autopilot.step`."""
+_DEMOTIONS_MAX: Final = 8
+_DEMOTIONS_EXPIRE_S: Final = 3600.0
+_FORGET_AFTER_LEADING_S: Final = 60.0
+"""A master that a follower could not reach gets this long to reach it as the leader."""
+_ABSENT: Final = (MasterCondition.UNREACHABLE, MasterCondition.STOPPED)
+
+
+class PilotedLog(Protocol):
+    """The part of `RaftLog` and `Engine` that the autopilot uses."""
+
+    def status(self) -> LogStatus: ...
+
+    def membership(self) -> MembershipStatus: ...
+
+    def peer_status(self, peer: str) -> PeerStatus: ...
+
+    def set_roster(self, roster: Mapping[str, NewMember]) -> None: ...
+
+    def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None: ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Fleet:
+    """The masters that the application knows.
+
+    Attributes:
+        roster: The masters that may vote. Those that do not are the spares.
+        retired: Further masters, which only wait to be forgotten.
+        excused: The masters whose faults are planned, as in a drill.
+    """
+
+    roster: Mapping[str, NewMember]
+    retired: Collection[str] = ()
+    excused: Collection[str] = ()
+
+
+class Autopilot:
+    """The autopilot of one replica.
+
+    Args:
+        on_outcome: Called when an automatic change of the voters was made or refused.
+    """
+
+    def __init__(
+        self, log: PilotedLog, on_outcome: Callable[[Change, ChangeOutcome], None]
+    ) -> None:
+        self._log = log
+        self._on_outcome = on_outcome
+        self._goal = Goal(size=0, is_on=False)
+        self._fleet = Fleet(roster={})
+        self._masters: dict[str, MasterView] = {}
+        self._now_s = math.inf
+        self._leading_s = 0.0
+        self._running: Change | None = None
+        self._refusals = 0
+        self._refusal = ""
+        self._retry_s = -math.inf
+
+    def step(self, goal: Goal, fleet: Fleet, now_s: float) -> Change | Wait:
+        """Observe the masters, and return the decision. A follower waits with NO_QUORUM.
+
+        A returned change of the voters has begun. The caller performs FORGET.
+        """
+        elapsed_s = max(0.0, now_s - self._now_s)
+        self._now_s = now_s
+        self._goal = goal
+        self._fleet = fleet
+        self._log.set_roster(fleet.roster)
+        view = self._observe(elapsed_s)
+        self._masters = {master.id: master for master in view.masters}
+        self._leading_s = self._leading_s + elapsed_s if view.can_commit else 0.0
+        decision = self._decide(view)
+        if isinstance(decision, Change) and decision.action is not Action.FORGET:
+            self._begin(decision)
+        return decision
+
+    def status(self) -> AutopilotStatus:
+        """Return the current status, which is meaningful only on the leader."""
+        view = self._observe()
+        decision = self._decide(view)
+        return AutopilotStatus(
+            is_on=self._goal.is_on,
+            size=self._goal.size,
+            masters=[
+                PilotedMaster(master.id, master.is_voter, master.condition, master.zone)
+                for master in view.masters
+                if master.is_voter or master.id in self._fleet.roster
+            ],
+            failure_tolerance=view.failure_tolerance,
+            survives_zone_loss=view.survives_zone_loss,
+            reason=decision.reason if isinstance(decision, Wait) else WaitReason.CHANGING,
+            detail=decision.detail,
+        )
+
+    def _decide(self, view: QuorumView) -> Change | Wait:
+        if self._running is not None:
+            return Wait(WaitReason.CHANGING, self._running.detail)
+        if self._log.membership().is_changing:
+            return Wait(WaitReason.CHANGING, "another change of the masters is in progress")
+        may_forget = self._goal.may_forget and self._leading_s >= _FORGET_AFTER_LEADING_S
+        decision = policy.decide(replace(self._goal, may_forget=may_forget), view)
+        if isinstance(decision, Change) and self._now_s < self._retry_s:
+            return Wait(WaitReason.BACKOFF, self._refusal)
+        return decision
+
+    def _begin(self, change: Change) -> None:
+        goal = self._goal
+
+        def validate() -> str | None:
+            if self._goal != goal:
+                return "the settings of the autopilot have changed"
+            return policy.validate_change(change, self._observe())
+
+        self._running = change
+        added = {name: self._fleet.roster[name] for name in change.add}
+        request = MembershipChange(added, frozenset(change.remove), validate)
+        self._log.change_members(request, lambda outcome: self._finish(change, outcome))
+
+    def _finish(self, change: Change, outcome: ChangeOutcome) -> None:
+        self._running = None
+        if isinstance(outcome, ChangeRefused):
+            delay_ms = exponential_delay_ms(self._refusals, first_ms=500, max_ms=30_000)
+            self._retry_s = self._now_s + delay_ms / 1000
+            self._refusals += 1
+            self._refusal = f"could not {change.detail}: {outcome.detail}"
+        else:
+            self._refusals = 0
+        self._on_outcome(change, outcome)
+
+    def _observe(self, elapsed_s: float = 0.0) -> QuorumView:
+        """Return the present view, in which this much time has passed since the last step."""
+        status = self._log.status()
+        membership = self._log.membership()
+        voters = membership.configuration.members
+        masters: list[MasterView] = []
+        for name in sorted({*voters, *self._fleet.roster, *self._fleet.retired}):
+            master = self._inspect(name, status, membership)
+            if name in self._masters:
+                # Without a quorum, this replica may be the one that is partitioned.
+                counted_s = elapsed_s if status.can_commit else 0.0
+                master = _continue_history(self._masters[name], master, counted_s)
+            masters.append(master)
+        can_commit = status.leading and status.can_commit
+        return QuorumView(leader_id=status.replica_id, can_commit=can_commit, masters=masters)
+
+    def _inspect(self, name: str, status: LogStatus, membership: MembershipStatus) -> MasterView:
+        is_voter = name in membership.configuration.members
+        if name == status.replica_id:
+            peer = PeerStatus(name, connected=True, health=status.health, zone=status.zone)
+        elif is_voter or name in self._fleet.roster:
+            peer = self._log.peer_status(name)
+        else:
+            peer = PeerStatus(name, connected=False)
+        condition = _judge(peer, has_new_disk=is_voter and name in membership.learners)
+        if condition is not MasterCondition.HEALTHY and name in self._fleet.excused:
+            condition = MasterCondition.STOPPED
+        return MasterView(
+            id=name,
+            is_voter=is_voter,
+            condition=condition,
+            duration_s=0.0,
+            zone=peer.zone,
+            unreachable=() if peer.health is None else peer.health.unreachable,
+        )
+
+
+def _judge(peer: PeerStatus, *, has_new_disk: bool) -> MasterCondition:
+    if peer.is_stopping:
+        return MasterCondition.STOPPED
+    if not peer.connected:
+        return MasterCondition.UNREACHABLE
+    if peer.health is not None and peer.health.impairment is not None:
+        return MasterCondition.IMPAIRED
+    if (peer.contact_ago_ms or 0) > CONTACT_AGO_MAX_MS:
+        return MasterCondition.UNREACHABLE
+    if has_new_disk or (peer.lag_entries or 0) > ENTRIES_BEHIND_MAX:
+        return MasterCondition.CATCHING_UP
+    return MasterCondition.HEALTHY
+
+
+def _continue_history(before: MasterView, master: MasterView, elapsed_s: float) -> MasterView:
+    """Return a new observation of a master with the durations that follow from the previous one."""
+    duration_s = 0.0
+    if master.is_healthy == before.is_healthy:
+        duration_s = before.duration_s + elapsed_s
+    absent_s = 0.0
+    zone = master.zone
+    if master.condition in _ABSENT and before.condition in _ABSENT:
+        absent_s = before.absent_s + elapsed_s
+    if master.condition in _ABSENT:
+        zone = zone or before.zone
+    demotions = before.demotions
+    if before.is_voter and not master.is_voter:
+        demotions = min(demotions + 1, _DEMOTIONS_MAX)
+    elif master.is_healthy and duration_s >= _DEMOTIONS_EXPIRE_S:
+        demotions = 0
+    return replace(master, duration_s=duration_s, absent_s=absent_s, demotions=demotions, zone=zone)

@@ -1,0 +1,57 @@
+"""The quorum of a cluster with certificates heals without any command that repairs it."""
+
+import json
+import os
+import signal
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.conditions import eventually
+
+
+def show(cluster: JoinedCluster, *arguments: str) -> Any:
+    return json.loads(cluster.run("master", "autopilot", *arguments, "--json"))
+
+
+def find(cluster: JoinedCluster, *, is_voter: bool, condition: str = "healthy") -> list[str]:
+    return [
+        master["id"]
+        for master in show(cluster)["masters"]
+        if (master["is_voter"], master["condition"]) == (is_voter, condition)
+    ]
+
+
+def test_a_replacement_votes_so_that_a_second_death_is_survived(tmp_path: Path) -> None:
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        cluster.master_settings["zone"] = "a"
+        token, _ = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+        # As in an upgraded cluster, masters that join vote in pairs.
+        assert show(cluster)["is_on"]
+        assert not show(cluster, "off")["is_on"]
+        assert "joined as a spare" in cluster.set_up("join", token)
+        assert "the masters are m1, m2, m3" in cluster.set_up("join", token)
+        assert show(cluster, "on")["survives_zone_loss"] is False
+        first, _, third = cluster.machines
+        token = cluster.token("master")
+
+        cluster.kill(first)
+        cluster.set_up("join", token)
+        assert eventually(lambda: find(cluster, is_voter=True) == ["m2", "m3", "m4"])
+        cluster.kill(third)
+        cluster.run("submit", "--name", "survivor", "--", "true")
+        assert "swap m1, which is unreachable, for m4" in cluster.run("audit")
+
+        cluster.revive(first)
+        assert eventually(lambda: find(cluster, is_voter=True) == ["m1", "m2", "m4"])
+        cluster.revive(third)
+        assert eventually(lambda: find(cluster, is_voter=False) == ["m3"])
+
+        # A master that an operator removes stays out, although it runs.
+        cluster.run("master", "remove", "m1")
+        assert eventually(lambda: find(cluster, is_voter=True) == ["m2", "m3", "m4"])
+        assert find(cluster, is_voter=False) == []
+
+        os.kill(cluster.pid(third), signal.SIGTERM)
+        assert eventually(lambda: find(cluster, is_voter=True, condition="stopped") == ["m3"])
