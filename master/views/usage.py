@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.usage import UsageKey
+from trimast.master.registry.usage import RETENTION_DAYS, UsageKey
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.units import DAY_MS
 
@@ -26,13 +26,20 @@ class UsageRow:
 
     Attributes:
         name: The name of the role, user, job or framework.
-        cpu_hours, mem_gib_hours, gpu_hours: The allocated amount, multiplied by its duration.
+        cpu_hours, mem_gib_hours, gpu_hours: The requested amount, multiplied by its duration.
     """
 
     name: str
     cpu_hours: float
     mem_gib_hours: float
     gpu_hours: float
+
+
+def validate_period(period_ms: int) -> str | None:
+    """Return an error if the usage of finished tasks is not kept for this long, or None."""
+    if period_ms <= RETENTION_DAYS * DAY_MS:
+        return None
+    return f"usage is kept for {RETENTION_DAYS} days; choose a period of at most {RETENTION_DAYS}d"
 
 
 def usage_rows(
@@ -42,7 +49,8 @@ def usage_rows(
 
     Args:
         since_ms, now_ms: Wall-clock times. Usage of finished tasks is stored per day, so the
-            first day counts in full.
+            first day counts in full, also for running tasks. Days that are no longer kept do not
+            count.
     """
     sums: dict[str, dict[str, float]] = {}
 
@@ -53,6 +61,8 @@ def usage_rows(
             used[resource] = used.get(resource, 0) + milli * factor
 
     first_day = (since_ms - registry.clock.skew_ms) // DAY_MS
+    today = (now_ms - registry.clock.skew_ms) // DAY_MS
+    first_day = max(first_day, today - RETENTION_DAYS + 1)
     running = list(registry.tasks.values())
     for day, uses in list(registry.usage.items()):
         if day >= first_day:
@@ -60,7 +70,7 @@ def usage_rows(
                 add(use, seconds)
         yield None
     for task in running:
-        ran_ms = now_ms - max(since_ms, registry.clock.to_wall(task.launched_clock_ms))
+        ran_ms = now_ms - registry.clock.to_wall(max(first_day * DAY_MS, task.launched_clock_ms))
         held = task.info.resources.amounts if task.holds_resources else NOTHING
         add(registry.usage_key_of(task), held, max(0, ran_ms) / 1000)
         yield None

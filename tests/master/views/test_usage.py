@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import FRAMEWORK, TASK
 from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.registry.usage import UsageKey, record_usage
-from trimast.master.views.usage import UsageBy, UsageRow, usage_rows
+from trimast.master.views.usage import UsageBy, UsageRow, usage_rows, validate_period
 from trimast.model.ids import TaskKey
 from trimast.model.resources import Resources
 from trimast.model.units import DAY_MS
@@ -33,3 +33,18 @@ def test_use_is_added_up(by: UsageBy, names: dict[str, float]) -> None:
     rows = [row for row in usage_rows(state, NOW_MS, NOW_MS + 3 * HOUR_MS, by) if row is not None]
     assert {row.name: row.cpu_hours for row in rows} == names
     assert UsageRow("ops", 2.0, 1.0, 1.0) in rows or by is not UsageBy.ROLE
+
+
+@pytest.mark.parametrize("period_ms", [HOUR_MS, 7 * DAY_MS, 92 * DAY_MS])
+def test_running_and_finished_tasks_count_for_the_same_period(period_ms: int) -> None:
+    state = a_story_with_a_task().state
+    [task] = state.tasks.values()
+    now_ms = 720 * DAY_MS + 5 * HOUR_MS
+    record_usage(state.usage, UsageKey("finished", "", ""), task.info.resources, 0, now_ms)
+    finished, running = filter(None, usage_rows(state, now_ms - period_ms, now_ms, UsageBy.ROLE))
+    assert validate_period(period_ms) is None
+    assert finished.cpu_hours == running.cpu_hours
+
+
+def test_a_period_that_is_not_kept_is_refused() -> None:
+    assert "at most 92d" in str(validate_period(730 * DAY_MS))

@@ -139,9 +139,10 @@ USAGE_COLUMNS = ("name", "cpu_hours", "mem_gib_hours", "gpu_hours")
 @masters_options
 @json_option
 def usage(since: str, by: str, target: Target, as_json: bool) -> None:
-    """Print CPU, memory and GPU hours by role, user or job.
+    """Print requested CPU, memory and GPU hours by role, user or job.
 
-    Running tasks are included. The first day of the period is counted in full.
+    A task counts with what it has requested, even if it uses less. Running tasks are included.
+    The first day of the period is counted in full.
     """
     try:
         since_ms = duration_ms(since)
@@ -153,3 +154,5 @@ def usage(since: str, by: str, target: Target, as_json: bool) -> None:
     print_rows(
         rows, USAGE_COLUMNS, as_json=as_json, empty_message=f"nothing was used in the last {since}"
     )
+    if rows and not as_json:
+        click.echo("These hours count what tasks have requested, not measured use.", err=True)
