@@ -12,8 +12,10 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.views.registry_view import BATCH_SIZE, RegistryView
 from trimast.model.framework import Offer, ancestor_roles
 from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.ports import PORTS
 from trimast.model.resource_kind import kind_of, reserved_amounts
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
+from trimast.model.task_lifecycle import TaskState
 
 
 @dataclass(slots=True)
@@ -209,8 +211,10 @@ def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
     for number, task in enumerate(view.tasks, 1):
         for held in _held_by(task, executors):
             if held.ranges:
-                _count_ports(ports.used, held, task.role)
                 _count_ports(reserved_in_use, held)
+                # As with scalars, a task and its replacement must not both count.
+                if view.state_of(task) is not TaskState.UNREACHABLE:
+                    _count_ports(ports.used, held, task.role)
         if number % BATCH_SIZE == 0:
             yield ""
     for offer in view.offers:
@@ -224,8 +228,9 @@ def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
 def _count_ports(ports: Counter[str], resources: Resources, role: str = "") -> None:
     """Add the ports to `role` or, if it is "", to the role that each is reserved for."""
     for name, spans in resources.ranges:
-        owner = role or kind_of(name).role
-        if not owner:
+        kind = kind_of(name)
+        owner = role or kind.role
+        if kind.name != PORTS or not owner:
             continue
         for charged_role in (owner, *ancestor_roles(owner)):
             ports[charged_role] += sum(last - first + 1 for first, last in spans)

@@ -14,7 +14,7 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.steps import finish_steps
 from trimast.master.leader.events import AgentDisconnected
-from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.records import AgentState, TaskRecord
 from trimast.master.registry.roles import SetRoles, change_from_fields
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.registry_view import take_view
@@ -154,6 +154,16 @@ def test_ports_of_executors_and_of_reservations_are_counted() -> None:
     view.reserved[AGENT] = reserved(1, 8)
     ports = finish_steps(ports_by_role(view))
     assert (ports.used, ports.reserved, ports.idle) == ({"web": 3}, {"web": 8}, {"web": 5})
+
+
+def test_other_ranges_and_unreachable_tasks_add_no_ports() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    task = a_record("a", "web", Resources.of({}, {"ports": [(1, 2)], "vlans": [(1, 2)]}))
+    for state, expected in ((AgentState.ACTIVE, {"web": 2}), (AgentState.UNREACHABLE, {})):
+        cluster.registry.agents[AGENT] = replace(cluster.registry.agents[AGENT], state=state)
+        view = take_view(cluster.leader.state)
+        view.tasks[:] = [task]
+        assert finish_steps(ports_by_role(view)).used == expected
 
 
 def limit(text: str, **more: object) -> SetRoles:
