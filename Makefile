@@ -122,6 +122,11 @@ LOCK_TOOLS := poetry1:poetry==1.8.5 poetry2:poetry==2.5.4 'pdm:pdm==2.29.4 hishe
 .venv/helm: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge kubernetes-helm
 
+# Prometheus 3, and a VictoriaMetrics with vmalert-tool. Neither Debian 12 nor conda-forge has them.
+.venv/monitoring/ready: | .venv/ready
+	tests/unpack_packages.sh $(@D) unstable promtool victoria-metrics
+	@touch $@
+
 .venv/traefik: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge traefik
 
@@ -193,7 +198,7 @@ rest-tier: test-unprivileged
 test-unprivileged: setup bytecode
 	$(BIN)/python -m tests.unprivileged -q $(CI_TIERS)
 
-long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready .venv/stores/ready .venv/lock-tools/ready
+long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/monitoring/ready .venv/moto/ready .venv/stores/ready .venv/lock-tools/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh,iproute2 prometheus-alertmanager victoria-metrics openssh-client)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install_tools,fusermount3,fuse3)

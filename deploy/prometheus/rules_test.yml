@@ -88,17 +88,17 @@ tests:
               runbook_url: "docs/runbook.md#trimastinternalerrors"
   - interval: 1m
     input_series:
-      - {series: 'trimast_master_leader_changes_total{cluster="c", instance="m1", cause="failure"}', values: "0x30 0+1x30"}
+      - {series: 'trimast_master_leader_changes_total{cluster="c", instance="m1", cause="failure"}', values: "0x35 1+1x3 4x10 5x10"}
       - {series: 'trimast_master_leader_changes_total{cluster="c", instance="m1", cause="drill"}', values: "0+1x60"}
       - {series: 'trimast_master_leader_changes_total{cluster="c", instance="m1", cause="transfer"}', values: "0+1x60"}
     alert_rule_test:
-      - {eval_time: 30m, alertname: TrimastLeadershipFlaps}
+      - {eval_time: 45m30s, alertname: TrimastLeadershipFlaps}
       - eval_time: 1h
         alertname: TrimastLeadershipFlaps
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
-              summary: "The leader of c failed 29 times in half an hour."
+              summary: "The leader of c failed 5 times in half an hour."
               runbook_url: "docs/runbook.md#trimastleadershipflaps"
   # A master was replaced: it is removed, another one waits, is added, and gets its vote.
   - interval: 1m
@@ -163,10 +163,10 @@ tests:
               runbook_url: "docs/runbook.md#trimastsnapshotsfail"
   - interval: 1m
     input_series:
-      - {series: 'trimast_raft_link_frames_rejected_total{cluster="c", instance="h1", cause="handshake"}', values: "0x10 0+2x20"}
+      - {series: 'trimast_raft_link_frames_rejected_total{cluster="c", instance="h1", cause="handshake"}', values: "0x5 5x4 5+2x20"}
       - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
-      - {eval_time: 10m, alertname: TrimastUnknownPeers}
+      - {eval_time: 10m30s, alertname: TrimastUnknownPeers}
       - eval_time: 25m
         alertname: TrimastUnknownPeers
         exp_alerts:
@@ -384,7 +384,7 @@ tests:
       - {series: 'trimast_master_tasks_ended_total{cluster="c", state="finished", instance="m1"}', values: "0+9x20"}
     alert_rule_test:
       - {eval_time: 10m, alertname: TrimastTasksLost}
-      - eval_time: 20m
+      - eval_time: 15m
         alertname: TrimastTasksLost
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}

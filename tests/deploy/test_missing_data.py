@@ -3,18 +3,19 @@
 import asyncio
 import json
 import re
-import subprocess
 from collections.abc import Container
 from itertools import combinations
 from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.harness.cluster.local_cluster import StartCluster, start_cluster, trimast
 from tests.harness.cluster.prometheus import prometheus, read_page, serve
 from tests.harness.conditions import eventually
+from tests.harness.programs.rule_engines import ENGINES
 from trimast.cli.cluster.prometheus import RULES
 from trimast.local.cluster_file import ClusterFile, Member
 from trimast.local.failover import leader_of
@@ -105,8 +106,9 @@ def leader_first(cluster: ClusterFile) -> list[Member]:
     return sorted(cluster.masters, key=lambda master: master.id != leader.id)
 
 
+@pytest.mark.parametrize("engine", ["prometheus2", "prometheus3"])
 def test_no_hidden_masters_and_no_transfer_silence_the_alerts(
-    start_cluster: StartCluster, tmp_path: Path
+    engine: str, start_cluster: StartCluster, tmp_path: Path
 ) -> None:
     cluster = start_cluster(masters=3, agents=0)
     healthy = record(cluster, tolerance=1)
@@ -133,11 +135,7 @@ def test_no_hidden_masters_and_no_transfer_silence_the_alerts(
         if "TrimastNoLeader" not in alerts:
             tests.append(expect(f"begins to fire {hidden}", blind, alerts | DEGRADED))
 
-    path = tmp_path / "tests.yml"
-    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
-    command = ["promtool", "test", "rules", str(path)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    ENGINES[engine](yaml.safe_load(RULES.read_text("utf-8")), {"tests": tests}, tmp_path)
 
 
 def test_alertmanager_learns_of_a_lost_master_from_one_follower(

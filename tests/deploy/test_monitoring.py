@@ -7,9 +7,13 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import yaml
 
 from deploy.grafana.generate import DIRECTORY, dashboard, file_name, of_one_cluster
 from deploy.grafana.panels import DASHBOARDS
+from tests.harness.programs.chart import render, select
+from tests.harness.programs.rule_engines import ENGINES
+from trimast.cli.cluster.prometheus import RULES, VICTORIA_METRICS_FLAGS
 
 ROOT = Path(__file__).parents[2]
 PROMETHEUS = ROOT / "deploy" / "prometheus"
@@ -60,13 +64,25 @@ def test_every_alert_is_held_unless_it_reports_missing_data() -> None:
         assert f"{name}\n        expr: trimast:problem{selector} or trimast:held{selector}" in rules
 
 
-@pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool")
+def test_no_group_depends_on_the_default_interval() -> None:
+    rules = yaml.safe_load(RULES.read_text("utf-8"))
+    assert {group.get("interval") for group in rules["groups"]} == {"5s"}
+
+
+def test_the_guide_has_the_flags_for_victoria_metrics() -> None:
+    guide = (ROOT / "docs" / "operating.md").read_text("utf-8")
+    for flags in VICTORIA_METRICS_FLAGS.values():
+        assert [flag for flag in flags if flag not in guide] == []
+
+
 @pytest.mark.long
-@pytest.mark.timeout(400)
-def test_alerts_fire_when_they_should() -> None:
-    command = ["promtool", "test", "rules", str(PROMETHEUS / "rules_test.yml")]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("engine", ENGINES)
+def test_alerts_fire_when_they_should(engine: str, tmp_path: Path) -> None:
+    """The rules are taken from the chart. test_helm.py shows that all others are the same."""
+    [rules] = select(render("monitoring.enabled=true"), "PrometheusRule").values()
+    suite = yaml.safe_load((PROMETHEUS / "rules_test.yml").read_text("utf-8"))
+    ENGINES[engine](rules["spec"], suite, tmp_path)
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool")

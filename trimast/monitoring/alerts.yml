@@ -4,8 +4,12 @@
 #
 # An alert never resolves because its data is missing. So each one has two rules: its condition is
 # recorded as trimast:problem, and trimast:held continues that series while nothing is known.
+#
+# Each group sets its interval, because the usual default is a minute, and in vmalert a rule sees a
+# recorded series only in the next evaluation.
 groups:
   - name: trimast-masters
+    interval: 5s
     rules:
       # A new leader needs a moment to learn what its predecessor knew.
       - record: trimast:leader:settled
@@ -22,6 +26,7 @@ groups:
       # Each firing problem is held for one more evaluation, so that no scrape can fall between two rules.
       # It stays held while its process cannot be scraped, unless that is a master that was removed.
       # Without a process to scrape, it stays held until there is a leader to ask.
+      # The label alertgroup is added by vmalert.
       - record: trimast:held
         expr: >
           (trimast:problem
@@ -29,7 +34,7 @@ groups:
           unless (trimast:held{master!=""} unless on (cluster, master) trimast:member:healthy))
           or (trimast:held unless on (cluster, instance) up{job="trimast"} == 1
           unless on (cluster) trimast:leader:settled))
-          and ignoring (alertstate, severity) ALERTS{alertstate="firing"}
+          and ignoring (alertstate, severity, alertgroup) ALERTS{alertstate="firing"}
           and on (cluster) trimast:cluster:known
       - alert: TrimastNoLeader
         # If Prometheus reaches no master, a registered agent proves that one leads.
@@ -175,10 +180,10 @@ groups:
           runbook_url: "docs/runbook.md#trimastinternalerrors"
       - record: trimast:problem
         labels: {alertname: TrimastLeadershipFlaps}
-        # Transfers and drills are planned.
+        # Transfers and drills are planned. Prometheus extrapolates increases, so 4 may become 4.1.
         expr: >
           max by (cluster) (sum without (cause)
-          (increase(trimast_master_leader_changes_total{cause=~"failure|impairment"}[30m]))) > 4
+          (floor(increase(trimast_master_leader_changes_total{cause=~"failure|impairment"}[30m])))) > 4
       - alert: TrimastLeadershipFlaps
         expr: trimast:problem{alertname="TrimastLeadershipFlaps"} or trimast:held{alertname="TrimastLeadershipFlaps"}
         labels: {severity: ticket}
@@ -262,8 +267,8 @@ groups:
         labels: {alertname: TrimastUnknownPeers}
         # Masters that wait to be added, and removed ones, connect too.
         expr: >
-          (sum by (cluster, instance) (increase(
-          trimast_raft_link_frames_rejected_total{cause!~"not_a_member|refused_by_peer"}[10m])) > 5)
+          (sum by (cluster, instance) (floor(increase(
+          trimast_raft_link_frames_rejected_total{cause!~"not_a_member|refused_by_peer"}[10m]))) > 5)
           * on (cluster, instance) group_left (master) trimast_master_info
       - alert: TrimastUnknownPeers
         expr: trimast:problem{alertname="TrimastUnknownPeers"} or trimast:held{alertname="TrimastUnknownPeers"}
@@ -322,6 +327,7 @@ groups:
           summary: "{{ $labels.cluster }} was restored from a backup, and its work is still on hold."
           runbook_url: "docs/runbook.md#trimastrestoreonhold"
   - name: trimast-agents
+    interval: 5s
     rules:
       - record: trimast:problem
         labels: {alertname: TrimastForeignAgents}
@@ -517,6 +523,7 @@ groups:
           summary: "No master acknowledges the {{ $value }} task reports of agent {{ $labels.instance }}."
           runbook_url: "docs/runbook.md#trimastreportsstuck"
   - name: trimast-cluster
+    interval: 5s
     rules:
       # 1 for each process. Masters have their id in the label `master`, which alerts copy.
       - record: trimast:process:info

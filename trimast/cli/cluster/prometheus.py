@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -32,6 +33,15 @@ RULES: Final = Path(monitoring.__file__).with_name("alerts.yml").resolve()
 """The alerting rules of `deploy/prometheus/`, which every installation includes."""
 RUNBOOK: Final = "docs/runbook.md"
 """The location of the runbook in the `runbook_url` of each rule."""
+VICTORIA_METRICS_FLAGS: Final = {
+    "vmagent": (
+        "-promscrape.httpSDCheckInterval=10s",
+        "-promscrape.suppressDuplicateScrapeTargetErrors",
+    ),
+    "victoria-metrics": ("-search.latencyOffset=1s",),
+    "vmalert": ("-rule.evalDelay=2s", "-remoteWrite.flushInterval=1s", "-datasource.queryStep=15s"),
+}
+"""The flags that each program needs beside the files. docs/operating.md explains them."""
 
 
 @click.command()
@@ -103,6 +113,7 @@ def prometheus(
     settings = configuration(addresses, output, alertmanagers, has_certificate=caller is not None)
     if vmagent:
         _adapt_to_vmagent(settings)
+        _print_victoria_metrics_flags(output / RULES.name)
     print(json.dumps(settings, indent=2))
 
 
@@ -144,6 +155,15 @@ def _adapt_to_vmagent(settings: dict[str, Any]) -> None:
     del settings["global"]["evaluation_interval"]
     for discovery in settings["scrape_configs"][0]["http_sd_configs"]:
         del discovery["refresh_interval"]
+
+
+def _print_victoria_metrics_flags(rules: Path) -> None:
+    click.echo("Add these flags, or alerts are late and vmagent logs duplicate targets:", err=True)
+    for program, flags in VICTORIA_METRICS_FLAGS.items():
+        command = [program, *flags]
+        if program == "vmalert":
+            command.append(f"-rule={rules}")
+        click.echo(f"  {shlex.join(command)}", err=True)
 
 
 async def _write_certificate(
