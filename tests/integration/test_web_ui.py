@@ -1,19 +1,22 @@
 """The web page in a real browser, while the leader that served it is killed."""
 
 import asyncio
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import expect, sync_playwright
 
 from tests.harness.clients.command import trimast
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.cluster.launches import Launches
 from tests.harness.cluster.local_cluster import StartCluster, stop_cluster
-from tests.harness.programs.browser import a_page, needs_browser, open_view
+from tests.harness.programs.browser import CHROMIUM, a_page, needs_browser, open_view
 from trimast.framework import SchedulerDriver
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
@@ -51,6 +54,9 @@ def test_the_page_shows_the_new_leader_when_the_one_that_served_it_is_killed(
         assert new_leader in {master.id for master in cluster.masters} - {leader.id}
         page.get_by_role("status").get_by_text(f"{new_leader} leads").wait_for()
         assert page.evaluate("window.isSamePage")
+        summary = page.locator(".panel").first
+        summary.get_by_text(f"{leader.id} → {new_leader}").wait_for()
+        summary.get_by_text("one more failure loses quorum").wait_for()
 
         page.get_by_role("button", name="Replay").click()
         page.get_by_role("button", name="Stop").click()
@@ -81,6 +87,37 @@ def test_the_page_works_on_the_ports_of_users_whichever_master_leads(
                     page.get_by_role("status").get_by_text(f"{leader.id} leads").wait_for()
     finally:
         stop_cluster(directory)
+
+
+def test_the_page_of_a_follower_shows_what_the_leader_knows(quorum: ClusterFile) -> None:
+    leader = asyncio.run(leader_of(quorum, 20))
+    follower = next(master for master in quorum.masters if master.id != leader.id)
+    with a_page(follower.http) as page:
+        summary = page.locator(".panel").first
+        summary.get_by_text(leader.id, exact=True).wait_for()
+        summary.get_by_text("1 of 3 voters may fail").wait_for()
+        page.locator(".legend", has_text="offered").wait_for()
+        open_view(page, "Agents")
+        page.get_by_role("cell", name=re.compile(r"^\d+%$")).first.wait_for()
+
+
+@pytest.mark.long
+def test_the_first_screen_shows_a_spare_and_its_failure(tmp_path: Path) -> None:
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        token, _ = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+        cluster.set_up("join", token)
+        link = cluster.run("web", "--link").strip()
+        with sync_playwright() as playwright:
+            options = ["--no-sandbox", "--ignore-certificate-errors"]
+            browser = playwright.chromium.launch(executable_path=CHROMIUM, args=options)
+            page = browser.new_page()
+            page.goto(link)
+            summary = page.locator(".panel").first
+            for text in ("m1", "m2", "one more failure loses quorum"):
+                summary.get_by_text(text, exact=True).wait_for()
+            expect(summary).to_be_in_viewport(ratio=1)
+            cluster.kill(cluster.machines[1])
+            summary.get_by_text("m2 (unreachable)").wait_for()
 
 
 async def make_leader(cluster: ClusterFile, master_id: str) -> None:

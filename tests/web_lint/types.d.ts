@@ -32,6 +32,7 @@ interface Master {
   /** The proxy of `trimast web` replaces `http`, and keeps the original address here. */
   advertised?: string;
   state: "leading" | "following" | "no leader";
+  leader: string | null;
   term: number;
   epoch: number;
   votes: boolean;
@@ -83,6 +84,7 @@ interface ApiRequest {
   query?: QueryValues;
   body?: object;
   needs_leader?: boolean;
+  prefers_leader?: boolean;
   is_local?: boolean;
   interval_ms?: number;
   delay_ms?: number;
@@ -100,6 +102,7 @@ interface Bodies {
   agent: Api.Get["/v1/agents/{agent_id}"];
   agents: Api.Get["/v1/agents"];
   attempts: Api.Get["/v1/jobs/{name}/attempts"];
+  autopilot: Api.Get["/v1/autopilot"];
   definition: Api.Get["/v1/jobs/{name}/definition"];
   directory: Api.Get[`${Sandbox}/directory`];
   events: Api.Get["/v1/events"];
@@ -115,6 +118,7 @@ interface Bodies {
   jobs: Api.Get["/v1/jobs"];
   launches: Api.Get[`${Sandbox}/launches`];
   logs: Api.Get["/v1/jobs/{name}/logs"];
+  membership: Api.Get["/v1/masters"];
   permissions: Api.Get["/v1/permissions"];
   queue: Api.Get["/v1/jobs"];
   report: Api.Get["/v1/jobs/{name}/report"];

@@ -1,9 +1,10 @@
-// The first page: the work of the cluster, then its masters, the last failover and the newest events.
+// The first page: the quorum at a glance, the work of the cluster, then its masters, the last failover and the newest events.
 
 import { h } from "./dom.js";
 import { eventList } from "./events.js";
 import { failoverPanel } from "./failover.js";
 import { queue } from "./job-list.js";
+import { quorum } from "./quorum.js";
 import { timeline } from "./timeline.js";
 import { buttons, inCluster, killLeader, TRANSFER } from "./operations.js";
 import { badge, can, command, link, loaded, panel, usage } from "./components.js";
@@ -27,6 +28,7 @@ const ABSENT_STATES = ["no connection", "no leader"];
 export function cluster(state, actions) {
   const failover = state.failovers[0];
   return [
+    quorum(state),
     panel("Timeline", { wide: true }, loaded(state.responses.timeline, (data) => timeline(data, state.route.query, actions.search))),
     queue(state),
     resources(state.counts),
@@ -62,12 +64,11 @@ function masters(state, actions) {
   const all = Object.values(state.masters).sort((a, b) => a.id.localeCompare(b.id, "en", { numeric: true }));
   const leading = leader(state);
   const newest = Math.max(0, ...all.map((each) => each.commit_index ?? 0));
-  const spare = failureTolerance(state);
-  const safety = spare > 0 ? `${number(spare)} of ${all.length} may fail` : spare === 0 ? "one more failure loses quorum" : "no majority: changes wait";
-  return panel("Masters", { aside: badge(spare > 0 ? "active" : spare === 0 ? "waiting" : "lost", safety), wide: true },
+  const tolerance = failureTolerance(state);
+  return panel("Masters", { wide: true },
     h("div", { class: "cards" }, all.map((each) => card(each, newest, stateOf(state, each, leading), each.id === state.stream))),
     state.localDir && all.some((each) => !each.connected) && h("p", { class: "sum" }, "Start stopped masters again: ", command(inCluster(state, "trimast revive"))),
-    spare >= 0 && leading && all.length > 1 && can(state, "operate") && buttons(state, [TRANSFER, mayKillLeader(state) && killLeader(leading, spare)], actions));
+    tolerance >= 0 && leading && all.length > 1 && can(state, "operate") && buttons(state, [TRANSFER, mayKillLeader(state) && killLeader(leading, tolerance)], actions));
 }
 
 /** @param {State} state @param {Master} master @param {Master} leading */
@@ -95,7 +96,7 @@ function card(master, newest, state, is_stream) {
         ["epoch", number(master.epoch)],
         ["log index", number(master.commit_index)],
         ["behind", describeLag(behind)],
-        ["vote", master.votes ? "yes" : "not yet"],
+        ["vote", master.votes ? "yes" : "no"],
         ["health", IMPAIRMENTS[master.impairment] ?? (master.short_of_space ? IMPAIRMENTS.disk_full : "ok")],
       ]
     : [];

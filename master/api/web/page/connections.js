@@ -65,8 +65,16 @@ export class MasterConnections {
         const address = toBrowserAddress(http);
         if (address && !this.byAddress.has(address)) this.open(address);
       }
+      this.moveStreamToLeader();
     }
     this.receive(message);
+  }
+
+  /** Only the leader's totals include offers and disconnected agents. A closed stream resumes at the best master. */
+  moveStreamToLeader() {
+    const [best] = this.connected();
+    const is_elsewhere = this.stream.id && this.stream.id !== best?.id && this.stream.address !== best?.address;
+    if (is_elsewhere && best?.status?.state === "leading" && !this.isBehindProxy()) this.stream.socket.close();
   }
 
   /** Learn of changes from this master, and from another one when it fails. The views request the events themselves.
@@ -75,7 +83,7 @@ export class MasterConnections {
     const cursor = this.cursor();
     const begin = cursor === null ? "last=1" : `after=${cursor}`;
     const is_stream = true;
-    new Connection(address, `${begin}&limit=1`, (message) => this.receive({ ...message, is_stream, address }), (id) => {
+    this.stream = new Connection(address, `${begin}&limit=1`, (message) => this.receive({ ...message, is_stream, address }), (id) => {
       // At once if this master has served until now. If not, others may be down, too.
       setTimeout(() => this.follow(this.best(address)), id ? 0 : RETRY_MS);
     });
@@ -103,16 +111,19 @@ export class MasterConnections {
   }
 
   /** Send a request to the HTTP API. Without `needs_leader`, any master may respond from its replica.
+   * With `prefers_leader`, that happens only while no master leads.
    * @param {ApiRequest} request */
-  async request({ method = "GET", path, query = {}, body, needs_leader = method !== "GET", is_local }) {
+  async request({ method = "GET", path, query = {}, body, needs_leader = method !== "GET", prefers_leader, is_local }) {
     const connected = this.connected();
     const leading = connected.find((connection) => connection.status?.state === "leading");
     const following = connected.find((connection) => connection.status?.state === "following");
-    const forwarding = this.isBehindProxy() ? following : undefined;
-    // Followers know the same, and have less to do.
-    const connection = needs_leader ? (leading ?? forwarding) : (following ?? connected[0]);
+    const forwarding = prefers_leader || this.isBehindProxy() ? following : undefined;
+    const to_leader = leading ?? forwarding;
+    const asks_leader = needs_leader || (prefers_leader && Boolean(to_leader));
+    // Followers have the same registry, and less to do.
+    const connection = asks_leader ? to_leader : (following ?? connected[0]);
     if (!connection) throw new Error(connected.length > 0 ? "no master leads at this moment" : "no master can be reached");
-    const parameters = needs_leader || is_local ? query : { ...query, stale: true };
+    const parameters = asks_leader || is_local ? query : { ...query, stale: true };
     const given = Object.entries(parameters).map(([name, value]) => [name, String(value)]).filter(([, value]) => value !== "");
     // A browser repeats a request by itself if its connection is reset.
     if (method !== "GET" && !is_local && connection.status?.remembers_requests) given.push(["request_id", crypto.getRandomValues(new Uint32Array(4)).join("-")]);

@@ -61,7 +61,7 @@ export function jobRequests(state) {
     definition: { path: `${path}/definition`, interval_ms: Infinity, needs_leader: true, version: [row.index, row.version, row.count, row.modify_index] },
     versions: row.is_service && { path: `${path}/versions`, needs_leader: true, ...pace(INTERVAL_MS) },
     explanation: isExplained(row, query) && { path: `${path}/explanation`, interval_ms: SLOW_INTERVAL_MS, needs_leader: true },
-    report: !row.is_cron && { path: `${path}/report`, needs_leader: Boolean(row.calls), ...pace(INTERVAL_MS) },
+    report: !row.is_cron && { path: `${path}/report`, prefers_leader: true, ...pace(INTERVAL_MS) },
     timeline: tab === "overview" && { path: `${path}/timeline`, query: timelineQuery(query), ...pace(is_large ? SLOW_INTERVAL_MS : INTERVAL_MS) },
     instances: (row.is_service ? tab === "overview" : tab === "instances")
       && { path: `${path}/instances`, query: { ...filters, limit: ROWS, after: query.after ?? "" }, ...pace(INTERVAL_MS) },

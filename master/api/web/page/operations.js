@@ -78,10 +78,10 @@ export const TRANSFER = {
   request: { path: "/v1/leader/transfer" },
 };
 
-/** @param {Master} master @param {number} spare */
-export function killLeader({ id }, spare) {
+/** @param {Master} master @param {number} tolerance */
+export function killLeader({ id }, tolerance) {
   return {
     title: "Kill the leader", danger: true, command: "trimast kill-leader", request: { path: "/v1/leader/kill", is_local: true },
-    effect: `${id} is killed (kill -9). ${spare > 0 ? "Another master takes over, and tasks keep running." : "This loses quorum: tasks keep running, but changes wait until it is started again."}`,
+    effect: `${id} is killed (kill -9). ${tolerance > 0 ? "Another master takes over, and tasks keep running." : "This loses quorum: tasks keep running, but changes wait until it is started again."}`,
   };
 }

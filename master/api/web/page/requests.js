@@ -12,6 +12,8 @@ const ROWS = 100;
 const AGENTS_MAX = 1000;
 const FIRST_PAGE_EVENTS = 10;
 const TIMELINE_INTERVAL_MS = 2000;
+/** Only the leader knows connections and measurements, and their changes cause no events. */
+const LIVE = { prefers_leader: true, interval_ms: 2000 };
 const permissions = { path: "/v1/permissions", is_local: true, interval_ms: 60000 };
 
 /** The requests of a view, by the name of their response. `needs_leader`: followers lack this state. See poller.js for `interval_ms`.
@@ -24,6 +26,8 @@ export function requests(state) {
   switch (view) {
     case "cluster":
       return {
+        autopilot: { path: "/v1/autopilot", ...LIVE },
+        membership: { path: "/v1/masters", ...LIVE },
         timeline: { path: "/v1/timeline", query: timelineQuery(query), interval_ms: TIMELINE_INTERVAL_MS },
         ...queueRequests(state), ...eventRequests(query, FIRST_PAGE_EVENTS), permissions,
       };
@@ -36,10 +40,10 @@ export function requests(state) {
     case "attempt":
       return attemptRequests(state);
     case "agents":
-      return { agents: { path: "/v1/agents", query: { limit: AGENTS_MAX, after } } };
+      return { agents: { path: "/v1/agents", query: { limit: AGENTS_MAX, after }, ...LIVE } };
     case "agent":
       return {
-        agent: { path: api`/v1/agents/${id}` },
+        agent: { path: api`/v1/agents/${id}`, ...LIVE },
         tasks: newest("/v1/tasks", { agent_id: id }),
         isolation: { path: api`/v1/agents/${id}/isolation`, is_local: true, interval_ms: Infinity },
         permissions,
@@ -53,7 +57,7 @@ export function requests(state) {
     case "roles":
       return { roles: { path: "/v1/roles", query: { after }, needs_leader: true }, permissions };
     case "frameworks":
-      return { frameworks: { path: "/v1/frameworks", query: { after } } };
+      return { frameworks: { path: "/v1/frameworks", query: { after }, ...LIVE } };
     default:
       return {};
   }

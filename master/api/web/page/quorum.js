@@ -1,0 +1,48 @@
+// The quorum at a glance, at the top of the first page.
+
+import { badge, facts, panel } from "./components.js";
+import { ago, number } from "./format.js";
+import { autopilot, failureTolerance, leader, voters } from "./state.js";
+
+/** @param {State} state */
+export function quorum(state) {
+  const is_connected = Object.values(state.masters).some((master) => master.connected);
+  const is_known = is_connected && voters(state).length > 0;
+  return panel("Quorum", { wide: true, aside: autopilot(state) && `Autopilot: ${autopilot(state).detail}` }, facts([
+    ["leader", is_connected ? describeLeader(state) : "unknown"],
+    ["failure tolerance", is_known ? describeTolerance(state) : "unknown"],
+    ["spares", describeSpares(state)],
+    ["last failover", describeFailover(state)],
+  ]));
+}
+
+/** A follower names the leader even if this browser cannot reach it.
+ * @param {State} state */
+function describeLeader(state) {
+  const follower = Object.values(state.masters).find((master) => master.connected && master.leader);
+  const id = leader(state)?.id ?? follower?.leader;
+  return id ? badge("leading", id) : badge("no leader", "none");
+}
+
+/** @param {State} state */
+function describeTolerance(state) {
+  const tolerance = failureTolerance(state);
+  if (tolerance < 0) return badge("lost", "no healthy majority");
+  if (tolerance === 0) return badge("waiting", "one more failure loses quorum");
+  return badge("active", `${tolerance} of ${voters(state).length} voters may fail`);
+}
+
+/** @param {State} state */
+function describeSpares(state) {
+  if (state.responses.autopilot?.status === 404) return "none"; // The cluster has no autopilot.
+  const spares = autopilot(state)?.masters.filter((master) => !master.is_voter);
+  if (!spares) return "unknown";
+  const names = spares.map(({ id, condition }) => (condition === "healthy" ? id : `${id} (${condition.replaceAll("_", " ")})`));
+  return names.join(", ") || "none";
+}
+
+/** @param {State} state */
+function describeFailover({ failovers: [failover], now }) {
+  if (!failover) return "none recorded";
+  return `${failover.old_leader} → ${failover.new_leader} in ${number(failover.committed_ms)} ms, ${ago(failover.began_at_ms, now)}`;
+}
