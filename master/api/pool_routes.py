@@ -96,7 +96,7 @@ class PoolRoutes:
         return Listing(
             list(call.registry.pools.values()),
             key=lambda pool: pool.info.name,
-            row=lambda pool: pool_row(pool, machines, call.state),
+            row=lambda pool: pool_row(call.registry, pool, machines, call.state),
         )
 
     async def _replay_change(self, call: Call, _outcome: RequestOutcome) -> PoolChange:

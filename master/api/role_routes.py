@@ -11,7 +11,7 @@ from trimast.master.api.router import SETTINGS_BYTES_MAX, Call, Count, route
 from trimast.master.registry.roles import RoleSpec, change_from_fields
 from trimast.master.views.role_warnings import validate_guarantees, validate_names
 from trimast.master.views.roles import RoleRow, role_rows
-from trimast.master.views.usage import UsageBy, UsageRow, usage_rows
+from trimast.master.views.usage import UsageBy, UsageRow, usage_rows, validate_period
 from trimast.model.access import Verb
 from trimast.model.framework import ROLE_SETTINGS, is_within_role
 from trimast.model.units import DAY_MS
@@ -29,7 +29,7 @@ class Role:
         limit: The limit of its quota. Omitted resources are unlimited.
         guarantee: The resources that its quota guarantees.
         used: The resources of its tasks and executors.
-        offered: The resources that are offered to its frameworks.
+        offered: The resources that are offered to its frameworks, or null from a follower.
         reserved: The resources that are reserved for it, whether used or not.
         consumed: The resources that count toward its limit, because they are used or reserved.
         frameworks: The number of its frameworks.
@@ -42,7 +42,7 @@ class Role:
     limit: str
     guarantee: str
     used: str
-    offered: str
+    offered: str | None
     reserved: str
     consumed: str
     frameworks: int
@@ -61,7 +61,7 @@ class RoleRoutes:
         return Listing(
             role_rows(call.registry, call.state),
             key=lambda row: row.settings.name.replace("/", " "),  # Names contain no spaces.
-            row=_describe,
+            row=lambda row: _describe(row, knows_offers=call.state is not None),
             matches=lambda row: not name or is_within_role(row.settings.name, name),
         )
 
@@ -91,12 +91,15 @@ class RoleRoutes:
     async def list_usage(
         self, call: Call, *, period_ms: Count = 7 * DAY_MS, by: UsageBy = UsageBy.ROLE
     ) -> Listing[UsageRow]:
-        """List the resources that were used in a period, ordered by name.
+        """List the resources that tasks have requested in a period, ordered by name.
 
         Args:
-            period_ms: The length of the period that ends now. Its first day counts in full.
+            period_ms: The length of the period that ends now, at most 92 days. Its first day
+                counts in full.
             by: What to sum the usage by.
         """
+        if error := validate_period(period_ms):
+            raise ApiError(400, error)
         now_ms = wall_ms()
         rows = []
         part = Slice()
@@ -120,7 +123,7 @@ async def _change(call: Call, name: str, settings: dict[str, object]) -> None:
     await call.commit(command)
 
 
-def _describe(row: RoleRow) -> Role:
+def _describe(row: RoleRow, *, knows_offers: bool) -> Role:
     settings = row.settings
     return Role(
         name=settings.name,
@@ -128,7 +131,7 @@ def _describe(row: RoleRow) -> Role:
         limit=str(settings.limit),
         guarantee=str(settings.guarantee),
         used=str(row.allocated),
-        offered=str(row.offered),
+        offered=str(row.offered) if knows_offers else None,
         reserved=str(row.reserved),
         consumed=str(row.consumed),
         frameworks=len(row.all_frameworks),

@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.drill_routes import is_owner
-from trimast.master.api.errors import ApiError
+from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.redaction import redact_summary
 from trimast.master.api.router import Call, route
 from trimast.master.config import MasterConfig
@@ -152,7 +152,14 @@ class StatusRoutes:
 
     @route("GET", CLUSTER_STATUS_PATH, Verb.VIEW, is_local=True)
     async def show_cluster_summary(self, _call: Call) -> ClusterSummary:
-        """Summarize the agents, jobs and backups in this master's registry."""
+        """Summarize the agents, jobs and backups.
+
+        Only the leader knows the health of agents, so a follower forwards the request. A master
+        that knows no leader summarizes its own registry.
+        """
+        status = self._leader_check.replicated_log.status()
+        if status.leader_id not in (None, status.replica_id):
+            raise NotLeader
         self._require_current()
         agents = await self._summarize_agents()
         registry = self._reader.registry

@@ -14,11 +14,12 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import structlog
-from prometheus_client import CollectorRegistry, Gauge
+from prometheus_client import CollectorRegistry
 
 from trimast.master.content.references import find_references
 from trimast.master.content.store import SUBMITTED_WITHIN_S
 from trimast.master.content.survey import Holdings, Masters, Survey, Surveyor, split_names
+from trimast.master.metrics.leader_gauge import LeaderGauge
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import MasterId
 from trimast.model.strings import pluralize
@@ -146,12 +147,14 @@ class ContentQuorum:
         """The files of each job that is on its way into the registry."""
         self._handover: _Handover | None = None
         self._has_handover = asyncio.Event()
-        Gauge(
+        gauge = LeaderGauge(
             "trimast_master_jobs_with_underreplicated_files",
             "Unfinished jobs with a file that no majority of the masters holds, so that one more "
-            "failure may destroy it. Only the leader counts them.",
-            registry=prometheus,
-        ).set_function(lambda: len(self.scarce_jobs))
+            "failure may destroy it.",
+            read=lambda: len(self.scarce_jobs),
+            is_leading=lambda: leader() is not None,
+        )
+        prometheus.register(gauge)
 
     async def run(self) -> None:
         """Serve membership changes and count the copies, until cancelled."""

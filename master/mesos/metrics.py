@@ -138,14 +138,17 @@ class Samples:
 
 
 def mesos_metrics(samples: Samples, *, uptime_s: float) -> dict[str, float]:
+    """Return the snapshot of one master, without the metrics of single frameworks and roles.
+
+    A follower of Mesos knows nothing about the cluster, and tools add up the values of all masters.
+    So a follower reports 0 for everything but its process and its log, even if it has led before.
+    """
     numbers = {**dict.fromkeys(_NOT_MEASURED, 0.0), **system_metrics()}
     numbers["master/elected"] = samples.get("trimast_master_leading")
     numbers["master/uptime_secs"] = uptime_s
-    numbers.update(_agents(samples))
-    numbers.update(_frameworks(samples))
-    numbers.update(_tasks(samples))
-    numbers.update(_resources(samples))
-    numbers.update(_messages(samples))
+    cluster_samples = samples if numbers["master/elected"] else Samples(())
+    for compute in (_agents, _frameworks, _tasks, _resources, _messages):
+        numbers.update(compute(cluster_samples))
     numbers.update(_registrar(samples))
     return {name: float(number) for name, number in sorted(numbers.items())}
 

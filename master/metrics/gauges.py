@@ -9,8 +9,13 @@ from typing import Final, TypeVar
 from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
 from trimast.master.leader.agents.foreign_agents import list_foreign
-from trimast.master.leader.liveness.availability import UNAVAILABILITY_NAMES, find_unavailability
+from trimast.master.leader.liveness.availability import (
+    REJECTED,
+    UNAVAILABILITY_NAMES,
+    find_unavailability,
+)
 from trimast.master.leader.state import LeaderState
+from trimast.master.metrics.leader_gauge import restrict_to_leader
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.ownership import owner_of_job
 from trimast.master.registry.pool_records import Stage
@@ -82,40 +87,9 @@ class StateCollector:
         yield from self._resources(leader)
         yield from _role_metrics(self._registry, leader)
         yield from _pool_metrics(self._registry, leader)
-        outstanding = len(leader.ledger.open_offers) if leader else 0
-        yield _gauge(
-            "trimast_master_offers_outstanding",
-            "Offers that are neither accepted nor declined.",
-            outstanding,
-        )
-        runs = leader.allocation_runs if leader else 0
-        yield _gauge("trimast_master_allocation_runs", "Allocation runs of this leader.", runs)
         yield from _agent_metrics(self._registry, leader)
-        yield _gauge(
-            "trimast_master_agents_foreign",
-            "Agents of another cluster that try to register. The masters may have lost their data.",
-            len(list_foreign(leader, monotonic_ms())),
-        )
-        unresponsive = leader.brake.unresponsive_count if leader else 0
-        yield _gauge(
-            "trimast_master_agents_unresponsive",
-            "Agents that are stalled or not connected, and count for the brake.",
-            unresponsive,
-        )
-        yield _gauge(
-            "trimast_master_brake_engaged",
-            "1 while so many agents are unresponsive that this leader suspects a partition, "
-            "and does not give up on their tasks.",
-            leader is not None and leader.brake.is_reported,
-        )
-        streams = len(leader.frameworks.stream_of) if leader else 0
-        yield _gauge("trimast_master_frameworks_connected", "Subscribed frameworks.", streams)
-        waiting = _count_waiting_frameworks(leader) if leader else 0
-        yield _gauge(
-            "trimast_master_frameworks_waiting",
-            "Frameworks that want offers, and hold neither offers nor tasks.",
-            waiting,
-        )
+        for metric in _leader_metrics(leader):
+            yield restrict_to_leader(metric, is_leading=leader is not None)
 
     def _link_metrics(self) -> Iterator[Metric]:
         links = GaugeMetricFamily(
@@ -151,10 +125,13 @@ class StateCollector:
         sums = {
             "total": total_resources(self._registry),
             "used": used_resources(self._registry),
-            "offered": {} if leader is None else offered_resources(leader),
         }
+        if leader is not None:
+            sums["offered"] = offered_resources(leader)
         for resource, name, description, unit in _RESOURCES:
-            description += " of reachable agents: total, used by tasks, and offered."
+            description += (
+                " of reachable agents: total, used by tasks, and (on the leader) offered."
+            )
             family = GaugeMetricFamily(name, description, labels=["of"])
             for of, tally in sums.items():
                 family.add_metric([of], tally.get(resource, 0) * unit / 1000)
@@ -255,6 +232,48 @@ class QuorumCollector:
             "The failure tolerance if all available masters keep up. Every master reports it.",
             failure_tolerance(sum(availability.values()), len(availability)),
         )
+
+
+def _leader_metrics(leader: LeaderState | None) -> Iterator[Metric]:
+    """Yield the gauges of the leader's memory. A follower exports only their descriptions."""
+    outstanding = len(leader.ledger.open_offers) if leader else 0
+    yield _gauge(
+        "trimast_master_offers_outstanding",
+        "Offers that are neither accepted nor declined.",
+        outstanding,
+    )
+    runs = leader.allocation_runs if leader else 0
+    yield _gauge("trimast_master_allocation_runs", "Allocation runs of this leader.", runs)
+    yield _gauge(
+        "trimast_master_agents_foreign",
+        "Agents of another cluster that try to register. The masters may have lost their data.",
+        len(list_foreign(leader, monotonic_ms())),
+    )
+    unresponsive = leader.brake.unresponsive_count if leader else 0
+    yield _gauge(
+        "trimast_master_agents_unresponsive",
+        "Agents that are stalled or not connected, and count for the brake.",
+        unresponsive,
+    )
+    yield _gauge(
+        "trimast_master_brake_engaged",
+        "1 while so many agents are unresponsive that this leader suspects a partition, "
+        "and does not give up on their tasks.",
+        leader is not None and leader.brake.is_reported,
+    )
+    streams = len(leader.frameworks.stream_of) if leader else 0
+    yield _gauge("trimast_master_frameworks_connected", "Subscribed frameworks.", streams)
+    waiting = _count_waiting_frameworks(leader) if leader else 0
+    yield _gauge(
+        "trimast_master_frameworks_waiting",
+        "Frameworks that want offers, and hold neither offers nor tasks.",
+        waiting,
+    )
+    yield _gauge(
+        "trimast_master_agents_stalled",
+        "Connected agents that cannot start tasks: see trimast agents.",
+        len(leader.agents.stalled) if leader else 0,
+    )
 
 
 def _export_lag(entries: int) -> float:
@@ -372,10 +391,12 @@ def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterat
             labels=["name", "of"],
         )
         for row in rows:
+            # Only the leader knows which unreachable tasks no longer count.
+            used_milli = row.consumed.scalar_milli(resource) if leader else None
             for of, milli in (
                 ("limit", row.settings.limit.milli(resource)),
                 ("guarantee", row.settings.guarantee.milli(resource)),
-                ("used", row.consumed.scalar_milli(resource)),
+                ("used", used_milli),
             ):
                 if milli is not None:
                     family.add_metric([row.settings.name, of], milli * unit / 1000)
@@ -408,6 +429,8 @@ def _agent_metrics(registry: RegistryState, leader: LeaderState | None) -> Itera
         states[metric_state(agent, unavailability)] += 1
         if unavailability is not None:
             reasons[unavailability.name] += 1
+    if leader is None:
+        del states[REJECTED.name]
     yield _by_label(
         "trimast_master_agents",
         "Agents in the registry. Drained ones that are not connected are retired, not unreachable. "
@@ -416,18 +439,15 @@ def _agent_metrics(registry: RegistryState, leader: LeaderState | None) -> Itera
         "state",
         states,
     )
-    yield _by_label(
+    unavailable = _by_label(
         "trimast_master_agents_unavailable",
         "Agents to which this leader gives no new tasks, by their main reason: see trimast status.",
         "reason",
         reasons,
     )
-    yield _gauge("trimast_master_agents_connected", "Connected agents.", connected)
-    yield _gauge(
-        "trimast_master_agents_stalled",
-        "Connected agents that cannot start tasks: see trimast agents.",
-        len(leader.agents.stalled) if leader else 0,
-    )
+    connections = _gauge("trimast_master_agents_connected", "Connected agents.", connected)
+    for metric in (unavailable, connections):
+        yield restrict_to_leader(metric, is_leading=leader is not None)
 
 
 def _by_label(name: str, description: str, label: str, counts: Mapping[str, int]) -> Metric:
@@ -469,4 +489,5 @@ def _pool_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterat
                 machines.add_metric([name, stage.value], stages[name, stage])
         paused.add_metric([name], pool.is_paused)
         kept.add_metric([name], keeping[name])
-    yield from (machines, paused, kept)
+    yield from (machines, paused)
+    yield restrict_to_leader(kept, is_leading=leader is not None)

@@ -12,6 +12,7 @@ from typing import Final
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.master.leader.events import AgentsStandingBy
+from trimast.master.metrics.leader_gauge import LeaderGauge
 from trimast.model.agent_link import Hello, LinkId
 
 REGISTERING_MAX: Final = 64
@@ -75,11 +76,13 @@ class Admission:
             "that is ready for a failover.",
             registry=prometheus,
         ).set_function(lambda: self.waiting)
-        Gauge(
+        backlog = LeaderGauge(
             "trimast_master_registration_backlog",
-            "Agents that wait for this leader to register them; 0 on a follower.",
-            registry=prometheus,
-        ).set_function(lambda: self.backlog)
+            "Agents that wait for this leader to register them.",
+            read=lambda: self.backlog,
+            is_leading=is_leading,
+        )
+        prometheus.register(backlog)
 
     @property
     def waiting(self) -> int:

@@ -10,6 +10,7 @@ from trimast.master.leader.pools.demand import find_pools
 from trimast.master.leader.pools.machines import list_jobs
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
+from trimast.master.registry.state import RegistryState
 from trimast.model.attributes import format_attributes
 from trimast.model.jobs.info import JobInfo
 from trimast.model.strings import pluralize
@@ -64,9 +65,14 @@ class PoolRow:
     machines: list[MachineRow]
 
 
-def pool_row(pool: PoolRecord, machines: list[PoolMachine], state: LeaderState | None) -> PoolRow:
+def pool_row(
+    registry: RegistryState,
+    pool: PoolRecord,
+    machines: list[PoolMachine],
+    state: LeaderState | None,
+) -> PoolRow:
     info = pool.info
-    if state is not None and state.registry.restore.is_held:
+    if registry.restore.is_held:
         status = "held"
     elif pool.is_paused:
         status = "paused"
@@ -93,18 +99,20 @@ def pool_row(pool: PoolRecord, machines: list[PoolMachine], state: LeaderState |
         keep_results=duration_text(info.keep_results_ms),
         env=[name for name, _ in info.env],
         machines=[
-            _machine_row(machine, state) for machine in machines if machine.pool == info.name
+            _machine_row(registry, machine, state)
+            for machine in machines
+            if machine.pool == info.name
         ],
     )
 
 
-def _machine_row(machine: PoolMachine, state: LeaderState | None) -> MachineRow:
+def _machine_row(
+    registry: RegistryState, machine: PoolMachine, state: LeaderState | None
+) -> MachineRow:
     detail = machine.reason
     if state is not None and (jobs := find_kept_results(state, machine)):
         detail = f"kept for the only copy of results of {list_jobs(jobs)}"
-    since_ms = machine.changed_at_ms
-    if state is not None:
-        since_ms = state.to_wall(since_ms)
+    since_ms = registry.clock.to_wall(machine.changed_at_ms)
     return MachineRow(machine.id, machine.stage, since_ms, detail)
 
 

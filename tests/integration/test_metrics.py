@@ -29,8 +29,17 @@ OF_A_MASTER = {
     "trimast_master_leading",
     "trimast_master_member_available",
     "trimast_master_offers",
-    "trimast_master_offers_outstanding",
     "trimast_master_tasks",
+}
+OF_THE_LEADER = {
+    "trimast_master_agents_connected",
+    "trimast_master_agents_stalled",
+    "trimast_master_brake_engaged",
+    "trimast_master_failure_tolerance",
+    "trimast_master_frameworks_connected",
+    "trimast_master_jobs_with_underreplicated_files",
+    "trimast_master_offers_outstanding",
+    "trimast_master_registration_backlog",
 }
 OF_AN_AGENT = {
     "trimast_agent_launches",
@@ -80,6 +89,8 @@ def test_the_metrics_of_every_process_are_complete_and_can_be_parsed(
         assert {family for *_, family in samples} >= OF_A_MASTER
         values = {name: value for name, labels, value, _ in samples if not labels}
         leaders[master.id] = values["trimast_master_leading"]
+        expected = OF_THE_LEADER if leaders[master.id] else set()
+        assert values.keys() & OF_THE_LEADER == expected
         assert values["trimast_log_commit_index"] > 3
     leader = asyncio.run(leader_of(quorum, 10))
     assert leaders == {m.id: float(m.id == leader.id) for m in quorum.masters}
@@ -87,6 +98,15 @@ def test_the_metrics_of_every_process_are_complete_and_can_be_parsed(
     for agent in quorum.agents:
         assert {family for *_, family in samples_of(agent.http)} >= OF_AN_AGENT
     assert count_launches(quorum) == launches_before + 3
+
+
+def test_only_the_leader_summarizes_the_health_of_agents(quorum: ClusterFile) -> None:
+    leader = asyncio.run(leader_of(quorum, 10))
+    for master in quorum.masters:
+        url = f"http://{master.http}/v1/status/cluster"
+        request = urllib.request.Request(url, headers={"Trimast-Forward": "no"})
+        with urllib.request.urlopen(request, timeout=30) as response:
+            assert response.url == f"http://{leader.http}/v1/status/cluster"
 
 
 @pytest.mark.long

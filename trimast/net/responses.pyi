@@ -749,7 +749,7 @@ class Role(TypedDict):
     limit: str
     guarantee: str
     used: str
-    offered: str
+    offered: str | None
     reserved: str
     consumed: str
     frameworks: int

@@ -2,7 +2,7 @@
 
 import pytest
 from msgspec.structs import replace
-from prometheus_client import CollectorRegistry, Histogram
+from prometheus_client import CollectorRegistry, Histogram, Metric
 
 from tests.harness.leader.led_cluster import (
     FRAMEWORK,
@@ -14,6 +14,7 @@ from tests.harness.leader.led_cluster import (
 )
 from trimast.master.leader.effects import ConfirmSubscription
 from trimast.master.leader.events import OffersSuppressed
+from trimast.master.leader.state import LeaderState
 from trimast.master.mesos.metrics import Samples, mesos_metrics, named_metrics
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.metrics.frameworks import FrameworkCounts
@@ -28,15 +29,19 @@ from trimast.replication.replicated_log import LogStatus
 STATUS = LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1)
 
 
-def shown(cluster: LedCluster, registry: CollectorRegistry) -> dict[str, float]:
+def collect(cluster: LedCluster, leader: LeaderState | None) -> list[Metric]:
     collector = StateCollector(
         clock_ms=lambda: ClusterMs(0),
         log_status=lambda: STATUS,
         peers=list,
         registry=cluster.registry,
-        leader=lambda: cluster.leader.state,
+        leader=lambda: leader,
     )
-    metrics = [*registry.collect(), *collector.collect()]
+    return list(collector.collect())
+
+
+def shown(cluster: LedCluster, registry: CollectorRegistry) -> dict[str, float]:
+    metrics = [*registry.collect(), *collect(cluster, cluster.leader.state)]
     return mesos_metrics(Samples(metrics), uptime_s=9.0)
 
 
@@ -156,3 +161,22 @@ def test_calls_are_counted_by_principal() -> None:
     assert (
         found["frameworks/me/messages_received"] == found["frameworks/me/messages_processed"] == 1
     )
+
+
+def test_a_follower_neither_contradicts_the_leader_nor_repeats_its_totals() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.next_offer()
+    leader = {metric.name: metric.samples for metric in collect(cluster, cluster.leader.state)}
+    follower = collect(cluster, None)
+    different = {
+        metric.name
+        for metric in follower
+        if any(sample not in leader[metric.name] for sample in metric.samples)
+    }
+    assert different == {"trimast_master_leading"}
+
+    snapshot = mesos_metrics(Samples(follower), uptime_s=0.0)
+    assert snapshot.keys() == shown(cluster, CollectorRegistry()).keys()
+    subjects = {name.partition("/")[0] for name, value in snapshot.items() if value}
+    assert subjects == {"system", "registrar"}

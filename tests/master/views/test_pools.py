@@ -8,6 +8,7 @@ from trimast.master.leader.pools.memory import UnstoredResults
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.pool_records import PoolInfo, PoolMachine, PoolRecord, Stage
 from trimast.master.registry.records import RestoreRecord
+from trimast.master.registry.state import RegistryState
 from trimast.master.views.pools import explain_pools, pool_row
 from trimast.model.ids import AgentId
 from trimast.model.jobs.parser import job_from_fields
@@ -28,21 +29,24 @@ def state() -> LeaderState:
 
 
 def test_the_leader_shows_a_pool_as_held_after_a_restore(state: LeaderState) -> None:
-    assert pool_row(POOL, [], state).state == "ready"
+    assert pool_row(state.registry, POOL, [], state).state == "ready"
     state.registry.restore = RestoreRecord(is_held=True)
-    assert pool_row(POOL, [], state).state == "held"
+    assert pool_row(state.registry, POOL, [], state).state == "held"
+    assert pool_row(state.registry, POOL, [], None).state == "held"
 
 
 def test_a_pool_lists_only_its_own_machines() -> None:
     other = replace(MACHINE, id="m2", pool="gpu")
-    assert [row.id for row in pool_row(POOL, [MACHINE, other], None).machines] == ["m1"]
+    assert [row.id for row in pool_row(RegistryState(), POOL, [MACHINE, other], None).machines] == [
+        "m1"
+    ]
 
 
 def test_a_machine_names_the_results_that_keep_it(state: LeaderState) -> None:
-    [row] = pool_row(POOL, [MACHINE], state).machines
+    [row] = pool_row(state.registry, POOL, [MACHINE], state).machines
     assert row.detail == "joined"
     state.pools.unstored[MACHINE.id] = UnstoredResults(["train"], 0)
-    [row] = pool_row(POOL, [MACHINE], state).machines
+    [row] = pool_row(state.registry, POOL, [MACHINE], state).machines
     assert row.detail.startswith("kept for the only copy of results of")
     assert "train" in row.detail
 
