@@ -490,7 +490,7 @@ def _new_guarded_application(
         names, config.jsonp_origins, lambda request: is_from_web_ui(request, directory)
     ).mount(app)
     certificates = partial(_certificate_expiry_times, replica.access, replica.replicated_log)
-    add_metrics_route(app, replica.prometheus, certificates)
+    add_metrics_route(app, replica.prometheus, certificates, replica.access.on_scrape)
     add_recent_log_route(app)
     add_health_routes(app, health, replica.registry_log)
     return app
@@ -676,7 +676,7 @@ def _add_collector(replica: Replica) -> None:
 
 def _certificate_expiry_times(access: MasterAccess, replicated_log: RaftLog) -> dict[str, float]:
     if access.identity is not None:
-        return access.identity.expiry_times()
+        return access.expiry_times()
     expires_in_s = replicated_log.certificate_expires_in_s()  # Only the Raft port may have TLS.
     if expires_in_s is None:
         return {}

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
 from trimast.model.identity import MASTER_HOST
 
 if TYPE_CHECKING:  # See `agent/auth/guard.py`.
@@ -66,7 +67,8 @@ async def _shake_hands(
     except ssl.SSLCertVerificationError as error:
         cause = f"this agent rejects the master's certificate: {error.verify_message}"
         if error.verify_code in _WRONG_TIME:
-            return cause, "correct the clock of this machine or of the master"
+            remedy = "correct the clock of this machine or of the master"
+            return cause, f"{remedy}; {EXPIRED_AUTHORITY_REMEDY}"
         return cause, f"check that the address is that of this agent's cluster; if it is, {_JOIN}"
     except ssl.SSLError as error:
         if identity is None:

@@ -659,6 +659,42 @@ tests:
             exp_annotations:
               summary: "The certificate with which Prometheus scrapes c expires in 13d 23h 59m 0s."
               runbook_url: "docs/runbook.md#trimastscrapecertificateexpires"
+      - {eval_time: 20m, alertname: TrimastExpiryImminent}
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_certificate_expiry_timestamp_seconds{cluster="c", instance="h1", certificate="agent_token"}', values: "259500x30"}
+      - {series: 'trimast_certificate_expiry_timestamp_seconds{cluster="c", instance="h1", certificate="own"}', values: "259500x30"}
+      - {series: 'trimast_certificate_expiry_timestamp_seconds{cluster="c", instance="h1", certificate="scraper"}', values: "259500x30"}
+      - {series: 'trimast_certificate_expiry_timestamp_seconds{cluster="d", instance="h1", certificate="authority"}', values: "605100x30"}
+      - {series: 'trimast_certificate_expiry_timestamp_seconds{cluster="d", instance="h1", certificate="own"}', values: "259500x30"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: TrimastExpiryImminent}
+      - eval_time: 11m
+        alertname: TrimastAgentTokenExpires
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "A token with which agents join c expires in 2d 23h 54m 0s."
+              runbook_url: "docs/runbook.md#trimastagenttokenexpires"
+      - eval_time: 11m
+        alertname: TrimastExpiryImminent
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c, certificate: agent_token}
+            exp_annotations:
+              summary: "A credential of c (agent_token) expires in 2d 23h 54m 0s."
+              runbook_url: "docs/runbook.md#trimastexpiryimminent"
+          - exp_labels: {severity: page, cluster: c, certificate: own}
+            exp_annotations:
+              summary: "A credential of c (own) expires in 2d 23h 54m 0s."
+              runbook_url: "docs/runbook.md#trimastexpiryimminent"
+          - exp_labels: {severity: page, cluster: c, certificate: scraper}
+            exp_annotations:
+              summary: "A credential of c (scraper) expires in 2d 23h 54m 0s."
+              runbook_url: "docs/runbook.md#trimastexpiryimminent"
+          - exp_labels: {severity: page, cluster: d, certificate: authority}
+            exp_annotations:
+              summary: "A credential of d (authority) expires in 6d 23h 54m 0s."
+              runbook_url: "docs/runbook.md#trimastexpiryimminent"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="web", owner="ann", kind="crash_loop"}', values: "1x20"}

@@ -275,6 +275,7 @@ class AccessRoutes:
             login_ms=body.login_ms,
             author_login=origin.key,
             author_session=origin.session,
+            valid_ms=valid_ms if call.registry.has_rules_of_1_2 else 0,
         )
         await call.commit(CreateToken(record))
 

@@ -129,8 +129,15 @@ class JoinRoutes:
 
     @route("GET", AUTHORITY_PATH, None, is_local=True, content_type="text/plain")
     async def get_authorities(self, _call: Call) -> web.Response:
-        """Return the certificates of the authorities, which a client verifies against its token."""
-        return web.Response(body=self._access().authorities_pem, content_type="text/plain")
+        """Return the certificates of the authorities, which a client verifies against its token.
+
+        If the first one has replaced an expired authority, its replacement proof follows.
+        """
+        access = self._access()
+        body = access.authorities_pem
+        if self._signer and (signing := self._signer.find_authority(access.authorities)):
+            body += signing.proof_pem
+        return web.Response(body=body, content_type="text/plain")
 
     @route("POST", JOIN_PATH, None, is_repeatable=True)
     async def join(self, call: Call, body: JoinRequest) -> Enrollment:

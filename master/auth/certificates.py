@@ -9,13 +9,11 @@ import structlog
 from cryptography import x509
 
 from trimast.auth.authority import (
-    AUTHORITY_DAYS,
     DAYS,
     Authority,
     NoAuthority,
     Seal,
     authority_to_json,
-    is_generated,
     lifetime_days,
     read_authority,
     sealed_authority,
@@ -24,14 +22,16 @@ from trimast.auth.certificates import key_digest
 from trimast.auth.identity_directory import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
+    REPLACEMENT_FILE,
     TlsFilesRefused,
     masters_in,
     read_authorities,
     write_identity,
     write_private,
 )
-from trimast.auth.intermediate import import_authority
 from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.replacement import choose_next_authority, open_authority, read_replacement
+from trimast.master.registry.auth import ReplaceAuthority
 from trimast.model.access import AuthorityRecord, Grant
 from trimast.model.identity import Identity, IdentityKind, is_name
 
@@ -55,11 +55,6 @@ class Signer:
         """The registry key, which new masters receive. Do not keep it: a lockout replaces it."""
         return self._current_seal()
 
-    def new_authority(self) -> AuthorityRecord:
-        now = datetime.now(UTC)
-        authority = Authority.create(self._cluster, now=now, days=AUTHORITY_DAYS)
-        return AuthorityRecord(*sealed_authority(authority, self.seal))
-
     def next_authority(
         self, current: AuthorityRecord, files: tuple[bytes, bytes] | None, *, generate: bool = False
     ) -> AuthorityRecord:
@@ -68,18 +63,10 @@ class Signer:
         Args:
             files: The chain and the key of the operator's next CA, if any.
         """
-        if files is None:
-            if generate or is_generated(current.certificate_pem):
-                return self.new_authority()
-            raise NoAuthority(
-                "this cluster uses your own CA: pass the next one with --ca-cert and --ca-key, or "
-                "switch to a CA that the cluster creates with --generate"
-            )
         now = datetime.now(UTC)
-        try:
-            authority = import_authority(self._cluster, *files, now=now)
-        except NoAuthority as error:
-            raise NoAuthority(f"cannot use this CA: {error}") from error
+        authority = choose_next_authority(
+            self._cluster, current.certificate_pem, files, generate=generate, now=now
+        )
         if authority.certificate_pem == current.certificate_pem:
             raise NoAuthority("the cluster uses this CA already")
         return AuthorityRecord(*sealed_authority(authority, self.seal))
@@ -110,10 +97,18 @@ class Signer:
             not_after=not_after,
         )
 
+    def find_authority(self, authorities: tuple[AuthorityRecord, ...]) -> Authority | None:
+        """Return the authority that signs, or None while this master cannot decrypt one."""
+        if not authorities:
+            return None
+        try:
+            return self._authority(authorities[0])
+        except (TlsFilesRefused, NoAuthority):
+            return None
+
     def _authority(self, record: AuthorityRecord) -> Authority:
         if self._opened is None or self._opened[0] != record:
-            key = self.seal.open(record.sealed_key)
-            self._opened = record, Authority.load(record.certificate_pem, key)
+            self._opened = record, open_authority(record, self.seal)
         return self._opened[1]
 
 
@@ -170,17 +165,23 @@ def refresh_certificate(
     if signing is None:
         return  # The authority is kept offline.
     trusted = b"".join(record.certificate_pem for record in authorities) or master.authorities_pem
-    is_current = (
-        signing == known and trusted == master.authorities_pem and not master.is_renewal_due()
-    )
     advertised = masters_in(master.directory).get(master.identity.name, {}).get("http", "")
     hosts = [advertised.rpartition(":")[0], *hosts]
     try:
-        authority = Authority.load(signing.certificate_pem, seal.open(signing.sealed_key))
+        now = datetime.now(UTC)
+        authority = open_authority(signing, seal)
+        is_expired = authority.not_after <= now
+        if is_expired and (staged := read_replacement(master.directory, seal, authority)):
+            # AUTHORITY_FILE keeps the expired key until the registry has the replacement, so that
+            # an operator who has given different CAs to the masters can correct that.
+            authority = open_authority(staged, seal)
+            trusted = staged.certificate_pem
+        is_current = (
+            signing == known and trusted == master.authorities_pem and not master.is_renewal_due()
+        )
         if is_current and master.has_names(authority.select_host_names(hosts)):
             return
         days = DAYS[IdentityKind.MASTER]
-        now = datetime.now(UTC)
         certificate = authority.certify(
             master.identity, master.public_key, now=now, days=days, hosts=hosts
         )
@@ -191,10 +192,26 @@ def refresh_certificate(
             write_identity(master.directory, authorities_pem=trusted, certificate_pem=certificate)
         stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
         write_private(master.directory / AUTHORITY_FILE, stored)
+        if not is_expired:
+            (master.directory / REPLACEMENT_FILE).unlink(missing_ok=True)
     except (TlsFilesRefused, NoAuthority, OSError) as error:
         log.error("certificate_not_renewed", identity=str(master.identity), error=str(error))
         return
     master.refresh()
+
+
+def find_staged_replacement(master: OwnIdentity, seal: Seal) -> ReplaceAuthority | None:
+    """Return the command for the authority from `trimast tls replace`, or None. This blocks."""
+    known = _read_authority(master.directory)
+    if known is None:
+        return None
+    try:
+        staged = read_replacement(master.directory, seal, open_authority(known, seal))
+    except (TlsFilesRefused, NoAuthority):
+        return None  # `refresh_certificate` logs the error.
+    if staged is None:
+        return None
+    return ReplaceAuthority(known, staged)
 
 
 def _read_authority(directory: Path) -> AuthorityRecord | None:

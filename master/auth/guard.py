@@ -33,6 +33,7 @@ from trimast.master.registry.auth import (
     EnrollIdentity,
     FinishRotation,
     GrantAccess,
+    ReplaceAuthority,
     RevokeIdentity,
     RotateAuthority,
     SwitchAuthority,
@@ -51,9 +52,11 @@ from trimast.model.identity import Identity, IdentityKind, audit_name
 from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
+from trimast.model.token_limits import REPORTED_AFTER_EXPIRY_MS
 from trimast.net.call_limits import ClientCalls
 from trimast.net.grpc_server import start_grpc_server
 from trimast.net.http_guard import HttpAccess, restrict_to_local_users
+from trimast.process.clock import wall_ms
 from trimast.process.fair_threads import FairThreads
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
@@ -68,6 +71,7 @@ log = structlog.get_logger()
 _CHANGES_OF_AUTHORITY: Final = (CreateAuthority, RotateAuthority, SwitchAuthority, FinishRotation)
 UNKNOWN_IDENTITIES_MAX: Final = 1_000
 EXPIRY_INTERVAL_S: Final = 5.0
+REPLACEMENT_POLL_S: Final = 1.0
 CATCH_UP_POLL_S: Final = 0.05
 _Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -138,6 +142,7 @@ class MasterAccess:
         self._keyring: Keyring | None = None
         self._seen_authorities: set[bytes] = set()
         self._has_caught_up = False
+        self._scraper_expiry_s = 0.0
         self._identifier: Identifier | None = None
         if config.identity is not None:
             self._load(config.identity)
@@ -228,6 +233,54 @@ class MasterAccess:
             tasks.create_task(self._keep_certificate_current())
             tasks.create_task(self._wait_until_caught_up(applied_log))
             tasks.create_task(self._expire_logins(submit))
+            tasks.create_task(self._replace_expired_authority(self.identity, submit))
+
+    def expiry_times(self) -> dict[str, float]:
+        """Return the next expiry of each kind in `EXPIRING` that exists, in Unix seconds."""
+        assert self.identity is not None
+        times = self.identity.expiry_times()
+        times["authority"] = self._find_authority_expiry_s(self.identity)
+        now_s = wall_ms() / 1000
+        if now_s < self._scraper_expiry_s + REPORTED_AFTER_EXPIRY_MS / 1000:
+            times["scraper"] = self._scraper_expiry_s
+        clock_ms = self._clock_ms()
+        for token in self._current_access().tokens.values():
+            left_ms = token.ends_at_ms - clock_ms
+            if not token.boots_agents or left_ms < -REPORTED_AFTER_EXPIRY_MS:
+                continue
+            expiry_s = round(now_s + left_ms / 1000)
+            # No token outlasts the authority that it names.
+            if expiry_s < times.get("agent_token", times["authority"]):
+                times["agent_token"] = expiry_s
+        return times
+
+    def on_scrape(self, certificate_expiry_s: float) -> None:
+        self._scraper_expiry_s = certificate_expiry_s
+
+    def _find_authority_expiry_s(self, identity: "OwnIdentity") -> float:
+        """Return when the authority or one of its issuers expires. Only signers know those."""
+        if self.signer and (authority := self.signer.find_authority(self._access().authorities)):
+            return authority.not_after.timestamp()
+        return identity.expiry_times()["authority"]
+
+    async def _replace_expired_authority(
+        self, identity: "OwnIdentity", submit: Callable[[LeaderEvent], None]
+    ) -> None:
+        """Use and propose the authority from `trimast tls replace` until the registry has one."""
+        from trimast.master.auth.certificates import find_staged_replacement
+
+        if self.signer is None:
+            return
+        disk = FairThreads("replacement")
+        by = audit_name(IdentityKind.MASTER, self._config.id)
+        while True:
+            await asyncio.sleep(REPLACEMENT_POLL_S)
+            if wall_ms() / 1000 < self._find_authority_expiry_s(identity):
+                continue
+            command = await disk.run(find_staged_replacement, identity, self.signer.seal)
+            if command is not None:
+                self._authority_changed.set()
+                submit(CommandRequested(0, command, by=by))
 
     async def _wait_until_caught_up(self, applied_log: AppliedLog) -> None:
         while not has_caught_up(applied_log):  # noqa: ASYNC110 - The log has no event for this.
@@ -302,7 +355,7 @@ class MasterAccess:
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
             self._on_authorities_changed()
-        if isinstance(entry.command, BeginLockout):
+        if isinstance(entry.command, BeginLockout | ReplaceAuthority):
             self._enforce_access()
 
     def _enforce_access(self) -> None:

@@ -7,6 +7,7 @@ import asyncio
 import os
 import ssl
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import UTC, datetime
 from tempfile import NamedTemporaryFile
 from typing import Final
@@ -14,7 +15,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
 
-from trimast.auth.authority import KEY_BYTES, Authority, Seal
+from trimast.auth.authority import KEY_BYTES, Authority, NoAuthority, Seal
 from trimast.auth.certificates import key_digest
 from trimast.auth.client_context import context_trusting
 from trimast.auth.identification import is_signed_by_any, key_in
@@ -82,7 +83,9 @@ class RotationProbe:
         new = self.authorities[0] if access.has_retired_authority else self.authorities[-1]
         trusted_pem = stolen.certificate_pem + new.certificate_pem
         self._new_context = _create_context(identity, seal, new, trusted_pem)
-        self._stolen_context = _create_context(identity, seal, stolen, trusted_pem)
+        self._stolen_context: ssl.SSLContext | None = None
+        with suppress(NoAuthority):  # An expired authority signs nothing to probe with.
+            self._stolen_context = _create_context(identity, seal, stolen, trusted_pem)
         self._confirmed_keys: set[bytes] = set()
 
     def has_confirmed(self, key: bytes) -> bool:
@@ -97,7 +100,8 @@ class RotationProbe:
 
     async def _check(self, address: str, key: bytes) -> bool:
         is_rotated = len(self.authorities) == 1
-        if is_rotated and await _probe(address, key, self._stolen_context) is not None:
+        as_thief = self._stolen_context
+        if is_rotated and as_thief and await _probe(address, key, as_thief) is not None:
             return False
         certificate = await _probe(address, key, self._new_context)
         if certificate is None:

@@ -2,6 +2,7 @@
 
 import json
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -46,6 +47,12 @@ def inspect(path: str, as_json: bool, is_backup: bool, key_file: str) -> None:
         with open_backup(path, key_file) as verified:
             fields = backup_fields(path, verified)
         _print(fields, backup_lines(fields), as_json=as_json)
+        if verified.authorities and verified.authorities[0].not_after <= datetime.now(UTC):
+            click.echo(
+                "warning: the certificate authority in this backup has expired, so a restore "
+                "replaces it; see: trimast init --help",
+                err=True,
+            )
         if verified.incomplete_jobs:
             raise Failed(format_incomplete(verified.incomplete_jobs))
         return

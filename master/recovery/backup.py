@@ -7,7 +7,6 @@ import tempfile
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -187,7 +186,7 @@ def _verify(location: str, file: BackupFile, *, is_age: bool, size_bytes: int) -
 
 
 def _unseal(source: str, records: tuple[AuthorityRecord, ...], key: bytes) -> tuple[Authority, ...]:
-    """Return the authorities, or raise BackupRefused unless the first one can sign."""
+    """Return the authorities, which may have expired, or raise BackupRefused."""
     try:
         authorities = tuple(
             Authority.load(record.certificate_pem, Seal(key).open(record.sealed_key))
@@ -197,12 +196,6 @@ def _unseal(source: str, records: tuple[AuthorityRecord, ...], key: bytes) -> tu
         raise BackupRefused(
             f"{source} lacks the key of the cluster's certificate authority, which a restore needs"
         ) from error
-    if authorities and authorities[0].not_after <= datetime.now(UTC):
-        raise BackupRefused(
-            f"{source}: the certificate authority expired on {authorities[0].not_after:%Y-%m-%d}, "
-            "so nobody could connect to the restored cluster; check the clock, or use a newer "
-            "backup"
-        )
     return authorities
 
 

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from itertools import count, groupby
 from operator import attrgetter
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 import click
 from msgspec.structs import replace
@@ -22,11 +22,14 @@ from msgspec.structs import replace
 from trimast.auth.authority import (
     DAYS,
     KEY_BYTES,
+    Authority,
     Issued,
+    NoAuthority,
     Seal,
     authority_to_json,
     key_to_pem,
     new_key,
+    sealed_authority,
 )
 from trimast.auth.certificates import key_digest
 from trimast.auth.identity_directory import (
@@ -37,6 +40,7 @@ from trimast.auth.identity_directory import (
     write_private,
 )
 from trimast.auth.known_clusters import clusters_directory
+from trimast.auth.replacement import choose_next_authority
 from trimast.master.auth.audit import AuditLog
 from trimast.master.auth.keyring import reseal_authority, with_former_keys
 from trimast.master.recovery.archive import CONTENT_DIRECTORY, NO_SECRETS_KEY, format_incomplete
@@ -55,7 +59,7 @@ from trimast.master.registry.snapshot import capture
 from trimast.master.registry.summary import format_counts
 from trimast.master.server.peers import MasterAddress, peers_from_text
 from trimast.master.server.registry_log import CapturedRegistry
-from trimast.model.access import Grant, IdentityRecord, Level
+from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.ids import MasterId
@@ -165,6 +169,8 @@ def restore_command(
 @click.option("--identity", required=True, type=click.Path(path_type=Path))
 @click.option("--user", required=True)
 @click.option("--cluster")
+@click.option("--ca-files", nargs=2, type=click.File("rb"))
+@click.option("--generate", is_flag=True)
 @key_option
 def first_master_command(
     file: str,
@@ -174,6 +180,8 @@ def first_master_command(
     identity: Path,
     user: str,
     cluster: str | None,
+    ca_files: tuple[BinaryIO, BinaryIO] | None,
+    generate: bool,
     key_file: str,
 ) -> None:
     """Write a master's data and identity, and an administrator's login, for `init --restore`."""
@@ -183,11 +191,15 @@ def first_master_command(
         name = backup.info.header.cluster_id
         access = backup.state.access
         login = clusters_directory() / name
-        _check_cluster(file, backup, cluster, login)
+        _check_cluster(file, backup, cluster)
+        authority = _choose_authority(backup, ca_files, generate=generate)
+        _check_login(file, login, [authority, *backup.authorities])
         _check_clock(backup, now_ms)
         # The lost disks have the old seal, so it must not open the authorities of the future.
         seal = Seal(os.urandom(KEY_BYTES))
         _reseal(backup, seal)
+        if authority is not backup.authorities[0]:
+            access.authorities = (AuthorityRecord(*sealed_authority(authority, seal)),)
         revoke_lost_masters(access)
         # The backup knows neither the masters that joined later, nor those of earlier restores.
         own_id = chosen_id or f"{access.new_master_id()}-{os.urandom(_SUFFIX_BYTES).hex()}"
@@ -199,8 +211,8 @@ def first_master_command(
         access.grants.setdefault(user, Grant(Level.ADMIN))
         where = {own_id: dataclasses.asdict(own_addresses)}
         issued = {
-            identity: _enroll(backup, IdentityKind.MASTER, own_id, addresses),
-            login: _enroll(backup, IdentityKind.USER, user),
+            identity: _enroll(backup, authority, IdentityKind.MASTER, own_id, addresses),
+            login: _enroll(backup, authority, IdentityKind.USER, user),
         }
         access.version += 1
         _write_data(backup, data_dir, own_id, masters, now_ms, user=user)
@@ -224,6 +236,34 @@ def first_master_command(
     _warn_if_incomplete(backup)
     result = {"cluster": name, "master_id": own_id, "user": user}
     click.echo(json.dumps(result | {"description": _describe(backup)}))
+
+
+def _choose_authority(
+    backup: VerifiedBackup, ca_files: tuple[BinaryIO, BinaryIO] | None, *, generate: bool
+) -> Authority:
+    """Return the authority of the backup, or its replacement if one is needed or requested."""
+    current = backup.authorities[0]
+    now = datetime.now(UTC)
+    if current.not_after <= now:
+        click.echo(
+            f"the certificate authority of the backup expired on {current.not_after:%Y-%m-%d}, so "
+            "the restored cluster needs a new one",
+            err=True,
+        )
+    elif ca_files is None and not generate:
+        return current
+    files = None
+    if ca_files is not None:
+        chain, key = ca_files
+        files = (chain.read(), key.read())
+    cluster = backup.info.header.cluster_id
+    try:
+        wanted = choose_next_authority(
+            cluster, current.certificate_pem, files, generate=generate, now=now
+        )
+    except NoAuthority as error:
+        raise InvalidUsage(str(error)) from error
+    return current.appoint(wanted)
 
 
 def _reseal(backup: VerifiedBackup, seal: Seal) -> None:
@@ -275,7 +315,9 @@ def choose_administrator(access: AccessState, wanted: str) -> str:
     return next(filter(is_usable, names))
 
 
-def _enroll(backup: VerifiedBackup, kind: IdentityKind, name: str, addresses: str = "") -> Issued:
+def _enroll(
+    backup: VerifiedBackup, authority: Authority, kind: IdentityKind, name: str, addresses: str = ""
+) -> Issued:
     """Add a new key for this name to the registry of the backup, and certify it."""
     access = backup.state.access
     key = new_key()
@@ -287,13 +329,11 @@ def _enroll(backup: VerifiedBackup, kind: IdentityKind, name: str, addresses: st
     access.put_identity(IdentityRecord(kind, name, keys, addresses, enrolled_at_ms=wall_ms()))
     identity = Identity(backup.info.header.cluster_id, kind, name)
     now = datetime.now(UTC)
-    certificate = backup.authorities[0].certify(
-        identity, key.public_key(), now=now, days=DAYS[kind]
-    )
+    certificate = authority.certify(identity, key.public_key(), now=now, days=DAYS[kind])
     return Issued(certificate, key_to_pem(key))
 
 
-def _check_cluster(file: str, backup: VerifiedBackup, expected: str | None, login: Path) -> None:
+def _check_cluster(file: str, backup: VerifiedBackup, expected: str | None) -> None:
     name = backup.info.header.cluster_id
     if expected not in {None, name}:
         raise Failed(f"{file} is a backup of the cluster {name}, not of {expected}")
@@ -302,11 +342,15 @@ def _check_cluster(file: str, backup: VerifiedBackup, expected: str | None, logi
             f"{file} is the backup of a cluster without certificates; restore it with: "
             f"trimast restore {file}"
         )
+
+
+def _check_login(file: str, login: Path, authorities: list[Authority]) -> None:
+    name = login.name
     try:
         trusted = (login / CA_FILE).read_bytes()
     except OSError:
         return
-    if not any(authority.certificate_pem in trusted for authority in backup.authorities):
+    if not any(authority.certificate_pem in trusted for authority in authorities):
         raise Failed(
             f"you are logged in to a cluster named {name} that has another certificate authority: "
             f"{file} belongs to another cluster, or is older than a rotation of the authority. To "

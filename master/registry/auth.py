@@ -94,7 +94,7 @@ class CreateToken(AccessCommand):
 
     @property
     def since(self) -> int:
-        if self.token.author_login:
+        if self.token.author_login or self.token.valid_ms:
             return 3
         if self.token.author or self.token.login_ms:
             return 2
@@ -446,3 +446,24 @@ class FinishRotation(AccessCommand):
 
     def __str__(self) -> str:
         return "end the rotation of the authority"
+
+
+class ReplaceAuthority(AccessCommand):
+    """Replaces an expired authority in one step, which also ends a rotation.
+
+    Only a file on the leader's disk leads to this command, so a lockout need not refuse it.
+    """
+
+    SINCE: ClassVar[int] = 3
+
+    expired: AuthorityRecord
+    replacement: AuthorityRecord
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        if access.authorities[:1] != (self.expired,):
+            return nothing("the expired authority has been replaced already")
+        access.authorities = (self.replacement,)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "replace the expired authority"

@@ -348,7 +348,7 @@ class AccessState:
     def put_token(self, token: TokenRecord, at_ms: int) -> None:
         """Store a token and delete the expired ones."""
         self.tokens = {
-            digest: known for digest, known in self.tokens.items() if known.ends_at_ms > at_ms
+            digest: known for digest, known in self.tokens.items() if known.kept_until_ms > at_ms
         }
         self.tokens[token.digest] = token
 

@@ -40,7 +40,7 @@ EXPOSURES: Final = (
         "the key of the CA, which signs certificates for any name",
         ("master", "backup"),
         remedy="replaced",
-        stored_in=("authorities", "authority.json", "founding"),
+        stored_in=("authorities", "authority.json", "replacement.json", "founding"),
     ),
     Exposure(
         "the registry key, which opens the CA and the secrets, and yields the tokens of pools",

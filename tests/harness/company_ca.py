@@ -6,8 +6,16 @@ from typing import Any
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from trimast.auth.authority import Authority, key_to_pem, new_key
+from trimast.auth.authority import (
+    AUTHORITY_DAYS,
+    Authority,
+    Seal,
+    key_to_pem,
+    new_key,
+    sealed_authority,
+)
 from trimast.auth.intermediate import import_authority
+from trimast.model.access import AuthorityRecord
 
 NOW = datetime.now(UTC)
 
@@ -18,7 +26,7 @@ class Ca:
         name: str,
         issuer: "Ca | None" = None,
         *extensions: x509.ExtensionType,
-        days: int = 100,
+        days: float = 100,
         is_ca: bool = True,
         path_length: int | None = None,
         key: Any = None,
@@ -44,3 +52,9 @@ class Ca:
 
 
 ROOT = Ca("root")
+
+
+def new_authority(cluster: str, seal: Seal) -> AuthorityRecord:
+    """Return an authority like the one that a new cluster generates."""
+    authority = Authority.create(cluster, now=NOW, days=AUTHORITY_DAYS)
+    return AuthorityRecord(*sealed_authority(authority, seal))

@@ -19,7 +19,9 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from trimast.auth.certificates import uris_of
+from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
 from trimast.auth.identity_directory import AUTHORITY_FILE, SEAL_FILE, TlsFilesRefused
+from trimast.auth.replacement_proof import extract_proof, is_successor_of, sign_proof
 from trimast.model.access import Grant, Level
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind, host_name_of, is_name
 
@@ -69,6 +71,8 @@ class Authority:
 
     Args:
         issuers: The chain above `certificate`, in order.
+        proof_pem: The signature of the authority that this one has replaced without a
+            rotation, or b"".
     """
 
     def __init__(
@@ -76,15 +80,19 @@ class Authority:
         certificate: x509.Certificate,
         key: SigningKey,
         issuers: tuple[x509.Certificate, ...] = (),
+        proof_pem: bytes = b"",
     ) -> None:
+        self.proof_pem: Final = proof_pem
         self._certificate = certificate
         self._key = key
         self._chain = (certificate, *issuers)
 
     @classmethod
-    def create(cls, cluster: str, *, now: datetime, days: int) -> "Authority":
+    def create(
+        cls, cluster: str, *, now: datetime, days: int, key: SigningKey | None = None
+    ) -> "Authority":
         assert is_name(cluster)
-        key = new_key()
+        key = key or new_key()
         name = _subject("Trimast authority", cluster)
         uri = x509.UniformResourceIdentifier(_URI_OF_AUTHORITY + cluster)
         builder = _builder(name, name, key.public_key(), now, now + timedelta(days=days))
@@ -117,7 +125,17 @@ class Authority:
         constraints = extension_of(certificate, x509.BasicConstraints)
         if constraints is None or not constraints.ca:
             raise NoAuthority("the certificate is not that of a CA")
-        return cls(certificate, key, tuple(issuers))
+        return cls(certificate, key, tuple(issuers), extract_proof(key_pem))
+
+    def appoint(self, replacement: "Authority") -> "Authority":
+        """Return the replacement with a replacement proof. This authority may have expired."""
+        certificate, *issuers = replacement._chain
+        proof_pem = sign_proof(self._key, certificate)
+        return Authority(certificate, replacement._key, tuple(issuers), proof_pem)
+
+    def replaces(self, former: "Authority") -> bool:
+        """Return whether `former` has appointed this authority."""
+        return is_successor_of(self.certificate_pem + self.proof_pem, former._certificate)
 
     @property
     def certificate_pem(self) -> bytes:
@@ -126,8 +144,8 @@ class Authority:
 
     @property
     def key_pem(self) -> bytes:
-        """The key and the chain of issuers, which only signers need and nobody may trust."""
-        return key_to_pem(self._key) + _to_pem(self._chain[1:])
+        """The key, the untrusted issuers and the replacement proof, which only signers need."""
+        return key_to_pem(self._key) + _to_pem(self._chain[1:]) + self.proof_pem
 
     @property
     def not_after(self) -> datetime:
@@ -170,7 +188,9 @@ class Authority:
         """
         until = min(now + timedelta(days=days), self.not_after)
         if until <= now:
-            raise NoAuthority(f"it has expired at {until}, and the clock says {now}")
+            raise NoAuthority(
+                f"it has expired at {until}, and the clock says {now}; {EXPIRED_AUTHORITY_REMEDY}"
+            )
         if not_after is not None:
             until = min(until, not_after)
         subject = _subject(f"Trimast {identity.kind}", identity.name)
@@ -364,10 +384,10 @@ def authority_to_json(certificate_pem: bytes, sealed_key: bytes) -> bytes:
     return json.dumps({"certificate": certificate, "sealed_key": sealed_key.hex()}).encode()
 
 
-def read_authority(directory: Path) -> tuple[bytes, bytes] | None:
+def read_authority(directory: Path, name: str = AUTHORITY_FILE) -> tuple[bytes, bytes] | None:
     """Return the certificate and the encrypted key, or None if there is no usable file."""
     try:
-        document = json.loads((directory / AUTHORITY_FILE).read_bytes())
+        document = json.loads((directory / name).read_bytes())
         return document["certificate"].encode("ascii"), bytes.fromhex(document["sealed_key"])
     except (OSError, ValueError, KeyError, TypeError):
         return None

@@ -186,6 +186,8 @@ FOUNDING_FILE: Final = "founding"
 """The initial access records of a new cluster. Removed once the registry has them."""
 AUTHORITY_FILE: Final = "authority.json"
 """A copy of the authority in the registry, with which a master renews its own certificate."""
+REPLACEMENT_FILE: Final = "replacement.json"
+"""The authority from `trimast tls replace`. Removed once the registry has a valid authority."""
 
 
 class TlsFilesRefused(Exception):

@@ -188,10 +188,15 @@ def set_login_aside(cluster: str) -> Path | None:
     return login.rename(mkdtemp(prefix=f"{cluster}-", dir=replaced))
 
 
-def _is_same_cluster(cluster: KnownCluster, other: KnownCluster) -> bool:
-    return cluster.name == other.name and trusts_any_of(
-        cluster.directory, read_authorities(other.directory)
-    )
+def _is_same_cluster(master: KnownCluster, other: KnownCluster) -> bool:
+    if master.name != other.name:
+        return False
+    trusted_pem = read_authorities(other.directory)
+    if trusts_any_of(master.directory, trusted_pem):
+        return True
+    from trimast.auth.replacement import has_successor_of  # It is slow to import, and rarely used.
+
+    return has_successor_of(master.directory, trusted_pem)
 
 
 def _is_superseded(cluster: KnownCluster, *, by: KnownCluster) -> bool:

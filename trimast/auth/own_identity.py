@@ -207,7 +207,7 @@ class OwnIdentity:
         )
         self._public_key = read.public_key()
         self._is_of_signing_authority = is_issued_by(read, trusted[0])
-        self._authority_not_after = min(authority.not_valid_after_utc for authority in trusted)
+        self._authority_not_after = trusted[0].not_valid_after_utc
         self._authorities = authorities
         self._certificate = certificate
         self._key = key

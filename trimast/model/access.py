@@ -11,6 +11,8 @@ from trimast.model.agent import AgentTraits
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
+from trimast.model.token_limits import REPORTED_AFTER_EXPIRY_MS
+from trimast.model.units import DAY_MS
 from trimast.model.value import Value
 
 
@@ -322,6 +324,10 @@ class IdentityRecord(Value):
         return host_in(self.addresses.rpartition("/")[2])
 
 
+_ONE_OFF_TOKEN_MAX_MS: Final = 7 * DAY_MS
+_STORED_TOKEN_USES_MIN: Final = 1_000
+
+
 class TokenRecord(Value):
     """A secret that lets one or more machines join.
 
@@ -337,6 +343,7 @@ class TokenRecord(Value):
         login_ms: How long a login with this token lasts; 0 for no limit.
         author_login, author_session: The digest of the login and of the browser session with which
             the token was created, or b"". The token ends when either is ended.
+        valid_ms: Its whole lifetime; 0 if it is provisioned, or older than release 1.2.
     """
 
     digest: bytes
@@ -350,6 +357,23 @@ class TokenRecord(Value):
     login_ms: int = 0
     author_login: bytes = b""
     author_session: bytes = b""
+    valid_ms: int = 0
+
+    @property
+    def boots_agents(self) -> bool:
+        """Whether the token is probably stored for future agents, so that its expiry matters."""
+        if self.kind is not IdentityKind.AGENT or not self.uses:
+            return False
+        if self.valid_ms:
+            return self.valid_ms > _ONE_OFF_TOKEN_MAX_MS
+        return self.uses >= _STORED_TOKEN_USES_MIN
+
+    @property
+    def kept_until_ms(self) -> int:
+        """When the record may be deleted. The alert about an expired token needs its record."""
+        if self.valid_ms and self.boots_agents:  # Release 1.1 deletes its tokens at their expiry.
+            return self.ends_at_ms + REPORTED_AFTER_EXPIRY_MS
+        return self.ends_at_ms
 
 
 class InitialAccess(Value):

@@ -9,6 +9,8 @@ from trimast.model.units import DAY_MS
 
 TOKEN_ID_CHARS: Final = 12
 """Listings identify a token by this many hexadecimal digits of its digest."""
+REPORTED_AFTER_EXPIRY_MS: Final = 30 * DAY_MS
+"""How long the masters report an expired token or scrape certificate that nobody has replaced."""
 _CLOCK_SKEW_MS: Final = 300_000
 """The client computes the expiry, and its clock may be ahead of the leader's."""
 

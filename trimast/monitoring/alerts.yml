@@ -627,6 +627,32 @@ groups:
           summary: "The certificate with which Prometheus scrapes {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}."
           runbook_url: "docs/runbook.md#trimastscrapecertificateexpires"
       - record: trimast:problem
+        labels: {alertname: TrimastAgentTokenExpires}
+        expr: >
+          min by (cluster) (trimast_certificate_expiry_timestamp_seconds{certificate="agent_token"})
+          - time() < 14 * 86400
+      - alert: TrimastAgentTokenExpires
+        expr: trimast:problem{alertname="TrimastAgentTokenExpires"} or trimast:held{alertname="TrimastAgentTokenExpires"}
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "A token with which agents join {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}."
+          runbook_url: "docs/runbook.md#trimastagenttokenexpires"
+      - record: trimast:problem
+        labels: {alertname: TrimastExpiryImminent}
+        expr: >
+          min by (cluster, certificate) (trimast_certificate_expiry_timestamp_seconds{certificate="authority"})
+          - time() < 7 * 86400
+          or on (cluster) min by (cluster, certificate) (trimast_certificate_expiry_timestamp_seconds)
+          - time() < 3 * 86400
+      - alert: TrimastExpiryImminent
+        expr: trimast:problem{alertname="TrimastExpiryImminent"} or trimast:held{alertname="TrimastExpiryImminent"}
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "A credential of {{ $labels.cluster }} ({{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}."
+          runbook_url: "docs/runbook.md#trimastexpiryimminent"
+      - record: trimast:problem
         labels: {alertname: TrimastDiskFillsUp}
         expr: >
           (predict_linear(trimast_log_disk_free_bytes[1h], 4 * 3600) < 0

@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,9 +19,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from trimast.auth.authority import KEY_BYTES, key_to_pem, new_key
 from trimast.auth.certificates import key_digest
 from trimast.auth.client_context import context_trusting
+from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
 from trimast.auth.identity_directory import KEY_FILE, Addresses, write_private
 from trimast.auth.key_wrapping import unwrap_key
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.auth.replacement_proof import find_replacement
 from trimast.model.addresses import address_in, is_loopback
 from trimast.model.identity import MASTER_HOST, is_name
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
@@ -33,7 +36,8 @@ LEADER_CONNECT_S: Final = 3.0
 """After this time, a firewall is assumed to drop the connection, and a follower has to forward."""
 RETRY_S: Final = 0.25
 ELECTION_RETRIES: Final = 12
-_X509_DATE_ERRORS: Final = frozenset({9, 10})
+_X509_EXPIRED: Final = 10
+_X509_DATE_ERRORS: Final = frozenset({9, _X509_EXPIRED})
 """OpenSSL's codes for a certificate that is not valid yet, or has expired."""
 
 
@@ -153,7 +157,7 @@ async def renew(
     *,
     next_authority: bool = False,
 ) -> Enrolled:
-    """Get a new certificate for the same key, also if the old one has expired.
+    """Get a new certificate for the same key, also if the old one or its authority has expired.
 
     Args:
         addresses: HTTPS addresses of masters.
@@ -165,7 +169,20 @@ async def renew(
     context = context_trusting(authorities_pem)
 
     async def connect(address: str) -> ssl.SSLContext:
-        await _get_authorities(address, context)
+        try:
+            await _get_authorities(address, context)
+        except aiohttp.ClientConnectorCertificateError as error:
+            offered_pem = await _get_authorities(address, _unverified_context())
+            replacement_pem = find_replacement(offered_pem, authorities_pem, datetime.now(UTC))
+            if replacement_pem is not None:
+                return context_trusting(replacement_pem)
+            if offered_pem == authorities_pem and _is_untrusted(error):
+                # The client must wait for the majority, rather than give up its identity.
+                raise LeaderUnknown(
+                    "its new authority is not in force yet: a majority of the masters must run "
+                    "after `trimast tls replace`"
+                ) from None
+            raise
         return context
 
     path = RENEW_PATH
@@ -231,6 +248,13 @@ def is_named_by(token: JoinToken, authorities_pem: bytes) -> bool:
     )
 
 
+def _unverified_context() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
 async def _get_authorities(address: str, context: ssl.SSLContext) -> bytes:
     url = f"https://{address}{AUTHORITY_PATH}"
     async with (
@@ -242,10 +266,7 @@ async def _get_authorities(address: str, context: ssl.SSLContext) -> bytes:
 
 async def _fetch_authority(address: str, token: JoinToken) -> bytes:
     """Fetch the CA certificate and verify it against the token, before the secret is sent."""
-    unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    unverified.check_hostname = False
-    unverified.verify_mode = ssl.CERT_NONE
-    text = await _get_authorities(address, unverified)
+    text = await _get_authorities(address, _unverified_context())
     try:
         found = x509.load_pem_x509_certificates(text)
     except ValueError:
@@ -340,6 +361,8 @@ def _failed(failures: Mapping[str, Exception]) -> CannotEnroll:
 def _describe(error: Exception) -> str:
     """Describe a failure. The text of aiohttp's errors would show the TLS context."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        if getattr(error.certificate_error, "verify_code", 0) == _X509_EXPIRED:
+            return f"its certificate or its authority has expired; {EXPIRED_AUTHORITY_REMEDY}"
         return str(error.certificate_error)
     if isinstance(error, aiohttp.ClientConnectorError):
         problem = f"cannot connect ({error.os_error})"

@@ -59,16 +59,18 @@ def add_metrics_route(
     app: web.Application,
     registry: CollectorRegistry,
     certificates: Callable[[], Mapping[str, float]] = dict,
+    on_scrape: Callable[[float], None] = lambda _expiry_s: None,
 ) -> None:
     """Serve the metrics.
 
     Args:
         certificates: Returns the expiry time of each certificate, in seconds since the Unix epoch.
+        on_scrape: Called with the expiry time of the certificate of a monitoring system.
     """
     expiry = Gauge(
         "trimast_certificate_expiry_timestamp_seconds",
-        "When a certificate expires: this process's `own`, the cluster's `authority`, or that with "
-        "which the `scraper` has requested these metrics.",
+        "When a credential expires: this process's `own` certificate, the cluster's `authority` or "
+        "its chain, the certificate of the `scraper`, or the first long-lived `agent_token`.",
         ["certificate"],
         registry=registry,
     )
@@ -78,7 +80,11 @@ def add_metrics_route(
         for name, expires_at_s in certificates().items():
             expiry.labels(name).set(expires_at_s)
         if presented := request.get_extra_info("peercert"):
-            expiry.labels("scraper").set(ssl.cert_time_to_seconds(presented["notAfter"]))
+            expires_at_s = ssl.cert_time_to_seconds(presented["notAfter"])
+            expiry.labels("scraper").set(expires_at_s)
+            # People read metrics too, but their certificates are renewed.
+            if "X-Prometheus-Scrape-Timeout-Seconds" in request.headers:
+                on_scrape(expires_at_s)
         # All releases of Prometheus can read this version.
         return web.Response(
             body=generate_latest(registry), headers={"Content-Type": CONTENT_TYPE_PLAIN_0_0_4}

@@ -42,7 +42,7 @@ RECOVERY_KEY = re.compile(KEY_PATTERN)
 WAIT_MAX_S = 60.0
 IN_PROCESS_COMMANDS = {
     *("join", "start", "token", "login", "grant", "revoke", "role", "secret", "hold"),
-    *("logins", "logout", "handover"),
+    *("logins", "logout", "handover", "tls"),
     *("submit", "job", "cancel", "logs", "explain"),
     *("agents", "master", "masters", "jobs", "tasks", "audit", "debug", "prometheus"),
 }

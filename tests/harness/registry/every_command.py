@@ -29,7 +29,7 @@ from trimast.master.registry.agents import (
     TrustAgent,
     UpdateAgent,
 )
-from trimast.master.registry.auth import MapAccount
+from trimast.master.registry.auth import MapAccount, ReplaceAuthority
 from trimast.master.registry.auth_state import LockoutRecord, PasswordHashes
 from trimast.master.registry.backups import (
     RecordBackup,
@@ -288,6 +288,7 @@ EVERY_COMMAND: Final[list[Command]] = [
         recipient="age1next",
     ),
     ResealSecret(SecretKey("PW"), b"sealed", b"resealed"),
+    ReplaceAuthority(AuthorityRecord(b"old", b"sealed"), AuthorityRecord(b"new", b"sealed")),
     FinishLockout(AuthorityRecord(b"new", b"sealed")),
     RecordBackup(MasterId("m1"), "age1recipient", "/backups/prod.backup"),
     RecordBackupFailure(MasterId("m1"), "the disk is full"),

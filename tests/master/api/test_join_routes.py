@@ -8,6 +8,7 @@ from typing import Any, cast
 import aiohttp
 
 from tests.harness.certificates import NOW
+from tests.harness.company_ca import new_authority
 from tests.harness.master.mounted_routes import application
 from trimast.auth.access_log import BURST_MAX, EVERY_S
 from trimast.auth.authority import KEY_BYTES, Seal, new_key
@@ -41,7 +42,7 @@ class Master:
         self.asked: list[CommandRequested] = []
         self.now_s = 0.0
         self.signer = Signer("prod", lambda: Seal(b"k" * KEY_BYTES))
-        self.decide(CreateAuthority(self.signer.new_authority(), (), "alice"))
+        self.decide(CreateAuthority(new_authority("prod", self.signer.seal), (), "alice"))
         digest = JoinToken(IdentityKind.AGENT, b"", SECRET, ()).digest
         self.decide(CreateToken(TokenRecord(digest, IdentityKind.AGENT, "", 1, NOW_MS + 1_000)))
         self.state = SimpleNamespace(new_agent_id=self._new_agent_id, registry=RegistryState())

@@ -4,6 +4,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from tests.harness.company_ca import new_authority
 from trimast.auth.authority import KEY_BYTES, Seal, new_key
 from trimast.auth.certificates import facts_of, is_issued_by, key_digest
 from trimast.auth.identity_directory import TlsFilesRefused
@@ -16,7 +17,7 @@ SEAL = Seal(b"k" * KEY_BYTES)
 
 def test_a_certificate_is_for_the_key_and_the_name_that_the_cluster_gives() -> None:
     key, signer = new_key(), Signer("prod", lambda: SEAL)
-    authority = signer.new_authority()
+    authority = new_authority("prod", signer.seal)
     request = SigningRequest(request_for(key))
     pem = signer.certify(authority, IdentityKind.AGENT, "S7", request)
     certificate = x509.load_pem_x509_certificate(pem)
@@ -26,7 +27,7 @@ def test_a_certificate_is_for_the_key_and_the_name_that_the_cluster_gives() -> N
 
 
 def test_a_master_with_another_registry_key_cannot_sign() -> None:
-    authority = Signer("prod", lambda: SEAL).new_authority()
+    authority = new_authority("prod", SEAL)
     request = SigningRequest(request_for(new_key()))
     other = Signer("prod", lambda: Seal(b"o" * KEY_BYTES))
     with pytest.raises(TlsFilesRefused):

@@ -23,6 +23,7 @@ from trimast.auth.authority import Authority, Seal, sealed_authority
 from trimast.auth.certificates import key_digest
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.recovery_key import new_recovery_key
+from trimast.auth.replacement import has_successor_of
 from trimast.master.auth import audit
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
@@ -120,6 +121,16 @@ def test_a_restore_has_the_authority_and_the_files_but_not_the_lost_masters(site
     assert (new / "data/content" / SHA256).read_bytes() == CONTENT
     assert state.restore.is_held
     assert state.backups == BackupRecord(KEY.recipient)
+
+
+def test_a_restore_replaces_a_valid_authority_only_on_request(site: Site) -> None:
+    site.back_up()
+    site.restore()
+    old_pem = site.restored().access.authorities_pem
+    shutil.rmtree(site.root / "new")
+    site.restore("--generate")
+    assert old_pem not in site.restored().access.authorities_pem
+    assert has_successor_of(site.root / "new/identity", old_pem)
 
 
 def test_two_restores_of_one_backup_choose_different_ids(site: Site) -> None:

@@ -6,7 +6,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from tests.harness.company_ca import NOW, ROOT, Ca
+from tests.harness.company_ca import NOW, ROOT, Ca, new_authority
 from trimast.auth.authority import Authority, NoAuthority, Seal, is_generated, key_to_pem, new_key
 from trimast.auth.intermediate import _check_handshake, import_authority
 from trimast.master.auth.certificates import Signer
@@ -78,7 +78,7 @@ def test_hosts_that_the_constraints_forbid_are_left_out() -> None:
 def test_a_rotation_replaces_the_ca_of_the_operator_only_on_request() -> None:
     signer, ca = Signer("blue", lambda: Seal(b"k" * 32)), Ca("ours", ROOT)
     request = ca.chain, key_to_pem(ca.key)
-    current = signer.next_authority(signer.new_authority(), request)
+    current = signer.next_authority(new_authority("prod", signer.seal), request)
     assert current.certificate_pem == ca.pem
     with pytest.raises(NoAuthority, match="uses your own CA"):
         signer.next_authority(current, None)

@@ -27,12 +27,16 @@ def ca_options(command: CommandT) -> CommandT:
     return certificate(key(command))
 
 
-def read_ca_files(ca_cert: Path | None, ca_key: Path | None) -> tuple[bytes, bytes] | None:
+def read_ca_files(
+    ca_cert: Path | None, ca_key: Path | None, *, generate: bool = False
+) -> tuple[bytes, bytes] | None:
     """Return the chain and the key, or None without these options. Raises InvalidUsage."""
     if ca_cert is None and ca_key is None:
         return None
     if ca_cert is None or ca_key is None:
         raise InvalidUsage("--ca-cert and --ca-key must be used together")
+    if generate:
+        raise InvalidUsage("--generate and --ca-cert cannot be combined")
     try:
         return ca_cert.read_bytes(), ca_key.read_bytes()
     except OSError as error:
@@ -65,10 +69,8 @@ generate_option = click.option(
 
 
 def describe_next_ca(files: tuple[bytes, bytes] | None, *, generate: bool) -> dict[str, object]:
-    """Return the `NextAuthority` of the HTTP API, or raise InvalidUsage."""
+    """Return the `NextAuthority` of the HTTP API."""
     if files is None:
         return {"generate": generate}
-    if generate:
-        raise InvalidUsage("--generate and --ca-cert cannot be combined")
     chain, key = (pem.decode(errors="replace") for pem in files)
     return {"chain": chain, "key": key}

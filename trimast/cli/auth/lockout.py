@@ -88,7 +88,9 @@ def lockout(
         raise InvalidUsage("--resume continues with the earlier arguments, and takes no others")
     if not resume and since is None:
         raise InvalidUsage("say how long ago the theft may have happened (example: --since 2d)")
-    authority = describe_next_ca(read_ca_files(ca_cert, ca_key), generate=generate)
+    authority = describe_next_ca(
+        read_ca_files(ca_cert, ca_key, generate=generate), generate=generate
+    )
     masters = resolve_masters(target, waits=True)
     masters = replace(masters, identity=masters.certificate_directory())
     with cli_errors():

@@ -14,6 +14,7 @@ from trimast.cli.auth.ca_options import (
     load_ca,
     read_ca_files,
 )
+from trimast.cli.auth.replace import replace_authority
 from trimast.cli.auth.requests import change_access, show_access
 from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage
@@ -27,7 +28,10 @@ DAYS_MAX = 20 * 365
 
 @click.group()
 def tls() -> None:
-    """Provision certificates offline, or rotate the certificate authority."""
+    """Provision certificates offline, or rotate or replace the certificate authority."""
+
+
+tls.add_command(replace_authority)
 
 
 @tls.command("provision")
@@ -110,8 +114,9 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
     The first step chooses the new authority: your intermediate CA, or one that the cluster creates.
 
     A rotation keeps all logins valid, including stolen ones. After a theft, use `trimast lockout`.
+    If the authority has expired already, use `trimast tls replace`.
     """
-    files = read_ca_files(ca_cert, ca_key)
+    files = read_ca_files(ca_cert, ca_key, generate=generate)
     body = describe_next_ca(files, generate=generate)
     masters = resolve_masters(target)
     access = show_access(masters)

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
 from trimast.model.disk_use import DISK_USE_REMEDY, format_disk_use
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
@@ -29,7 +30,6 @@ from trimast.net.compat import old_messages
 
 # These limits are those of the alerts in alerts.yml.
 BACKUP_AGE_MAX_MS: Final = 2 * DAY_MS
-CERTIFICATE_LEFT_MIN_MS: Final = 14 * DAY_MS
 CLOCK_ERROR_MAX_MS: Final = 30_000
 JOB_WAIT_MAX_MS: Final = 3_600_000
 
@@ -99,6 +99,7 @@ class Diagnosis:
         versions: The number of reachable masters and connected agents with each version.
         next_certificate: The certificate of a master or the authority that expires first, or None
             if the cluster has none.
+        expiries: The credential of each kind in `EXPIRING` that expires first.
         summary: None if no master has a current registry.
     """
 
@@ -111,6 +112,7 @@ class Diagnosis:
     masters: list[MasterRow]
     versions: dict[str, int]
     next_certificate: CertificateExpiry | None
+    expiries: dict[str, CertificateExpiry]
     summary: ClusterSummary | None
     problems: list[Problem]
 
@@ -148,12 +150,14 @@ def diagnose(
     versions = Counter(report.version for report in reports.values())
     if summary is not None:
         versions.update(summary.agents.versions)
-    certificate = min(_certificates(reports), key=lambda expiry: expiry.expires_at_ms, default=None)
+    expiries = _find_expiries(reports)
+    certificates = [expiries[kind] for kind in ("authority", "own") if kind in expiries]
+    certificate = min(certificates, key=lambda expiry: expiry.expires_at_ms, default=None)
     problems = [
         *_quorum_problems(best, reports, is_local=is_local),
         *_master_problems(masters, reports, has_leader=best.leader is not None, is_local=is_local),
         *_clock_problems(reports, now_ms),
-        *_certificate_problems(certificate, now_ms),
+        *_expiry_problems(expiries, now_ms),
         *_version_problems(versions),
     ]
     if summary is not None:
@@ -180,6 +184,7 @@ def diagnose(
         masters=masters,
         versions=dict(versions),
         next_certificate=certificate,
+        expiries=expiries,
         summary=summary,
         problems=problems,
     )
@@ -313,24 +318,35 @@ def _clock_problems(reports: Mapping[str, MasterStatus], now_ms: int) -> Iterato
         )
 
 
-def _certificates(reports: Mapping[str, MasterStatus]) -> Iterator[CertificateExpiry]:
-    """Yield the authority first, since no other certificate can outlive it."""
-    for kind in ("authority", "own"):
-        for name, report in reports.items():
-            if kind in report.certificates:
-                is_authority = kind == "authority"
-                owner = "the authority" if is_authority else f"master {name}"
-                yield CertificateExpiry(owner, report.certificates[kind], is_authority)
+def _find_expiries(reports: Mapping[str, MasterStatus]) -> dict[str, CertificateExpiry]:
+    expiries = {}
+    for kind, expiring in EXPIRING.items():
+        reported = [
+            (report.certificates[kind], master)
+            for master, report in reports.items()
+            if kind in report.certificates
+        ]
+        if reported:
+            expires_at_ms, master = min(reported)
+            holder = expiring.holder.format(master=master)
+            expiries[kind] = CertificateExpiry(holder, expires_at_ms, kind == "authority")
+    return expiries
 
 
-def _certificate_problems(first: CertificateExpiry | None, now_ms: int) -> Iterator[Problem]:
-    if first is None or first.expires_at_ms - now_ms >= CERTIFICATE_LEFT_MIN_MS:
-        return
-    if first.is_authority:
-        remedy = "trimast tls rotate"
-    else:
-        remedy = "look for certificate_not_renewed in its log: trimast debug"
-    yield Problem(f"the certificate of {first.name} {describe_expiry(first, now_ms)}", remedy)
+def _expiry_problems(expiries: Mapping[str, CertificateExpiry], now_ms: int) -> Iterator[Problem]:
+    authority = expiries.get("authority")
+    for kind, expiry in expiries.items():
+        expiring = EXPIRING[kind]
+        if expiry.expires_at_ms - now_ms >= expiring.warning_ms:
+            continue
+        ends_with_authority = authority and expiry.expires_at_ms >= authority.expires_at_ms
+        if ends_with_authority and not expiry.is_authority:
+            continue
+        remedy = expiring.remedy
+        if expiry.is_authority and expiry.expires_at_ms <= now_ms:
+            remedy = EXPIRED_AUTHORITY_REMEDY
+        when = describe_expiry(expiry, now_ms)
+        yield Problem(f"the {expiring.noun} of {expiry.name} {when}", remedy)
 
 
 def describe_expiry(certificate: CertificateExpiry, now_ms: int) -> str:

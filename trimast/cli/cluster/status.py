@@ -8,6 +8,7 @@ from typing import Any
 import click
 import msgspec
 
+from trimast.auth.expiry import EXPIRING
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
 from trimast.cli.cluster.reports import collect_reports, fetch
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
@@ -144,6 +145,12 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         yield "Certificates", "none"
     else:
         yield "Certificates", f"that of {certificate.name} {describe_expiry(certificate, now_ms)}"
+    for kind, expiry in diagnosis.expiries.items():
+        if expiry is not certificate:
+            yield (
+                "",
+                f"the {EXPIRING[kind].noun} of {expiry.name} {describe_expiry(expiry, now_ms)}",
+            )
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:

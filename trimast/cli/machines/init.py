@@ -73,16 +73,15 @@ def init(
     ca_key: Path | None,
     backup: str | None,
     key_file: str | None,
+    generate: bool,
 ) -> None:
     """Create a cluster with this machine as its first master, and you as its administrator.
 
     It prints the commands with which other machines join, and the recovery key for backups.
     While this is the only master, repeat it with another --address to correct that. All data stays.
     """
-    has_unused_ca = backup and (ca_cert or ca_key)
-    has_unused_key = key_file and not backup
-    if has_unused_ca or has_unused_key:
-        raise InvalidUsage("--key-file needs --restore, and --restore uses the CA in the backup")
+    if (key_file or generate) and not backup:
+        raise InvalidUsage("--key-file and --generate need --restore")
     expected = cluster
     if cluster is None:
         cluster = "trimast"
@@ -93,7 +92,8 @@ def init(
         )
     if cluster == LOCAL:
         raise InvalidUsage(f"the name {LOCAL} is reserved for `trimast up`; choose another one")
-    authority = load_ca(cluster, ca_cert, ca_key)
+    # Only the backup has the name of a restored cluster, against which a CA is checked.
+    authority = None if backup else load_ca(cluster, ca_cert, ca_key)
     here = machine(directory, "master")
     here.check_data_directory()
     endpoint = choose_endpoint(address, bind)
@@ -112,7 +112,16 @@ def init(
         undo.callback(_remove_master, here, here.read_settings())
         if backup is not None:
             restored = restore_master(
-                backup, key_file, here, chosen_id, addresses, user=own_name(), cluster=expected
+                backup,
+                key_file,
+                here,
+                chosen_id,
+                addresses,
+                user=own_name(),
+                cluster=expected,
+                ca_cert=ca_cert,
+                ca_key=ca_key,
+                generate=generate,
             )
             cluster = restored.cluster
             name = restored.master_id

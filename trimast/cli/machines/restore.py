@@ -5,10 +5,12 @@ import os
 import subprocess
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
+from trimast.cli.auth.ca_options import generate_option, read_ca_files
 from trimast.cli.auth.requests import FIRST_AGENTS, new_token
 from trimast.cli.connection import Masters
 from trimast.cli.machines.directories import Machine
@@ -20,21 +22,21 @@ CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 
 def restore_options(command: CommandT) -> CommandT:
-    """Add `--restore` and `--key-file` to a command."""
+    """Add `--restore`, `--key-file` and `--generate` to a command."""
     backup = click.option(
         "--restore",
         "backup",
         type=click.Path(dir_okay=False),
         metavar="FILE|URL",
         help="Restore a cluster whose masters are all lost from this backup, or from the newest "
-        "backup in a store such as s3://bucket/backups.",
+        "backup in a store such as s3://bucket/backups. --ca-cert or --generate replaces its CA.",
     )
     key = click.option(
         "--key-file",
         metavar="FILE",
         help="File with the recovery key, for --restore.  [default: standard input]",
     )
-    return backup(key(command))
+    return backup(key(generate_option(command)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +63,9 @@ def restore_master(
     *,
     user: str,
     cluster: str | None,
+    ca_cert: Path | None,
+    ca_key: Path | None,
+    generate: bool,
 ) -> RestoredCluster:
     """Write the data and the identity of the master, and log this user in.
 
@@ -70,6 +75,7 @@ def restore_master(
         master_id: None for an id that no master in the backup has had.
         user: The preferred name of the administrator.
         cluster: The cluster that the backup must belong to, or None for any.
+        ca_cert, ca_key, generate: The authority that replaces that of the backup, if any.
     """
     options = {
         "data-dir": here.data,
@@ -81,6 +87,10 @@ def restore_master(
         "key-file": key_file or STANDARD_INPUT,
     }
     arguments = [f"--{name}={value}" for name, value in options.items() if value is not None]
+    if read_ca_files(ca_cert, ca_key, generate=generate):
+        arguments += ["--ca-files", str(ca_cert), str(ca_key)]
+    if generate:
+        arguments.append("--generate")
     done = subprocess.run(
         [*module_command("trimast.master.recovery"), "first-master", *arguments, "--", backup],
         env=child_environment(os.environ),

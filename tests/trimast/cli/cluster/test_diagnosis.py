@@ -78,9 +78,9 @@ def test_a_healthy_cluster_fits_on_one_screen() -> None:
         "",
         "Quorum        5 of 5 masters healthy, failure tolerance 2, leader m1",
     ]
-    assert lines[-3] == "Last backup   60s ago, /backups/prod.backup on m1"
-    assert "Note: it is only on that master's disk" in lines[-2]
-    assert lines[-1] == "Certificates  that of master m1 expires in 60d"
+    assert lines[-4] == "Last backup   60s ago, /backups/prod.backup on m1"
+    assert "Note: it is only on that master's disk" in lines[-3]
+    assert "Certificates  that of master m1 expires in 60d" in lines
     document = diagnosis_to_json(diagnosis)
     assert (document["healthy"], document["failure_tolerance"]) == (True, 2)
     assert document["agents"]["states"] == {"active": 3}
@@ -148,6 +148,17 @@ def test_a_majority_of_emptied_disks_needs_a_recovery() -> None:
         ({"clock_ms": 3_600_000}, 2, "the clock of m2 differs from this machine's by 60m"),
         ({"certificates": {"own": 3 * DAY_MS}}, 2, "the certificate of master m2 expires in 3d"),
         ({"certificates": {"authority": -1}}, 2, "the certificate of the authority has expired"),
+        (
+            {"certificates": {"authority": 20 * DAY_MS}},
+            2,
+            "the certificate of the authority expires in 20d",
+        ),
+        (
+            {"certificates": {"scraper": 3 * DAY_MS}},
+            2,
+            "the certificate of Prometheus expires in 3d",
+        ),
+        ({"certificates": {"agent_token": -1}}, 2, "the token of new agents has expired"),
     ],
 )
 def test_problems_of_a_master(fields: dict[str, Any], tolerance: int, problem: str) -> None:
@@ -279,7 +290,7 @@ def test_a_few_jobs_with_lost_results_are_named_and_all_are_counted() -> None:
 def test_a_backup_in_a_store_needs_no_note() -> None:
     summary = replace(SUMMARY, backup=replace(BACKUP, path="s3://b/prod.backup"))
     lines = list(format_diagnosis(diagnose(reports(), summary, 0), 0))
-    assert lines[-2] == "Last backup   60s ago, s3://b/prod.backup"
+    assert lines[-3] == "Last backup   60s ago, s3://b/prod.backup"
 
 
 def test_waiting_is_not_the_only_advice_for_a_master_that_may_be_revoked() -> None:
