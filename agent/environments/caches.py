@@ -251,6 +251,16 @@ class UserCache:
                     link.unlink(missing_ok=True)
         empty_trash(self.path)
 
+    def delete(self, change_count: int) -> None:
+        """Delete the directory, unless it was used since it had this count. Raises OSError."""
+        # Entries go through the trash, so that a crash leaves none of them partial.
+        for path in self.list_unused():
+            self.evict(path, only_if_idle=True)
+        self.sweep()
+        with self._lock:
+            if not self.is_active and self.change_count == change_count:
+                remove_trees([str(self.path)])
+
     def sync(self) -> None:
         """Let new environments, and the cache if it is idle, survive a reboot. Raises OSError."""
         with self._lock:
@@ -371,6 +381,8 @@ class UserCaches:
         self._fingerprints = Fingerprints()
         self._caches: dict[str, UserCache] = {}
         self._by_launch: dict[LaunchId, UserCache] = {}
+        self._lock = threading.Lock()
+        """Keeps `forget` from dropping a cache that a launch has just found."""
 
     def __iter__(self) -> Iterator[UserCache]:
         return iter(list(self._caches.values()))
@@ -390,13 +402,22 @@ class UserCaches:
             digest: The environment that must not be evicted, or "".
         """
         name = _name_directory(user, owner[0])
-        cache = self._caches.get(name)
-        if cache is None:
-            cache = UserCache(self.root / name, self._incarnation, self._fingerprints)
-            cache = self._caches.setdefault(name, cache)
-        self._by_launch[launch] = cache
+        with self._lock:
+            cache = self._caches.get(name)
+            if cache is None:
+                cache = UserCache(self.root / name, self._incarnation, self._fingerprints)
+                self._caches[name] = cache
+            self._by_launch[launch] = cache
         cache.acquire(launch, digest, owner)
         return cache
+
+    def forget(self, cache: UserCache) -> bool:
+        """Drop a cache that has no directory and no launch; return whether it did. This blocks."""
+        with self._lock:
+            if cache in list(self._by_launch.values()) or cache.path.exists():
+                return False
+            del self._caches[cache.path.name]
+            return True
 
     def keep(self, launch: LaunchId, sandbox: Path) -> None:
         """Note what a task from before a restart uses. Call this before anything is evicted."""

@@ -17,6 +17,7 @@ from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.contents import EntryUsage, Size, measure_entries
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_user, working_for
+from trimast.model.units import DAY_MS
 from trimast.process.clock import monotonic_ms
 from trimast.process.fair_threads import FairThreads
 
@@ -28,6 +29,8 @@ RECENT_MS: Final = 600_000
 
 It is evicted only if the disk is full or its user exceeds the size limit.
 """
+ABANDONED_MS: Final = 30 * DAY_MS
+"""The directory of a user who has had no task here for this long is deleted."""
 OVERFULL_FACTOR: Final = 2
 """A build needs room beside the downloads of earlier builds, which may fill the whole bound."""
 _ROUNDS_MAX: Final = 8
@@ -50,11 +53,14 @@ class _Account:
 
     Attributes:
         change_count: That of the cache at its last review.
+        found_used_ms: Its last use according to the disk, at the first review; on the monotonic
+            clock.
         lock: Held while a thread works on the cache.
     """
 
     size_bytes: int = 0
     change_count: int = -1
+    found_used_ms: int | None = None
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -104,12 +110,20 @@ class CacheCollector:
                 await asyncio.to_thread(self._clock.save, self._clock_path)
 
     async def review(self, cache: UserCache) -> None:
-        """Enforce the bound of a cache and sync it, if it may have changed."""
+        """Enforce the bound of a cache and sync it, if it may have changed, or else expire it."""
         account = self._accounts[cache]
         has_changed = cache.is_active or cache.change_count != account.change_count
-        if has_changed and not account.lock.locked():
+        if account.lock.locked():
+            return
+        if has_changed:
             account.change_count = cache.change_count
             await self._run(cache, lambda: self._review(cache, account))
+            return
+        used_ms = cache.used_ms or account.found_used_ms
+        is_abandoned = used_ms is not None and self._now_ms() >= used_ms + ABANDONED_MS
+        if is_abandoned and await self._run(cache, lambda: self._delete(cache, account)):
+            log.info("cache_expired", cache=cache.path.name)
+            del self._accounts[cache]
 
     async def restore_headroom(self) -> None:
         """Shrink the caches if they leave too little of the disk free."""
@@ -161,7 +175,16 @@ class CacheCollector:
 
     # These methods run in worker threads.
 
+    def _delete(self, cache: UserCache, account: _Account) -> bool:
+        with suppress(FileNotFoundError):  # An operator has deleted the cache.
+            cache.delete(account.change_count)
+        return self._caches.forget(cache)
+
     def _review(self, cache: UserCache, account: _Account) -> None:
+        if account.found_used_ms is None:
+            # Each use ends with the removal of the marker `dirty`, which stamps the directory.
+            self._clock.observe()
+            account.found_used_ms = self._clock.to_monotonic(cache.path.stat().st_mtime)
         cache.sweep()
         account.size_bytes = self._shrink(cache, _measure(cache), self._bytes_max, is_urgent=True)
         cache.is_overfull = account.size_bytes > OVERFULL_FACTOR * self._bytes_max

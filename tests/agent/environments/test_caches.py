@@ -14,7 +14,7 @@ from tests.harness.agent.job_tasks import KEY
 from trimast.agent.environments import caches as caches_module
 from trimast.agent.environments import fingerprints
 from trimast.agent.environments.caches import UserCache, UserCaches
-from trimast.agent.environments.eviction import RECENT_MS, CacheCollector
+from trimast.agent.environments.eviction import ABANDONED_MS, RECENT_MS, CacheCollector
 from trimast.agent.sandbox.contents import Size
 from trimast.model.ids import LaunchId
 from trimast.process.clock import monotonic_ms
@@ -282,3 +282,27 @@ def test_an_environment_of_1_1_remains_only_for_its_running_task(rig: Rig) -> No
     rig.caches.release(LAUNCH)
     rig.cache.sweep()
     assert rig.list_kept() == {"used-1"}
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_directory_of_a_user_who_has_left_is_deleted(rig: Rig, restarts: bool) -> None:
+    async def review_after(ahead_ms: int) -> None:
+        rig.ahead_ms = ahead_ms
+        collector = rig.create_collector(100)
+        for cache in [*rig.caches, *rig.caches]:
+            await collector.review(cache)
+
+    rig.fill()
+    everything = rig.list_kept()
+    asyncio.run(review_after(2 * ABANDONED_MS))  # A task still runs.
+    rig.caches.release(LAUNCH)
+    if restarts:
+        rig.caches = UserCaches(rig.caches.root, "first boot")
+        rig.caches.open()
+    asyncio.run(review_after(ABANDONED_MS // 2))
+    assert rig.list_kept() == everything
+
+    asyncio.run(review_after(2 * ABANDONED_MS))
+    assert not rig.cache.path.exists()
+    assert not list(rig.caches)
+    assert rig.acquire().home.is_dir()
