@@ -61,6 +61,9 @@ class LogObserver(Protocol):
     def configuration_started(self, number: int, members: int) -> None:
         """Record the configuration that this replica now uses. Number 0 means none yet."""
 
+    def digests_reset(self) -> None:
+        """Drop all judgments of digests, because the members may have changed."""
+
     def digest_compared(self) -> None:
         """Record a comparison of this replica's state digest with a peer's at the same index."""
 
@@ -93,6 +96,8 @@ class NullObserver:
     def disk_space_seen(self, free_bytes: int, free_inodes: float) -> None: ...
 
     def configuration_started(self, number: int, members: int) -> None: ...
+
+    def digests_reset(self) -> None: ...
 
     def digest_compared(self) -> None: ...
 

@@ -377,6 +377,9 @@ class MasterMetrics:
         self.snapshot_index.set(index)
         self.snapshot_bytes.set(size_bytes)
 
+    def digests_reset(self) -> None:
+        self.state_is_wrong.clear()
+
     def digest_compared(self) -> None:
         self.digests_compared.inc()
 

@@ -57,6 +57,7 @@ class Digester:
         self._jobs = jobs
         self._observer = observer
         self._digests = Digests(config.replica_id, self._peers)
+        observer.digests_reset()
         observer.digest_judged(config.replica_id, is_wrong=False)
         self._is_hashing = False
         state_bytes = 0 if store.newest is None else store.newest.size_bytes

@@ -65,6 +65,8 @@ def test_compared_and_mismatched_digests_are_counted() -> None:
     assert registry.get_sample_value(f"{name}_mismatched_total") == 1
     metrics.digest_judged("m3", is_wrong=True)
     assert registry.get_sample_value("trimast_log_state_is_wrong", {"master": "m3"}) == 1
+    metrics.digests_reset()
+    assert registry.get_sample_value("trimast_log_state_is_wrong", {"master": "m3"}) is None
 
 
 def test_counting_tasks_does_not_loop_over_them() -> None:
