@@ -127,6 +127,7 @@ class JobScheduler:
         self.queue.forget_use(name)
         self.waiting.forget(name)
         self.failing.forget(name)
+        self.stops.covered.discard(name)
         self.paces.pop(name, None)
         self.preemption.unfinished.discard(name)
         self.rollouts.forget(name)

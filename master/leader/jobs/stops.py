@@ -89,6 +89,8 @@ def restart_instances(state: StopContext, name: JobName, now_ms: int) -> None:
 
 def stop_later(state: StopContext, name: JobName, now_ms: int) -> None:
     """Schedule all instances of a cancelled or restarted job to be stopped in batches."""
+    if name in state.registry.jobs.finished:
+        return
     state.jobs.stops.add(name, state.registry.jobs.instances.get(name, ()))
     state.schedule_by(PeriodicTask.STOP_INSTANCES, now_ms, now_ms)
 

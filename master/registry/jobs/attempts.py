@@ -357,6 +357,20 @@ class AttemptTable:
         """Record an attempt that decides nothing and has no output worth reading."""
         self.earlier[job] = (*self.earlier.get(job, ()), attempt)[-EARLIER_MAX:]
 
+    def compact(self, job: JobName) -> None:
+        """Drop the agents and strings that no row refers to, once such agents are the majority."""
+        pages = self.pages.get(job, {})
+        row_count = sum(map(len, pages.values())) // _ROW.size
+        if len(self.agents.get(job, ())) <= 2 * row_count:
+            return
+        records = self.of(job)
+        numbers = range(ROWS_PER_PAGE * (max(pages) + 1))
+        self.forget(job)
+        for attempt in filter(None, map(records.latest, numbers)):
+            self.add(job, attempt)
+        if records.earlier:
+            self.earlier[job] = records.earlier
+
     def forget(self, job: JobName) -> None:
         for part in (self.pages, self.agents, self.texts, self.earlier, self.unstored, self.lost):
             part.pop(job, None)

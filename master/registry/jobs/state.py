@@ -178,6 +178,8 @@ class JobsState:
             # The time of a pause does not count toward the deadline.
             progress = replace(record.progress, at_ms=at_ms - self.skew_ms)
             record = replace(record, progress=progress)
+        if self.has_rules_of_1_2 and record.info.policy.is_service:
+            self.attempts.compact(name)  # A service outlives any number of agents.
         record = self._with_modify_index(record)
         self._account(name, record)
         self.records[name] = record
