@@ -161,6 +161,10 @@ class MasterConfig:
     """How long a new leader waits for agents to reconnect before it marks them unreachable. It
     grows by 5 ms for each agent, and does not count while agents wait to be registered.
     """
+    agent_retention_ms: Annotated[int, AtLeast(1_000)] = _DEFAULTS.agent_retention_ms
+    """Time after which an unreachable or stopped agent is forgotten, unless it has volumes or
+    needed results. At least 1000; the default is 14 days.
+    """
     framework_reregister_timeout_ms: Annotated[int, AtLeast(0)] = (
         _DEFAULTS.framework_reregister_timeout_ms
     )

@@ -370,6 +370,8 @@ def _find_masters_without_agent(registry: RegistryState, suspects: Suspects) -> 
 def _find_suspects(registry: RegistryState, theft: Theft) -> Suspects:
     """Return the suspects, including the other processes on the stolen hosts. Raises ApiError."""
     access = registry.access
+    # The cluster clock pauses during an outage, which can only make more machines suspect.
+    since_ms = theft.since_ms - registry.clock.skew_ms
     hosts: list[tuple[str, str]] = [
         (agent_id, agent.info.hostname) for agent_id, agent in registry.agents.items()
     ]
@@ -379,6 +381,10 @@ def _find_suspects(registry: RegistryState, theft: Theft) -> Suspects:
             known.add(name)
         if kind is IdentityKind.MASTER:
             hosts.append((name, identity.host))
+        elif identity.trusted is not None and identity.trusted.hostname:
+            hosts.append((name, identity.trusted.hostname))  # A forgotten agent has no record.
+        # The thief may have moved an agent away from the stolen host.
+        hosts += [(name, host) for host, left_ms in identity.former_hosts if left_ms >= since_ms]
     for name in (*theft.stolen, *theft.kept):
         if name not in known:
             raise ApiError(400, f"there is no master or agent {name}: see trimast access")
@@ -388,12 +394,12 @@ def _find_suspects(registry: RegistryState, theft: Theft) -> Suspects:
     neighbors = {name for name, host in hosts if host in stolen_hosts and name not in theft.kept}
     # A master at the address of a retired one is its replacement, so only agents count there.
     retired_hosts = {access.retired_hosts.get(name) for name in theft.stolen}
-    for agent_id, agent in registry.agents.items():
-        if agent.info.hostname in retired_hosts and agent_id not in theft.kept:
-            neighbors.add(agent_id)
+    for name, host in hosts:
+        is_agent = (IdentityKind.MASTER, name) not in access.identities
+        if is_agent and host in retired_hosts and name not in theft.kept:
+            neighbors.add(name)
     stolen = tuple(sorted({*theft.stolen, *neighbors}))
-    # The cluster clock pauses during an outage, which can only make more machines suspect.
-    return Suspects(stolen, theft.since_ms - registry.clock.skew_ms, theft.kept)
+    return Suspects(stolen, since_ms, theft.kept)
 
 
 def _next_login(access: AccessState, theft: Theft, plan: LockoutPlan) -> IdentityRecord | None:

@@ -6,7 +6,11 @@ Only here do agents and frameworks learn of a command: nothing is announced befo
 from trimast.master.leader.access_rules import on_access_decided
 from trimast.master.leader.agents.absences import on_absences_decided
 from trimast.master.leader.agents.drain import follow_drain, on_drain_decided
-from trimast.master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
+from trimast.master.leader.agents.loss import (
+    drop_deleted_agent,
+    on_agent_marked_unreachable,
+    on_agent_removal_decided,
+)
 from trimast.master.leader.agents.manifests import on_manifests_finished
 from trimast.master.leader.agents.registration import on_agent_admitted, on_agent_trusted
 from trimast.master.leader.agents.reports import (
@@ -44,6 +48,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import (
     AdmitAgent,
     DrainAgent,
+    ForgetAgent,
     MarkAgentUnreachable,
     RecordAbsences,
     RemoveAgent,
@@ -204,6 +209,8 @@ def on_command_decided(
             return _respond_to_operator(event) + on_agent_trusted(state, command, outcome, now_ms)
         case RemoveAgent() as command:
             return on_agent_removal_decided(state, command, event, now_ms)
+        case ForgetAgent() as command:
+            return drop_deleted_agent(state, command.agent_id, now_ms)
         case SubmitJob() | ScaleJob() as command:
             return _respond_to_operator(event) + on_job_changed(state, command, event, now_ms)
         case StartInstances() as command:

@@ -49,6 +49,7 @@ class PeriodicTask(IntEnum):
     SHARE_ACCESS_RULES = auto()
     EVICT_JOBS = auto()
     WRITE_MANIFESTS = auto()
+    FORGET_DEAD_AGENTS = auto()
 
 
 ON_DEMAND: Final = {
@@ -59,5 +60,6 @@ ON_DEMAND: Final = {
     PeriodicTask.SHARE_ACCESS_RULES,
     PeriodicTask.EVICT_JOBS,
     PeriodicTask.WRITE_MANIFESTS,
+    PeriodicTask.FORGET_DEAD_AGENTS,
 }
 """The tasks that are scheduled only by the event that gives them work."""

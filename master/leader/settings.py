@@ -6,6 +6,7 @@ from typing import Final
 
 from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.model.backoff import exponential_delay_ms
+from trimast.model.units import DAY_MS
 
 PONG_TIMEOUT_MS: Final = 4_000
 
@@ -20,6 +21,7 @@ class LeaderSettings:
         agent_ping_ms: The interval between pings to an agent, in a small cluster.
         agent_timeout_ms: The time without messages after which an agent is unreachable.
         agent_reregister_timeout_ms: How long a new leader waits for agents to reconnect.
+        agent_retention_ms: How long an unreachable or stopped agent is remembered.
         framework_reregister_timeout_ms: The minimum time that a new leader waits for frameworks,
             even if their failover timeout is shorter.
         heartbeat_ms: The interval between heartbeats to a framework.
@@ -44,6 +46,7 @@ class LeaderSettings:
     agent_ping_ms: int = 2_000
     agent_timeout_ms: int = 30_000
     agent_reregister_timeout_ms: int = 30_000
+    agent_retention_ms: int = 14 * DAY_MS
     framework_reregister_timeout_ms: int = 60_000
     heartbeat_ms: int = 2_000
     job_order: QueuePolicy = QueuePolicy.SHARE

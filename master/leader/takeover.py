@@ -58,6 +58,9 @@ def take_over(
             state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
     if registry.rules_version < COMMAND_VERSION:  # The first requests to a new cluster need them.
         state.schedule_by(PeriodicTask.ADOPT_RULES, now_ms, now_ms)
+    # An agent that has returned while there was no leader gets time to register.
+    registered_by_ms = now_ms + settings.agent_reregister_timeout_ms + settings.tick_ms // 2
+    state.schedule_by(PeriodicTask.FORGET_DEAD_AGENTS, registered_by_ms, now_ms)
     _resume_shares(state)
     _resume_accounts(state)
     resume_absences(state, waiting_agents, now_ms)

@@ -8,6 +8,7 @@ from typing import Final
 from trimast.master.leader.access_rules import share_access_rules
 from trimast.master.leader.agents.absences import record_absences
 from trimast.master.leader.agents.claims import decide_challenges
+from trimast.master.leader.agents.dead_agents import forget_dead_agents
 from trimast.master.leader.agents.drain import drain_agents
 from trimast.master.leader.agents.loss import (
     drop_unresponsive_links,
@@ -142,6 +143,7 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.REPLACE_LOST_INSTANCES: replace_lost_instances,
     PeriodicTask.DRAIN_AGENTS: drain_agents,
     PeriodicTask.ADOPT_RULES: adopt_rules,
+    PeriodicTask.FORGET_DEAD_AGENTS: forget_dead_agents,
     PeriodicTask.REMOVE_AGENTS: remove_agents,
     PeriodicTask.COUNT_PAST_USAGE: count_past_usage,
     PeriodicTask.REVOKE_PREFETCHES: revoke_overdue_prefetches,

@@ -1,25 +1,36 @@
-"""Commands that register, trust, drain and remove agents, and mark them unreachable."""
+"""Commands that register, trust, drain, remove and forget agents, and mark them unreachable."""
 
 from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.reports import is_awaited
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.pools import admit_machine
 from trimast.master.registry.records import Absence, AgentCopy, AgentRecord, AgentState, Drain
 from trimast.master.registry.state import RegistryState
+from trimast.model.access import IdentityRecord
+from trimast.model.addresses import address_in
 from trimast.model.agent import NO_INCARNATION, AgentInfo, AgentTraits, BrokenGpu, Incarnation
 from trimast.model.attributes import format_attributes
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId
+from trimast.model.ids import JOBS, AgentId, JobName
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
+from trimast.model.units import DAY_MS
 
 UNREACHABLE_MAX: Final = 10_000
 REMOVED_MAX: Final = 10_000
+RETURN_WITHIN_MS: Final = 90 * DAY_MS
+"""How long the key and the id of an agent outlast its record."""
+DRAINED_RETENTION_MS: Final = 90 * DAY_MS
+"""A drained machine may be in repair. Once it is forgotten, it would get work when it boots."""
+FORMER_HOSTS_MS: Final = 90 * DAY_MS
+FORMER_HOSTS_MAX: Final = 200
 
 
 class AdmitAgent(Command):
@@ -27,12 +38,18 @@ class AdmitAgent(Command):
 
     Attributes:
         incarnation, is_stopping: From its hello. The rules of release 1.0 ignore them.
+        has_moved: Whether it claims a new IP address, and has connected from that address.
     """
 
     agent_id: AgentId
     info: AgentInfo
     incarnation: Incarnation = NO_INCARNATION
     is_stopping: bool = False
+    has_moved: bool = False
+
+    @property
+    def since(self) -> int:
+        return 3 if self.has_moved else self.SINCE
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Admit the agent, limited to the traits that it is trusted with.
@@ -51,6 +68,8 @@ class AdmitAgent(Command):
         if identity is not None:
             first_info = info if known is None else known.info
             trusted = (identity.trusted or AgentTraits()).completed(first_info.traits)
+            if self.has_moved:
+                identity, trusted = _move(identity, trusted, info.hostname, commit.clock_ms)
             info = info.within(trusted)
         refusal = validate_capacity(state, self.agent_id, info.resources)
         if refusal is not None:
@@ -75,6 +94,9 @@ class AdmitAgent(Command):
         if state.has_rules_of_1_1:
             agent = self._with_incarnation(agent, known, commit.index)
             agent = _with_machine_name(state, agent)
+        if state.removed_agents.pop(self.agent_id, None) is not None:
+            # Jobs may still list results on it, and its former incarnation is not known.
+            agent = replace(agent, is_audit_due=True)
         state.agents[self.agent_id] = agent
         admit_machine(state, self.agent_id, info, commit.clock_ms)
         # This comes last, because the access state has no undo log.
@@ -97,6 +119,23 @@ class AdmitAgent(Command):
 
     def __str__(self) -> str:
         return f"agent {self.agent_id} registers"
+
+
+def _move(
+    identity: IdentityRecord, trusted: AgentTraits, host: str, at_ms: int
+) -> tuple[IdentityRecord, AgentTraits]:
+    """Return the identity and the traits of an agent at a new address, or unchanged ones."""
+    former_hosts = {
+        former_host: left_ms
+        for former_host, left_ms in identity.former_hosts
+        if at_ms < left_ms + FORMER_HOSTS_MS
+    }
+    former_hosts[trusted.hostname] = at_ms
+    # If further moves displaced the oldest host, a thief could hide a stolen key from a lockout.
+    if address_in(trusted.hostname) is None or len(former_hosts) > FORMER_HOSTS_MAX:
+        return identity, trusted
+    moved = replace(identity, former_hosts=tuple(former_hosts.items()))
+    return moved, replace(trusted, hostname=host)
 
 
 def _has_lost_key(state: RegistryState, agent_id: AgentId) -> bool:
@@ -304,6 +343,10 @@ class RemoveAgent(Command):
         """Remove the agent, its volumes and its key. If it joins again, it is a new agent."""
         agent_id = self.agent_id
         agent = state.agents.get(agent_id)
+        has_key = (IdentityKind.AGENT, agent_id) in state.access.identities
+        if agent is None and has_key and agent_id in state.removed_agents:
+            state.access = state.access.without_agent(agent_id)  # It was forgotten earlier.
+            return APPLIED
         if agent is None:
             return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {agent_id}")
         if agent.state is AgentState.ACTIVE:
@@ -324,15 +367,10 @@ class RemoveAgent(Command):
                     change_skew_ms=commit.skew_ms,
                 )
         else:
-            del state.agents[agent_id]
-            _record_removal(state, agent_id)
-            for by_agent in (state.used, state.reserved, state.volumes):
-                by_agent.pop(agent_id, None)
+            delete_agent(state, agent_id)
         # This comes last, because the access state has no undo log.
-        if state.has_rules_of_1_2 and (IdentityKind.AGENT, agent_id) in state.access.identities:
-            access = state.access.copy()
-            access.remove_identity((IdentityKind.AGENT, agent_id))
-            state.access = access
+        if state.has_rules_of_1_2:
+            state.access = state.access.without_agent(agent_id)
         return APPLIED
 
     def __str__(self) -> str:
@@ -393,13 +431,104 @@ def _forget_oldest_unreachable(state: RegistryState) -> None:
         and agent_id not in state.volumes
     ]
     for agent_id in idle[: max(0, len(idle) - UNREACHABLE_MAX)]:
-        del state.agents[agent_id]
-        state.used.pop(agent_id, None)
-        _record_removal(state, agent_id)
+        delete_agent(state, agent_id)
 
 
-def _record_removal(state: RegistryState, agent_id: AgentId) -> None:
-    """Remember an agent, which cannot name its cluster if it runs a release before 1.2."""
+def delete_agent(state: RegistryState, agent_id: AgentId) -> None:
+    """Delete the record of an agent without running tasks, with its reservations and volumes."""
+    del state.agents[agent_id]
+    for by_agent in (state.used, state.reserved, state.volumes):
+        by_agent.pop(agent_id, None)
     if state.has_rules_of_1_2:
-        state.removed_agents[agent_id] = None
+        state.jobs.set_survivors(agent_id, ())
+        # If it returns with a release before 1.2, it cannot name its cluster.
+        state.removed_agents[agent_id] = state.clock_ms
         keep_newest(state.removed_agents, REMOVED_MAX)
+
+
+class ForgetAgent(Command):
+    """Deletes the record of a dead agent, unless it has returned or become needed meanwhile.
+
+    Its key stays, since the masters cannot tell a destroyed machine from one that is switched off.
+    See docs/decisions/0143-nothing-grows-with-age.md.
+
+    Attributes:
+        retention_ms: The leader's `agent_retention_ms`.
+    """
+
+    SINCE: ClassVar[int] = 3
+
+    agent_id: AgentId
+    retention_ms: int
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        agent_id = self.agent_id
+        agent = state.agents.get(agent_id)
+        if agent is None or not is_dead(agent, self.retention_ms, commit.clock_ms):
+            return refused(RefusalReason.NOTHING_TO_DO, f"{agent_id} is not a dead agent")
+        if state.number_holding_on(agent_id) or is_agent_needed(state, agent_id):
+            return refused(RefusalReason.NOTHING_TO_DO, f"{agent_id} is still needed")
+        delete_agent(state, agent_id)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"forget agent {self.agent_id}"
+
+
+class ExpireAgent(Command):
+    """Deletes the key and the id of an agent that has had no record for `RETURN_WITHIN_MS`."""
+
+    SINCE: ClassVar[int] = 3
+
+    agent_id: AgentId
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        if not is_expired(state, self.agent_id, commit.clock_ms):
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.agent_id} may still return")
+        state.removed_agents.pop(self.agent_id, None)
+        # These come last, because they have no undo log.
+        state.access = state.access.without_agent(self.agent_id)
+        state.identity = replace(state.identity, has_expired_agents=True)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"expire the key of agent {self.agent_id}"
+
+
+def is_dead(agent: AgentRecord, retention_ms: int, at_ms: ClusterMs) -> bool:
+    """Return whether an agent has been unreachable or stopped for the whole retention period."""
+    if agent.is_reachable or agent.is_removed:
+        return False
+    if agent.drain is not None:
+        retention_ms = max(retention_ms, DRAINED_RETENTION_MS)
+    return at_ms >= agent.changed_clock_ms + retention_ms
+
+
+def is_agent_needed(state: RegistryState, agent_id: AgentId) -> bool:
+    """Return whether only an operator, or its pool, may give up an agent."""
+    if state.restore.is_held or agent_id in state.pool_machines:
+        return True
+    if any(not volume.is_doomed for volume in state.volumes.get(agent_id, ())):
+        return True
+    # An instance that has not been replaced by now must never be, as with `at_most_once`.
+    instances = (task for task in state.tasks_of_agent(agent_id) if task.framework_id == JOBS)
+    if any(is_awaited(state, task) for task in instances):
+        return True
+    jobs = state.jobs
+    for name in map(JobName, jobs.count_unstored(agent_id)):
+        is_unfinished = name in jobs.records and name not in jobs.finished
+        if is_unfinished or name in jobs.readers:
+            return True
+    return False
+
+
+def is_expired(state: RegistryState, agent_id: AgentId, at_ms: ClusterMs) -> bool:
+    """Return whether an agent has not registered for too long since its enrollment or deletion."""
+    if agent_id in state.agents or state.restore.is_held:
+        return False
+    times_ms: list[int] = []
+    if agent_id in state.removed_agents:
+        times_ms.append(state.removed_agents[agent_id])
+    if identity := state.access.identities.get((IdentityKind.AGENT, agent_id)):
+        times_ms.append(identity.enrolled_at_ms)
+    return bool(times_ms) and at_ms >= max(times_ms) + RETURN_WITHIN_MS

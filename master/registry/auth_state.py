@@ -258,6 +258,14 @@ class AccessState:
             self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
             self.retired_masters = (*self.retired_masters, name[1])[-REVOKED_MAX:]
 
+    def without_agent(self, agent_id: str) -> "AccessState":
+        """Return this state if it has no key of the agent, and otherwise a copy without the key."""
+        if (IdentityKind.AGENT, agent_id) not in self.identities:
+            return self
+        access = self.copy()
+        access.remove_identity((IdentityKind.AGENT, agent_id))
+        return access
+
     def remember_host(self, master: IdentityRecord) -> None:
         self.retired_hosts[master.name] = master.host
         keep_newest(self.retired_hosts, REVOKED_MAX)

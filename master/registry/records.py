@@ -474,10 +474,12 @@ class ClusterIdentity(Value):
         uuid: A random string, or "" until the rules of release 1.2 are adopted.
         follows_restore: Whether the cluster was restored before it got this id. The lost cluster
             may have got another id after the backup.
+        has_expired_agents: Whether it has had agents of which it does not even know the ids.
     """
 
     uuid: str = ""
     follows_restore: bool = False
+    has_expired_agents: bool = False
 
 
 class RestoreRecord(Value):

@@ -57,7 +57,7 @@ class RegistrySnapshot:
     backups: BackupRecord = field(default_factory=BackupRecord)
     autopilot: AutopilotRecord = field(default_factory=AutopilotRecord)
     identity: ClusterIdentity = field(default_factory=ClusterIdentity)
-    removed_agents: list[AgentId] = field(default_factory=list)
+    removed_agents: list[tuple[AgentId, int]] = field(default_factory=list)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
     clock: ClockReading | None = None
     slurm_ids: IdCounter = field(default_factory=IdCounter)
@@ -100,7 +100,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         backups=state.backups,
         autopilot=state.autopilot,
         identity=state.identity,
-        removed_agents=list(state.removed_agents),
+        removed_agents=list(state.removed_agents.items()),
         restore=state.restore,
         clock=state.clock if state.has_rules_of_1_2 else None,
         slurm_ids=state.slurm_ids,

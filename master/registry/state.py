@@ -89,7 +89,7 @@ class RegistryState:
         extra_bytes: The memory of large tasks and unacknowledged operations, by framework; see
             `retention.py`. Jobs are accounted for separately.
         backups, identity, restore: Replacing these cannot be undone, so a command does it last.
-        removed_agents: A bounded number of ids of removed agents, which may return; oldest first.
+        removed_agents: When each recently removed or forgotten agent was deleted; oldest first.
         next_of: Maps a job task to the task that is prefetched behind it.
         command_version: The highest version of any applied command. Every master must support it.
         rules_version: The version of the rules that commands follow; see `versions.py`.
@@ -128,7 +128,7 @@ class RegistryState:
     backups: BackupRecord = field(default_factory=BackupRecord)
     autopilot: AutopilotRecord = field(default_factory=AutopilotRecord)
     identity: ClusterIdentity = field(default_factory=ClusterIdentity)
-    removed_agents: dict[AgentId, None] = field(default_factory=dict)
+    removed_agents: dict[AgentId, ClusterMs] = field(default_factory=dict)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
     slurm_ids: IdCounter = field(default_factory=IdCounter)
     next_of: dict[TaskId, TaskId] = field(default_factory=dict)

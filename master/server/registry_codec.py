@@ -178,7 +178,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "identity": list[ClusterIdentity],
     "autopilot": list[AutopilotRecord],
     "agents": list[AgentRecord],
-    "removed_agents": list[AgentId],
+    "removed_agents": list[tuple[AgentId, int]],
     "frameworks": list[FrameworkRecord],
     "tasks": list[TaskRecord],
     "completed_tasks": list[TaskRecord],
@@ -389,7 +389,8 @@ class SnapshotDecoder:
                 force_setattr(record.info, "resources", self._share(record.info.resources))
                 state.agents[record.agent_id] = record
             case "removed_agents":
-                state.removed_agents[record] = None
+                agent_id, deleted_ms = record
+                state.removed_agents[agent_id] = deleted_ms
             case "frameworks" | "completed_frameworks":
                 getattr(state, section)[record.framework_id] = record
             case "completed_tasks":

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from trimast.master.registry.agents import (
     AdmitAgent,
     DrainAgent,
+    ForgetAgent,
     MarkAgentUnreachable,
     RecordAgentCopy,
     RecordAgentStall,
@@ -165,6 +166,10 @@ def log_events(
         case RecordAgentStall():
             state = "stalled" if command.reason else "recovered"
             return [LogEvent(*at, Subject.AGENT, command.agent_id, state, command.reason)]
+        case ForgetAgent():
+            return [
+                LogEvent(*at, Subject.AGENT, command.agent_id, "removed", "absent for too long")
+            ]
         case RemoveAgent():
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "removed")]
         case AdmitFramework() | MarkFrameworkDisconnected() | RemoveFramework():

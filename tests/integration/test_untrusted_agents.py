@@ -92,3 +92,23 @@ def test_a_job_cannot_fill_the_disk_of_an_agent(cluster: JoinedCluster) -> None:
     assert "exceeds quota (9.5MB); request more, as in --resources disk:256" in told
     settings.write_text(before)
     cluster.restart(machine, "agent")
+
+
+def test_a_forgotten_agent_returns_at_a_new_address_without_help(cluster: JoinedCluster) -> None:
+    master, machine = cluster.machines
+    agent_id = only_agent(cluster)["id"]
+    with (master / "master" / "settings.toml").open("a") as file:
+        file.write("agent_retention_ms = 1000\nagent_reregister_timeout_ms = 1000\n")
+    cluster.kill(master)
+    cluster.kill(machine, "agent")
+    cluster.revive(master)
+    assert eventually(lambda: json.loads(cluster.run("agents", "--json")) == [], 60)
+
+    settings = machine / "agent" / "settings.toml"
+    lost_address = "203.0.113.7"
+    settings.write_text(settings.read_text().replace(cluster.address(machine), lost_address))
+    cluster.revive(machine, "agent")
+    assert "hello" in cluster.run("run", "--", "echo", "hello")
+    agent = only_agent(cluster)
+    assert (agent["id"], agent["hostname"], agent["distrusted"]) == (agent_id, "127.0.0.1", "")
+    assert "is healthy" in cluster.run("status")

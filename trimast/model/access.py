@@ -309,6 +309,7 @@ class IdentityRecord(Value):
         enrolled_at_ms: The cluster time of the enrollment. A lockout revokes recent machines.
         trusted: The traits that an agent may claim. None until it registers, unless its token or an
             operator has set them. Partial traits have no hostname.
+        former_hosts: The addresses that an agent has recently left, each with the cluster time.
     """
 
     kind: IdentityKind
@@ -317,6 +318,7 @@ class IdentityRecord(Value):
     addresses: str = ""
     enrolled_at_ms: int = 0
     trusted: AgentTraits | None = None
+    former_hosts: tuple[tuple[str, int], ...] = ()
 
     @property
     def host(self) -> str:

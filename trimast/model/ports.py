@@ -1,6 +1,6 @@
 """Ports that the masters give to instances of jobs, out of the resource `ports` of their agent."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Final
@@ -66,6 +66,16 @@ class PortPicker:
         key = _range_of(agent)
         if last > self._last.get(key, 0):
             self._last[key] = last
+
+    def prune(self, agents: Iterable[AgentInfo]) -> Iterator[None]:
+        """Drop the positions that none of these agents uses. Yield after each step."""
+        unused = set(self._last)
+        for agent in agents:
+            unused.discard(_range_of(agent))
+            yield
+        for key in unused:
+            del self._last[key]
+            yield
 
 
 def _range_of(agent: AgentInfo) -> _Range:

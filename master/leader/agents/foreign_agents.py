@@ -60,6 +60,8 @@ def on_agent_key_refused(state: LeaderState, agent_id: AgentId, now_ms: int) -> 
     Provisioned masters that have lost their data found the new cluster with the old authority.
     """
     registry = state.registry
+    if registry.identity.has_expired_agents:
+        return []  # It may be one of those, and these masters have had their data for months.
     if agent_id not in registry.agents and not _may_have_forgotten(registry, agent_id):
         _record_refusal(state, agent_id, now_ms)
     return []

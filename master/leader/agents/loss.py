@@ -281,20 +281,29 @@ def _log_loss(
 
 
 def forget_removed_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Drop the accounts and links of agents that the registry has forgotten.
+    """Drop the accounts and links of all agents that the registry has deleted."""
+    effects: list[LeaderEffect] = []
+    for agent_id in [a for a in state.ledger.accounts if a not in state.registry.agents]:
+        effects += drop_deleted_agent(state, agent_id, now_ms)
+    return effects
+
+
+def drop_deleted_agent(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[LeaderEffect]:
+    """Drop the account and the link of an agent if the registry has deleted it.
 
     An account that is in use stays until the decisions about its last tasks have arrived.
     """
-    accounts = state.ledger.accounts
+    account = state.ledger.accounts.get(agent_id)
+    if account is None or agent_id in state.registry.agents:
+        return []
     effects: list[LeaderEffect] = []
-    for agent_id in [a for a in accounts if a not in state.registry.agents]:
-        # An agent keeps its link if it becomes unreachable in a stall or in its handshake.
-        if state.agents.status(agent_id).is_registered or agent_id in state.agents.stalled:
-            link = state.agents.link_of[agent_id]
-            effects += disconnect(state, link, "it was removed", now_ms)
-            effects.append(CloseAgentLink(link.link_id, f"{agent_id} was removed"))
-        if accounts[agent_id].free == accounts[agent_id].total:
-            state.ledger.remove_agent(agent_id)
+    # An agent keeps its link if it becomes unreachable in a stall or in its handshake.
+    if state.agents.status(agent_id).is_registered or agent_id in state.agents.stalled:
+        link = state.agents.link_of[agent_id]
+        effects += disconnect(state, link, "it was removed", now_ms)
+        effects.append(CloseAgentLink(link.link_id, f"{agent_id} was removed"))
+    if account.free == account.total:
+        state.ledger.remove_agent(agent_id)
     return effects
 
 
@@ -333,7 +342,10 @@ def remove_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     unreported = state.removing[agent_id]
     keys = [unreported.popleft() for _ in range(min(len(unreported), REPORTED_MAX))]
     tasks = [task for key in keys if (task := state.registry.tasks.get(key)) is not None]
-    effects: list[LeaderEffect] = [report_task_removed(state, task, now_ms) for task in tasks]
+    message = "An operator has removed the agent"
+    effects: list[LeaderEffect] = [
+        report_task_removed(state, task, now_ms, message) for task in tasks
+    ]
     if not unreported:
         del state.removing[agent_id]
         effects.append(propose(state, RemoveAgent(agent_id), now_ms))

@@ -31,8 +31,7 @@ def report_task_gone(state: LeaderState, task: TaskRecord, now_ms: int) -> Propo
     )
 
 
-def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
-    message = "An operator has removed the agent"
+def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int, message: str) -> Propose:
     final_state = TaskState.GONE_BY_OPERATOR
     reason = StatusReason.AGENT_REMOVED_BY_OPERATOR
     if task.framework_id == JOBS:

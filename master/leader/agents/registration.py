@@ -34,6 +34,7 @@ from trimast.master.registry.agents import AdmitAgent, TrustAgent, validate_capa
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pools import claimed_id
 from trimast.master.registry.records import AgentRecord, TaskRecord
+from trimast.model.addresses import address_in
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
     AgentRejected,
@@ -44,6 +45,7 @@ from trimast.model.agent_link import (
     RunTask,
     Welcome,
 )
+from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, MasterId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import RefusalReason, Refused
@@ -98,8 +100,17 @@ def _admit(
         if has_dead_tasks and validate_capacity(registry, agent_id, info.resources) is not None:
             effects += apply_agent_event(state, agent_id, ConditionRaised(Condition.SHRUNK), now_ms)
             info = replace(info, resources=record.claimed_info.resources)
-    admission = AdmitAgent(agent_id, info, link.incarnation, is_stopping)
+    admission = AdmitAgent(agent_id, info, link.incarnation, is_stopping, _has_moved(state, link))
     return [*effects, propose(state, admission, now_ms, link.link_id)]
+
+
+def _has_moved(state: LeaderState, link: AgentLink) -> bool:
+    """Return whether an agent claims a new address, and its connection proves that it is there."""
+    identity = state.registry.access.identities.get((IdentityKind.AGENT, link.agent_id))
+    if identity is None or identity.trusted is None or not state.registry.has_rules_of_1_2:
+        return False
+    claimed = link.info.hostname
+    return claimed != identity.trusted.hostname and address_in(claimed) == link.ip_address
 
 
 def on_agent_admitted(
@@ -292,6 +303,10 @@ def _has_terminated(state: LeaderState, held: HeldTask) -> bool:
     """Return whether the registry knows that the task has terminated and needs no kill."""
     key = TaskKey(held.framework_id, held.task_id)
     task = state.registry.tasks.get(key)
-    if task is not None and task.fence == held.fence:
-        return task.state.is_terminal
-    return (key, held.fence) in state.registry.completed_tasks
+    if task is None or task.fence != held.fence:
+        task = state.registry.completed_tasks.get((key, held.fence))
+    if task is None:
+        return False
+    # The masters report these states for a removed agent, on which the task may still run.
+    is_presumed = task.state in (TaskState.GONE_BY_OPERATOR, TaskState.LOST)
+    return task.state.is_terminal and not is_presumed

@@ -184,6 +184,11 @@ class LedCluster:
         self.now_ms = end_ms
         return seen
 
+    def skip(self, ms: int) -> list[fx.LeaderEffect]:
+        """Jump ahead, and then wait until each periodic task has run."""
+        self.now_ms += ms
+        return self.wait(self.settings.tick_ms + 100)
+
     # Frequent steps
 
     def agent_connects(

@@ -27,11 +27,11 @@ from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
 from trimast.master.leader.jobs import eviction, reservations
 from trimast.master.leader.presence import StreamId
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.agents import RETURN_WITHIN_MS, DrainAgent
 from trimast.master.registry.auth import GrantAccess
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.pools import SetPool
-from trimast.master.registry.records import Drain, TaskRecord
+from trimast.master.registry.records import AgentState, Drain, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import admission
 from trimast.model.access import AccessRules, Grant, Level
@@ -168,6 +168,22 @@ def lose_half_of_the_agents(meter: Meter, size: Size) -> dict[str, int]:
         cluster.feed(ev.AgentDisconnected(LinkId(number)))
     cluster.wait(5_000)
     assert len(cluster.leader.state.jobs.lost.check_at_ms) == lost_count
+    return cluster.peaks
+
+
+def forget_all_agents(meter: Meter, size: Size) -> dict[str, int]:
+    """Forget agents that have died together with their tasks, and later their ids."""
+    cluster = _create_cluster(meter, size)
+    registry = cluster.registry
+    for agent_id, agent in list(registry.agents.items()):
+        registry.agents[agent_id] = replace(agent, state=AgentState.UNREACHABLE, changed_at_ms=0)
+    cluster.now_ms += cluster.settings.agent_retention_ms
+    cluster.elect()
+    _wait_until(cluster, lambda: not registry.agents)
+    cluster.now_ms += RETURN_WITHIN_MS
+    cluster.elect()
+    _wait_until(cluster, lambda: not registry.removed_agents)
+    del cluster.peaks["takeover"]  # It does more for an unreachable agent than for an active one.
     return cluster.peaks
 
 
@@ -317,6 +333,7 @@ FULL_SIZES: Final[dict[Scenario, Size]] = {
     invite_agents_and_share_rules: FULL_SIZE,
     reserve_agents: FULL_SIZE,
     lose_half_of_the_agents: Size(agents=2_000, tasks_per_agent=60, frameworks=10),
+    forget_all_agents: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     fail_all_instances: Size(agents=100, tasks_per_agent=100, frameworks=0),
     accept_an_offer: Size(agents=2_000, tasks_per_agent=2, frameworks=10),
     cancel_a_job: Size(agents=1_000, tasks_per_agent=2, frameworks=10),

@@ -20,6 +20,8 @@ from trimast.framework.operations import reserve, tracked
 from trimast.master.registry.agents import (
     AdmitAgent,
     DrainAgent,
+    ExpireAgent,
+    ForgetAgent,
     MarkAgentUnreachable,
     RecordAbsences,
     RecordAgentCopy,
@@ -306,6 +308,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     FinishRestart(JOB, 7, "why"),
     MarkResultsLost(AGENT, JobName("train"), 7, ((0, 1),)),
     FinishResultAudit(AGENT, 7),
+    ForgetAgent(AGENT, 7_000),
+    ExpireAgent(AGENT),
     EvictJobs(((JOB, 7),), from_past=True),
     FinishManifests((("ann/train.7.0000000000008", 9),)),
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),

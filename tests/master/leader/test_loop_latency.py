@@ -23,6 +23,7 @@ from tests.harness.leader.load_scenarios import (
     accept_an_offer,
     drain_all_agents,
     fail_all_instances,
+    forget_all_agents,
     grow_a_pool,
     invite_agents_and_share_rules,
     lose_half_of_the_agents,
@@ -134,6 +135,7 @@ class BatchSize(NamedTuple):
 
 BATCH_SIZES: Final = {
     "leader.agents.absences.RECORDED_MAX": BatchSize(small=10, verified=200),
+    "leader.agents.dead_agents.STEPS_MAX": BatchSize(small=10, verified=500),
     "leader.agents.loss.CONFIRMED_MAX": BatchSize(small=10, verified=100),
     "leader.agents.loss.EXAMINED_MAX": BatchSize(small=20, verified=1_000),
     "leader.agents.loss.MARKED_AGENTS_MAX": BatchSize(small=5, verified=50),
@@ -204,7 +206,12 @@ def test_no_iteration_grows_with_the_cluster(scenario: Scenario) -> None:
 @pytest.mark.usefixtures("small_batches")
 def test_every_periodic_task_is_measured() -> None:
     kinds: set[str] = set()
-    for scenario in (invite_agents_and_share_rules, reboot_all_agents, run_cron_jobs):
+    for scenario in (
+        invite_agents_and_share_rules,
+        reboot_all_agents,
+        run_cron_jobs,
+        forget_all_agents,
+    ):
         assert scenario in FULL_SIZES
         kinds.update(scenario(count_lines, replace(SMALL, agents=30)))
     assert {task.name for task in PeriodicTask} - kinds == set()

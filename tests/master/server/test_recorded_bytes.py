@@ -328,7 +328,7 @@ def a_full_registry() -> RegistryState:
     failed = replace(failed, input_changes=(InputChange(JobName("batch"), 6, b"\x01"),))
     state.slurm_ids = IdCounter(74, 5)
     state.identity = ClusterIdentity("blue", follows_restore=True)
-    state.removed_agents[AgentId("a4")] = None
+    state.removed_agents[AgentId("a4")] = state.clock_ms
     state.jobs.unused_attempts[JobName("past")] = 2
     state.jobs.set_survivors(AGENT, (Survivor(JobName("web"), 0, 1, AGENT, (31_000,)),))
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))

@@ -1,6 +1,6 @@
 """Backs off from agents on which every instance of a job fails."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -78,3 +78,13 @@ class FailingAgents:
         self.streaks.pop(job, None)
         self.long_streaks.pop(job, None)
         self.faulty_jobs.discard(job)
+
+    def prune(self, agents: Container[AgentId]) -> Iterator[None]:
+        """Drop the streaks on all other agents, which a service outlives. Yield after each step."""
+        for job, streaks in list(self.streaks.items()):
+            yield
+            for agent_id in list(streaks):
+                if agent_id not in agents:
+                    streaks.pop(agent_id, None)
+                    self.long_streaks.get(job, {}).pop(agent_id, None)
+                yield

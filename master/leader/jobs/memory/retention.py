@@ -1,14 +1,19 @@
-"""The leader's progress in evicting finished jobs, and in having their manifests written."""
+"""The leader's progress in evicting finished jobs and dead agents, and in writing manifests."""
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from trimast.master.registry.collections import add_key, drop_key
+from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.eviction import EvictJobs
 from trimast.master.registry.jobs.manifests import PendingManifest
+from trimast.master.registry.records import TaskRecord
 from trimast.model.agent_link import LinkId
 from trimast.model.jobs.manifest import ManifestEncoder
+
+AgentStep = Sequence[Command | TaskRecord] | None
+"""The commands to propose and the tasks to report as gone, or None after a cheap step."""
 
 
 @dataclass(slots=True)
@@ -38,6 +43,7 @@ class RetentionMemory:
 
     Attributes:
         eviction_steps: The rest of the current round of eviction, or None between rounds.
+        agent_steps: The same for the search for dead agents.
         unexamined: The rest of the current pass over the pending manifests.
         has_news: Whether another pass must follow at once.
         awaited: The manifests that agents are writing, by owner and store.
@@ -45,6 +51,7 @@ class RetentionMemory:
     """
 
     eviction_steps: Iterator[EvictJobs | None] | None = None
+    agent_steps: Iterator[AgentStep] | None = None
     writes: dict[str, ManifestWrite] = field(default_factory=dict)
     unexamined: deque[str] = field(default_factory=deque)
     has_news: bool = False

@@ -244,7 +244,7 @@ def test_a_framework_learns_why_its_task_is_gone() -> None:
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(LOST_MS)
     task = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
-    command = report_task_removed(cluster.leader.state, task, cluster.now_ms).entry.command
+    command = report_task_removed(cluster.leader.state, task, cluster.now_ms, "why").entry.command
     assert isinstance(command, MarkTaskGone)
     assert (command.update.reason, command.update.executor_id) == (
         StatusReason.AGENT_REMOVED_BY_OPERATOR,
