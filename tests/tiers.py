@@ -42,6 +42,7 @@ REST_PATHS: Final = (
     "tests/agent/test_assembly.py",
     "tests/agent/test_main.py",
     "tests/master/test_main.py",
+    "tests/master/test_two_years.py",
     "tests/replication/node/test_no_pickle.py",
     "tests/trimast/cli/machines/test_service_account.py",
     "tests/trimast/cli/task/test_exec.py",
