@@ -100,6 +100,12 @@ class CreateToken(AccessCommand):
             return 2
         return 1
 
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        # Otherwise expired tokens, which only a new token deletes, would fill the limit forever.
+        if state.has_rules_of_1_2 and len(state.access.tokens) >= TOKENS_MAX:
+            state.access.delete_expired_tokens(commit.clock_ms)
+        return super().apply(state, commit)
+
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         if not access.has_authority:
             return nothing("the cluster has no authority of its own: see trimast init")

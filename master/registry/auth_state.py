@@ -355,10 +355,13 @@ class AccessState:
 
     def put_token(self, token: TokenRecord, at_ms: int) -> None:
         """Store a token and delete the expired ones."""
+        self.delete_expired_tokens(at_ms)
+        self.tokens[token.digest] = token
+
+    def delete_expired_tokens(self, at_ms: int) -> None:
         self.tokens = {
             digest: known for digest, known in self.tokens.items() if known.kept_until_ms > at_ms
         }
-        self.tokens[token.digest] = token
 
     def copy(self) -> "AccessState":
         """Return a copy, which is cheap because records are immutable."""

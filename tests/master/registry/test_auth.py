@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from tests.harness.registry.access_commands import ADDRESSES, ALICE, FOR_AGENTS, FOR_ALICE
 from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
+from trimast.master.registry.command import Commit
 from trimast.master.registry.outcome import APPLIED
 from trimast.model.access import Grant, IdentityRecord, Level
 from trimast.model.identity import IdentityKind
@@ -16,6 +17,10 @@ def test_the_number_of_tokens_is_limited(monkeypatch: pytest.MonkeyPatch) -> Non
     story = a_story_with_users()
     monkeypatch.setattr("trimast.master.registry.auth.TOKENS_MAX", len(story.state.access.tokens))
     assert isinstance(story.decide(CreateToken(FOR_AGENTS)), Refused)
+
+    story.state.rules_version = 3
+    expired_ms = max(token.ends_at_ms for token in story.state.access.tokens.values())
+    assert CreateToken(FOR_AGENTS).apply(story.state, Commit(99, expired_ms, "")) is APPLIED
 
 
 @pytest.mark.parametrize(
