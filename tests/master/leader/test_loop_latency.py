@@ -93,6 +93,8 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
         # In `_give_up_instances`, agents without tasks do not count toward the batch.
         "REPLACE_LOST_INSTANCES": 18,
     },
+    # These two also grow if agents reboot, and are explained there.
+    forget_all_agents: {"RETRY_INSTANCES": 12, "REPLACE_LOST_INSTANCES": 4},
     update_a_service: {
         # `find_replaceable` compares the service with all eligible agents.
         "ADVANCE_ROLLING_UPDATES": 251,
