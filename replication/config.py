@@ -91,6 +91,9 @@ class ReplicationConfig:
     zone: str = ""
     """The failure domain of this replica, which it tells its peers."""
 
+    can_bootstrap: bool = True
+    """Whether replicas that are all empty create a cluster. Otherwise, they wait for one."""
+
     announces: bool = False
     """Whether this replica tells its peers `advertised` and its own note.
 

@@ -39,6 +39,7 @@ async def join_if_new(config: AgentConfig, journal: Path) -> None:
         directory,
         authorities_pem=enrolled.authorities_pem,
         certificate_pem=enrolled.certificate_pem,
+        names=enrolled.names,
         masters=enrolled.masters,
     )
     log.info("joined", masters=", ".join(enrolled.masters))

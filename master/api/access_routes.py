@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from ipaddress import ip_network
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
@@ -34,15 +35,22 @@ from trimast.model.access import (
     Grant,
     IdentityRecord,
     Level,
+    TemplateTerms,
     TokenRecord,
     Verb,
     validate_granted_roles,
 )
+from trimast.model.addresses import split_host_port
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text
 from trimast.model.identity import IdentityKind, is_name
 from trimast.model.resource_syntax import resources_from_text
-from trimast.model.token_limits import validate_token_limits
+from trimast.model.token_limits import (
+    SPARES_MAX,
+    TEMPLATE_USES,
+    TEMPLATE_VALID_MS,
+    validate_token_limits,
+)
 from trimast.model.units import DAY_MS
 from trimast.net.http_server import JSON_LINES
 
@@ -105,6 +113,24 @@ class Token(Body, frozen=True):
     valid_ms: Count = 0
 
 
+class Template(Body, frozen=True):
+    """A token for any number of machines, which outlasts rotations of the authority.
+
+    Attributes:
+        kind: master or agent.
+        key: The private Ed25519 key with which the masters prove themselves, in hexadecimal.
+        addresses: Where its machines look for the masters, each as `host:port`.
+        networks: The networks from which machines may join, such as `10.0.0.0/24`; empty for all.
+        spares: How many masters it admits beyond the wanted size.
+    """
+
+    kind: IdentityKind
+    key: Annotated[str, msgspec.Meta(min_length=64, max_length=64)]
+    addresses: Annotated[tuple[str, ...], msgspec.Meta(max_length=64)]
+    networks: Annotated[tuple[str, ...], msgspec.Meta(max_length=64)] = ()
+    spares: Annotated[int, msgspec.Meta(ge=0, le=SPARES_MAX)] = 0
+
+
 @dataclass(frozen=True, slots=True)
 class KnownToken:
     """A token that the masters have stored.
@@ -115,6 +141,7 @@ class KnownToken:
         uses: How often it may still be used.
         kind, name, expires_at_ms, login_ms: As in the request that has created it.
         resources, attributes, is_same_person: Not reported, and always empty or false.
+        is_template: Whether it is a template, which lasts until it is revoked.
     """
 
     digest: str
@@ -124,6 +151,7 @@ class KnownToken:
     uses: int
     expires_at_ms: int
     login_ms: int
+    is_template: bool
     resources: str = ""
     attributes: str = ""
     is_same_person: bool = False
@@ -276,6 +304,45 @@ class AccessRoutes:
             author_login=origin.key,
             author_session=origin.session,
             valid_ms=valid_ms if call.registry.has_rules_of_1_2 else 0,
+        )
+        await call.commit(CreateToken(record))
+
+    @route("PUT", "/v1/templates/{digest}", Verb.ADMIN)
+    async def create_template(self, call: Call, digest: str, body: Template) -> None:
+        """Store a template. It is listed and deleted like a token.
+
+        Args:
+            digest: The SHA-256 of the secret, in hexadecimal.
+        """
+        from trimast.auth.endorsement import identify_key  # See `master/auth/guard.py`.
+
+        if body.kind is IdentityKind.USER:
+            raise ApiError(400, "kind: a template is for masters or for agents")
+        signer = require_signer(self.access, call.registry.access)
+        try:
+            for address in body.addresses:
+                split_host_port(address)
+            key = bytes.fromhex(body.key)
+            terms = TemplateTerms(
+                key_id=identify_key(key),
+                sealed_key=signer.seal.close(key),
+                addresses=body.addresses,
+                networks=tuple(str(ip_network(network)) for network in body.networks),
+                spares=body.spares,
+            )
+        except ValueError as error:
+            raise ApiError(400, f"invalid template: {error}") from None
+        origin = find_caller_login(call.request, call.registry.access)
+        record = TokenRecord(
+            digest=_parse_digest(digest),
+            kind=body.kind,
+            name="",
+            uses=TEMPLATE_USES,
+            ends_at_ms=call.leader.clock_ms() + TEMPLATE_VALID_MS,
+            author=current_principal().by,
+            author_login=origin.key,
+            author_session=origin.session,
+            template=terms,
         )
         await call.commit(CreateToken(record))
 
@@ -480,6 +547,7 @@ def _describe_token(token: TokenRecord, clock: ClockReading) -> KnownToken:
         uses=token.uses,
         expires_at_ms=clock.to_wall(token.ends_at_ms),
         login_ms=token.login_ms,
+        is_template=token.template is not None,
     )
 
 

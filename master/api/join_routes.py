@@ -21,12 +21,14 @@ from msgspec.structs import replace
 
 from trimast.auth.access_log import FailedAttempts, current_peer
 from trimast.auth.authority import NoAuthority, authority_to_json
+from trimast.auth.endorsement import ENDORSEMENT_HEADER, endorse
 from trimast.auth.key_wrapping import wrap_key
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Body, Call, route
 from trimast.master.auth.certificates import BadSigningRequest, Signer, SigningRequest
+from trimast.master.auth.vacancy import MasterCensus
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.auth import EnrollIdentity
 from trimast.master.registry.auth_state import AccessState, IdentityKey, LoginRecord
@@ -36,11 +38,12 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.peers import peers_from_text
-from trimast.model.access import IdentityRecord
+from trimast.model.access import IdentityRecord, TemplateTerms
 from trimast.model.identity import IdentityKind, format_login_id, is_name
 from trimast.model.ids import AgentId
 from trimast.model.join_token import JoinToken
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.process.clock import wall_ms
 
 log = structlog.get_logger()
@@ -88,6 +91,7 @@ class Enrollment:
             After a lockout, it is encrypted for the key in the request, and exceeds 32 bytes.
         authority: For a master, the current authority with its sealed key, in JSON.
         replaced_login: The id of the login that was ended to make room for this one, or "".
+        names: The DNS names of the masters in the cluster's templates, each as `host:port`.
     """
 
     certificate: str
@@ -97,6 +101,7 @@ class Enrollment:
     registry_key: str
     authority: str
     replaced_login: str
+    names: list[str]
 
 
 class JoinRoutes:
@@ -121,6 +126,7 @@ class JoinRoutes:
     ) -> None:
         self._now_ms = now_ms
         self._enrolling = asyncio.Lock()
+        self._census = MasterCensus(leader_check.directory)
         self._failed = FailedAttempts(now_s)
         self._leader_check = leader_check
         self._operator_requests = operator_requests
@@ -128,16 +134,28 @@ class JoinRoutes:
         self._access = access
 
     @route("GET", AUTHORITY_PATH, None, is_local=True, content_type="text/plain")
-    async def get_authorities(self, _call: Call) -> web.Response:
+    async def get_authorities(
+        self, _call: Call, *, key_id: str = "", nonce: str = ""
+    ) -> web.Response:
         """Return the certificates of the authorities, which a client verifies against its token.
 
         If the first one has replaced an expired authority, its replacement proof follows.
+
+        Args:
+            key_id: The key that a template names, in hexadecimal. If the cluster has that key, the
+                header `trimast-endorsement` has its signature of the certificates.
+            nonce: A random string, which the signature covers.
         """
         access = self._access()
         body = access.authorities_pem
         if self._signer and (signing := self._signer.find_authority(access.authorities)):
             body += signing.proof_pem
-        return web.Response(body=body, content_type="text/plain")
+        response = web.Response(body=body, content_type="text/plain")
+        sealed_keys = {terms.key_id.hex(): terms.sealed_key for terms in access.list_templates()}
+        if self._signer is not None and key_id in sealed_keys:
+            key = self._signer.seal.open(sealed_keys[key_id])
+            response.headers[ENDORSEMENT_HEADER] = endorse(key, body, nonce)
+        return response
 
     @route("POST", JOIN_PATH, None, is_repeatable=True)
     async def join(self, call: Call, body: JoinRequest) -> Enrollment:
@@ -220,11 +238,20 @@ class JoinRoutes:
             return self._access().names_of_keys[key]  # A retry after a lost response.
         # Do not attribute this to the requested name, which may belong to someone else.
         by = (token and token.name) or f"a token for {kind}s"
+        terms = None
+        if token is not None and token.template is not None and known is None:
+            terms = token.template
+            peer = current_peer()
+            if not terms.is_allowed_from(peer):
+                raise ApiError(403, f"this template does not admit machines from {peer}")
+            by = f"template {digest.hex()[:TOKEN_ID_CHARS]} from {peer}"
         lock: AbstractAsyncContextManager[None] = nullcontext()
         if kind is IdentityKind.MASTER:
-            # Masters that join at the same time must not be given the same id.
+            # Masters that join at the same time must not be given the same id or vacancy.
             lock = self._enrolling
         async with lock:
+            if terms is not None and kind is IdentityKind.MASTER:
+                await self._require_vacancy(leader, terms)
             if known is not None:
                 name = known[1]
             elif not name:
@@ -240,6 +267,16 @@ class JoinRoutes:
         if enrolled is None:
             raise ApiError(403, f"{kind} {name} was revoked while it joined; ask for a new token")
         return enrolled
+
+    async def _require_vacancy(self, leader: ActiveLeader, terms: TemplateTerms) -> None:
+        present = await self._census.list_present(self._access(), self._now_ms())
+        autopilot = leader.state.registry.autopilot
+        present = [name for name in present if name not in autopilot.removed]
+        size = autopilot.size or terms.size  # A founder may not have stored the size yet.
+        if len(present) >= size + terms.spares:
+            raise ApiError(
+                409, f"there is no vacancy for a master: the cluster has {', '.join(present)}"
+            )
 
     def _new_name(self, leader: ActiveLeader, kind: IdentityKind) -> str:
         if kind is IdentityKind.AGENT:
@@ -287,7 +324,9 @@ class JoinRoutes:
             if not isinstance(signing.key, EllipticCurvePublicKey):
                 raise ApiError(400, "request: a master needs an elliptic-curve key")
             registry_key = wrap_key(registry_key, signing.key)
+        names = {name for terms in access.list_templates() for name in terms.names}
         return Enrollment(
+            names=sorted(names),
             replaced_login="" if login is None else format_login_id(login.replaced),
             certificate=certificate.decode("ascii"),
             authorities=access.authorities_pem.decode("ascii"),

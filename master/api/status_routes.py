@@ -192,6 +192,7 @@ class StatusRoutes:
             MasterToken(token.digest.hex()[:TOKEN_ID_CHARS], token.uses, to_wall(token.ends_at_ms))
             for token in self._reader.registry.access.tokens.values()
             if token.kind is IdentityKind.MASTER and token.uses and token.ends_at_ms > now_ms
+            if token.template is None  # A template admits a master only into a vacancy.
         ]
 
     async def _summarize_agents(self) -> AgentSummary:

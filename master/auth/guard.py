@@ -228,8 +228,13 @@ class MasterAccess:
         """
         if self.identity is None:
             return
-        await bootstrap_authority(self.identity.directory, self._access, submit)
+        from trimast.master.auth.provisioned import follow_missed_rotations
+
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(
+                follow_missed_rotations(self.identity, lambda: self._access().has_authority)
+            )
+            await bootstrap_authority(self.identity.directory, self._access, submit)
             tasks.create_task(self._keep_certificate_current())
             tasks.create_task(self._wait_until_caught_up(applied_log))
             tasks.create_task(self._expire_logins(submit))

@@ -99,7 +99,8 @@ class AutopilotDriver:
         removed: list[str] = []
         if not is_new_cluster:
             removed = sorted(registry.access.master_ids - configuration.members.keys())
-        size = choose_size(configuration.members)
+        founding_size = max((terms.size for terms in registry.access.list_templates()), default=0)
+        size = founding_size or choose_size(configuration.members)
         await self._commit(ConfigureAutopilot(is_new_cluster, size, tuple(removed)))
 
     async def change_manually(self, change: MembershipChange) -> ChangeOutcome:

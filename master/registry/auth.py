@@ -12,6 +12,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
 from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.token_limits import TOKEN_ID_CHARS
 
 LOCKOUT_IN_PROGRESS: Final = refused(
     RefusalReason.INVALID,
@@ -94,7 +95,7 @@ class CreateToken(AccessCommand):
 
     @property
     def since(self) -> int:
-        if self.token.author_login or self.token.valid_ms:
+        if self.token.author_login or self.token.valid_ms or self.token.template is not None:
             return 3
         if self.token.author or self.token.login_ms:
             return 2
@@ -122,7 +123,11 @@ class CreateToken(AccessCommand):
         if name in access.revoked_users and not self.token.is_same_person:
             return _revoked(access, name)
         access.revoked_users.pop(name, None)
-        access.put_token(self.token, at_ms)
+        token = self.token
+        if token.template is not None:
+            # Machines must still be replaced after the author has left, or was itself replaced.
+            token = replace(token, author="", author_login=b"", author_session=b"")
+        access.put_token(token, at_ms)
         return APPLIED
 
     def _has_origin_ended(self, access: AccessState) -> bool:
@@ -132,6 +137,10 @@ class CreateToken(AccessCommand):
         return bool(token.author_login) and token.author_login not in access.names_of_keys
 
     def __str__(self) -> str:
+        if self.token.template is not None:
+            return (
+                f"create template {self.token.digest.hex()[:TOKEN_ID_CHARS]} for {self.token.kind}s"
+            )
         return f"create a token for {self.token.name or f'{self.token.kind}s'}"
 
 

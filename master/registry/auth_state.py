@@ -19,6 +19,7 @@ from trimast.model.access import (
     IdentityRecord,
     KnownIdentity,
     Level,
+    TemplateTerms,
     TokenRecord,
 )
 from trimast.model.accounts import UnixAccount, choose_uid
@@ -338,6 +339,9 @@ class AccessState:
         numbers = (int(name[1:]) for name in stems if re.fullmatch(r"m[0-9]{1,9}", name))
         candidates = (f"m{number}" for number in count(max(numbers, default=0) + 1))
         return next(name for name in candidates if name not in taken)
+
+    def list_templates(self) -> list[TemplateTerms]:
+        return [token.template for token in self.tokens.values() if token.template is not None]
 
     def tokens_of(self, user: str) -> list[bytes]:
         """Return the digests of the tokens with which this user can log in."""

@@ -65,10 +65,11 @@ EXPOSURES: Final = (
     ),
     Exposure("browser sessions and links", ("laptop",), remedy="ended", stored_in=("sessions",)),
     Exposure(
-        "join tokens",
+        "join tokens and templates",
         ("master", "agent", "laptop"),
         remedy="deleted",
-        advice="Replace the join tokens that you have stored: trimast token agent",
+        advice="Replace the join tokens that you have stored: trimast token agent. Write new "
+        "templates: trimast template issue DIRECTORY --masters NAME",
         stored_in=("tokens",),
     ),
     Exposure(

@@ -18,6 +18,7 @@ from trimast.auth.identity_directory import (
     masters_in,
     write_masters,
 )
+from trimast.auth.provisioning import read_provisioning
 from trimast.master.config import MasterConfig
 from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server.peers import MasterAddress, PeerDirectory, peers_from_text
@@ -25,6 +26,7 @@ from trimast.model.addresses import host_in, is_wildcard, join_host_port, split_
 from trimast.model.ids import MasterId
 from trimast.model.version import VERSION
 from trimast.net.listener import find_address_towards, is_foreign_address
+from trimast.process.clock import wall_ms
 from trimast.process.fair_threads import FairThreads
 from trimast.replication.config import PeerAddress, ReplicationConfig, TlsFiles
 
@@ -109,6 +111,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         advertised=_advertised(own_address),
         announces=config.identity is not None and all(map(_is_reachable, astuple(own_address))),
         zone=config.zone,
+        can_bootstrap=_has_right_to_found(config.identity),
         tls=_tls_files(config.identity),
         insecure=config.raft_insecure,
         allow_users=config.allow_users,
@@ -122,6 +125,12 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         entry_weight_max=COMMANDS_PER_ITERATION_MAX,
         apply_batch_commands_max=COMMANDS_PER_ITERATION_MAX,
     )
+
+
+def _has_right_to_found(identity: Path | None) -> bool:
+    """Return False for old provisioned files: their empty cluster would undo all revocations."""
+    provisioning = None if identity is None else read_provisioning(identity)
+    return provisioning is None or wall_ms() < provisioning.founds_until_ms
 
 
 def _advertised(own_address: MasterAddress) -> PeerAddress | None:

@@ -93,6 +93,8 @@ class Handshake:
         peers = self._config.peers
         if self._membership.configuration.number > 0 or own_id != min({own_id, *peers}):
             return None
+        if not self._config.can_bootstrap:
+            return None
         if not all(name in self.peer_infos for name in peers):
             return None
         if any(self.peer_infos[name].configuration > 0 for name in peers):

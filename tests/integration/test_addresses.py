@@ -53,7 +53,7 @@ def test_a_second_init_corrects_the_address(cluster: JoinedCluster, is_running: 
     assert for_agents.endswith(f"@{cluster.network}.99:5050")
     cluster.set_up("join", for_agents)
     cluster.run("job", "wait", "kept")
-    assert "has a master already; it is running" in cluster.run(*init, code=2)
+    assert "nothing has changed" in cluster.run(*init)
 
 
 def test_an_agent_is_not_mistaken_for_a_master_that_needs_a_login(cluster: JoinedCluster) -> None:

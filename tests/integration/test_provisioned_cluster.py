@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import ssl
 import time
 import urllib.request
@@ -13,9 +14,10 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.harness.cluster.joined_cluster import CERTIFICATE_EXPIRY, JoinedCluster
 from tests.harness.conditions import eventually
+from trimast.auth.bootstrap import provision_cluster
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines import directories
-from trimast.cli.machines.startup import start
+from trimast.cli.machines.startup import start, stop
 
 HOSTS = {f"m{number}": f"127.79.{os.getpid() % 250}.{number}" for number in (1, 2, 3)}
 DAY_S = 86_400
@@ -76,6 +78,40 @@ def test_provisioned_masters_form_a_cluster_and_rotate_their_authority(
     cluster.restart(cluster.machines[0])
     assert (identities[0] / "cert.pem").read_bytes() not in before
     assert len(json.loads(cluster.run("masters", "--json", identity=admin))) == len(HOSTS)
+
+    rebuilt = directories.machine(cluster.machines[1], "master")
+    stop(rebuilt)
+    shutil.rmtree(rebuilt.data)
+    shutil.rmtree(rebuilt.identity)
+    start(rebuilt)
+    assert eventually(
+        lambda: (
+            "authority_bootstrapped"
+            in rebuilt.log.read_text().partition("missed_rotation_followed")[2]
+        ),
+        within_s=30,
+    )
+
+
+def test_rebuilt_masters_found_no_empty_cluster_from_old_files(tmp_path: Path) -> None:
+    target = tmp_path / "identities"
+    addresses = {"m1": directories.addresses_at(HOSTS["m1"])}
+    provision_cluster(target, "prod", addresses, days=1, found_within_ms=0)
+    master = directories.machine(tmp_path, "master")
+    master.directory.mkdir()
+    paths = {
+        "data_dir": master.data,
+        "identity": master.identity,
+        "ready_file": master.ready_file,
+        "join": target / "masters/m1",
+    }
+    master.write_settings({key: str(path) for key, path in paths.items()})
+    master.write_settings({"cluster": "prod", "host": HOSTS["m1"]})
+    try:
+        start(master)
+        assert eventually(lambda: "trimast init --restore" in master.log.read_text())
+    finally:
+        stop(master)
 
 
 def can_scrape(cluster: JoinedCluster, host: str) -> bool:

@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-_TOKEN: Final = re.compile(rb"trimast1-[a-z]-[a-z2-7]+|AGE-SECRET-KEY-1[0-9A-Z]+")
+_TOKEN: Final = re.compile(rb"trimast1-[a-zA-Z]-[a-z2-7]+|AGE-SECRET-KEY-1[0-9A-Z]+")
 _ARG_START: Final = 48
 """The field of /proc/PID/stat with the address of the arguments: see proc_pid_stat(5)."""
 

@@ -14,6 +14,7 @@ from tempfile import TemporaryDirectory
 
 from cryptography import x509
 from msgspec import msgpack
+from msgspec.structs import replace
 
 from trimast.auth.authority import (
     AUTHORITY_DAYS,
@@ -25,6 +26,8 @@ from trimast.auth.authority import (
     sealed_authority,
 )
 from trimast.auth.certificates import key_digest
+from trimast.auth.charter import FIRST_ADMIN, Charter
+from trimast.auth.endorsement import derive_endorsement_key, identify_key
 from trimast.auth.identity_directory import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
@@ -34,6 +37,7 @@ from trimast.auth.identity_directory import (
     write_identity,
     write_private,
 )
+from trimast.auth.provisioning import Provisioning, write_provisioning
 from trimast.auth.recovery_key import RecoveryKey, new_recovery_key
 from trimast.model.access import (
     AuthorityRecord,
@@ -41,10 +45,13 @@ from trimast.model.access import (
     IdentityRecord,
     InitialAccess,
     Level,
+    TemplateTerms,
     TokenRecord,
 )
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
+from trimast.model.token_limits import TEMPLATE_VALID_MS
+from trimast.model.units import DAY_MS
 
 
 def bootstrap_identities(
@@ -56,16 +63,20 @@ def bootstrap_identities(
     token_expiry: datetime | None = None,
     authority: Authority | None = None,
     recipient: str = "",
+    templates: Iterable[TokenRecord] = (),
+    endorsement_key: bytes = b"",
 ) -> JoinToken:
     """Create a certificate authority and the first identities, and return a token for agents.
 
     Args:
         masters: The directory and the "raft", "grpc" and "http" addresses of each master, by id.
         clients: The directory and level of each user, by name: one administrator, and viewers.
+            Without any, the administrator is `FIRST_ADMIN`, who logs in with a token.
         days: The lifetime of the administrator's certificate, or None for the usual one.
         token_expiry: The time until which the token is valid. With None, it is not valid.
         authority: The operator's own CA, or None to create one.
         recipient: The public half of the recovery key, or "" to set it later.
+        templates, endorsement_key: Further tokens, and the private key that they name.
 
     Raises:
         OSError
@@ -105,7 +116,9 @@ def bootstrap_identities(
     if token_expiry is not None:
         ends_at_ms = round(token_expiry.timestamp() * 1000)
         tokens = (TokenRecord(token.digest, token.kind, "", 2**31, ends_at_ms),)
-    [admin] = (name for name, (_, level) in clients.items() if level is Level.ADMIN)
+    tokens += tuple(_add_key(record, seal.close(endorsement_key)) for record in templates)
+    admins = (name for name, (_, level) in clients.items() if level is Level.ADMIN)
+    admin = next(admins, FIRST_ADMIN)
     viewers = tuple(name for name in clients if name != admin)
     access = InitialAccess(
         authority=AuthorityRecord(certificate, sealed_key),
@@ -120,6 +133,26 @@ def bootstrap_identities(
         write_private(directory / AUTHORITY_FILE, authority_to_json(certificate, sealed_key))
         write_private(directory / FOUNDING_FILE, msgpack.encode(access))
     return token
+
+
+def _add_key(token: TokenRecord, sealed_key: bytes) -> TokenRecord:
+    if token.template is None:
+        return token
+    return replace(token, template=replace(token.template, sealed_key=sealed_key))
+
+
+def found_from_charter(
+    charter: Charter, secret: bytes, name: str, directory: Path, addresses: Mapping[str, str]
+) -> None:
+    """Write the identity of the master that founds a cluster from a template. Raises OSError."""
+    bootstrap_identities(
+        charter.cluster,
+        masters={name: (directory, addresses)},
+        clients={},
+        recipient=charter.recovery_recipient,
+        templates=charter.tokens,
+        endorsement_key=derive_endorsement_key(secret),
+    )
 
 
 def _agent_token(authority_pem: bytes, masters: Iterable[str]) -> JoinToken:
@@ -146,6 +179,7 @@ def provision_cluster(
     days: int,
     authority: Authority | None = None,
     token_days: int | None = None,
+    found_within_ms: int = DAY_MS,
 ) -> RecoveryKey:
     """Create an authority, and write the identities of a new cluster to `target`.
 
@@ -159,6 +193,7 @@ def provision_cluster(
         authority: The operator's own CA, or None to create one.
         token_days: Validity of the join token. With None, it expires with the authority, of which
             an alert warns, so that new agents are not refused unexpectedly.
+        found_within_ms: How long masters without data may found the cluster.
 
     Raises:
         OSError
@@ -176,6 +211,9 @@ def provision_cluster(
         token_expiry = now + timedelta(days=token_days)
     else:
         token_expiry = authority.not_after
+    now_ms = round(now.timestamp() * 1000)
+    endorsement_key = os.urandom(KEY_BYTES)
+    verifier, verifier_record = _create_verifier(endorsement_key, masters, now_ms)
     with TemporaryDirectory() as temporary:
         identities = {name: (Path(temporary, name), where) for name, where in masters.items()}
         token = bootstrap_identities(
@@ -186,11 +224,36 @@ def provision_cluster(
             token_expiry=token_expiry,
             authority=authority,
             recipient=key.recipient,
+            templates=[verifier_record],
+            endorsement_key=endorsement_key,
         )
         for name, (directory, _) in identities.items():
+            write_provisioning(directory, Provisioning(now_ms + found_within_ms, str(verifier)))
             write_private(target / "masters" / name, identity_to_json(directory))
     write_private(target / "agents" / "token", f"{token}\n".encode())
     return key
+
+
+def _create_verifier(
+    endorsement_key: bytes, masters: Mapping[str, Mapping[str, str]], now_ms: int
+) -> tuple[JoinToken, TokenRecord]:
+    """Return the template of `Provisioning.token`, and its record."""
+    token = JoinToken(
+        kind=IdentityKind.AGENT,  # A restore keeps only the tokens for agents.
+        authority=identify_key(endorsement_key),
+        secret=secrets.token_bytes(SECRET_BYTES),
+        addresses=tuple(addresses["http"] for addresses in masters.values()),
+        is_template=True,
+    )
+    record = TokenRecord(
+        digest=token.digest,
+        kind=token.kind,
+        name="",
+        uses=0,
+        ends_at_ms=now_ms + TEMPLATE_VALID_MS,
+        template=TemplateTerms(token.authority),
+    )
+    return token, record
 
 
 def identity_to_json(directory: Path) -> bytes:

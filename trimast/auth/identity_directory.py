@@ -3,7 +3,7 @@
 import json
 import os
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -28,16 +28,19 @@ def write_identity(
     certificate_pem: bytes,
     key_pem: bytes | None = None,
     masters: Addresses | None = None,
+    names: Sequence[str] = (),
 ) -> None:
     """Write an identity directory, or raise OSError.
 
-    If `key_pem` or `masters` is None, the existing file is kept.
+    If `key_pem` or `masters` is None, or `names` is empty, the existing file is kept.
     """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if key_pem is not None:
         write_private(directory / KEY_FILE, key_pem)
     if masters is not None:
         write_masters(directory, masters)
+    if names:
+        write_private(directory / NAMES_FILE, "\n".join(names).encode())
     write_private(directory / CA_FILE, authorities_pem)
     # The certificate is written last, so that a reader who sees it also finds its key.
     write_private(directory / CERTIFICATE_FILE, certificate_pem)
@@ -57,6 +60,11 @@ def write_masters(directory: Path, masters: Addresses) -> None:
 def former_masters_in(directory: Path) -> list[str]:
     """Return the addresses that masters of this cluster once had, newest first."""
     return _read_addresses(directory, FORMER_MASTERS_FILE)
+
+
+def cluster_names_in(directory: Path) -> list[str]:
+    """Return the DNS names of the cluster, each with the masters' HTTP port."""
+    return _read_addresses(directory, NAMES_FILE)
 
 
 def _read_addresses(directory: Path, name: str) -> list[str]:
@@ -178,6 +186,8 @@ MASTERS_FILE: Final = "masters.json"
 FORMER_MASTERS_FILE: Final = "former-masters"
 """Addresses that masters no longer have. Frameworks and scripts may still use them."""
 FORMER_MASTERS_MAX: Final = 128
+NAMES_FILE: Final = "cluster-names"
+"""The DNS names to look up if all known masters have been replaced."""
 BALANCER_FILE: Final = "balancer"
 """The address to use if the masters cannot be reached at their own."""
 SEAL_FILE: Final = "registry.key"

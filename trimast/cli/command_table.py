@@ -80,6 +80,7 @@ _CLUSTER: Final = {
 _AUTH: Final = {
     "Commands": {
         "token": ("auth.tokens:token", "Create join tokens for machines and users."),
+        "template": ("auth.templates:template", "Write templates for masters and agents."),
         "access": ("auth.permissions:access", "List machines, users and permissions."),
         "logins": ("auth.logins:logins", "List logins and browser sessions."),
         "logout": ("auth.logins:logout", "End your login, or another one."),

@@ -3,10 +3,11 @@
 from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum, StrEnum
 from fnmatch import fnmatchcase
+from ipaddress import ip_address, ip_network
 from typing import Final
 
 from trimast.model.accounts import UnixAccount
-from trimast.model.addresses import host_in
+from trimast.model.addresses import address_in, host_in
 from trimast.model.agent import AgentTraits
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.identity import IdentityKind
@@ -326,6 +327,42 @@ class IdentityRecord(Value):
         return host_in(self.addresses.rpartition("/")[2])
 
 
+class TemplateTerms(Value):
+    """The terms of a token that is a template. See `docs/templates.md`.
+
+    Attributes:
+        key_id, sealed_key: The digest and the encrypted private half of the key that endorses the
+            cluster's authorities.
+        addresses: Where its machines look for the masters, each as host:port.
+        networks: The networks from which machines may join, in CIDR notation; empty for all.
+        spares: How many masters it admits beyond the wanted size.
+        size: The wanted size with which it founds a cluster, or 0 if it founds none.
+    """
+
+    key_id: bytes
+    sealed_key: bytes = b""
+    addresses: tuple[str, ...] = ()
+    networks: tuple[str, ...] = ()
+    spares: int = 0
+    size: int = 0
+
+    @property
+    def names(self) -> list[str]:
+        """Those of `addresses` that have a DNS name."""
+        return [address for address in self.addresses if address_in(host_in(address)) is None]
+
+    def is_allowed_from(self, peer: str) -> bool:
+        """Return whether a machine may join from this IP address, which is "" if it is unknown."""
+        if not self.networks:
+            return True
+        try:
+            # A socket that listens on `::` reports IPv4 clients with this prefix.
+            address = ip_address(peer.removeprefix("::ffff:"))
+        except ValueError:
+            return False
+        return any(address in ip_network(network) for network in self.networks)
+
+
 _ONE_OFF_TOKEN_MAX_MS: Final = 7 * DAY_MS
 _STORED_TOKEN_USES_MIN: Final = 1_000
 
@@ -346,6 +383,7 @@ class TokenRecord(Value):
         author_login, author_session: The digest of the login and of the browser session with which
             the token was created, or b"". The token ends when either is ended.
         valid_ms: Its whole lifetime; 0 if it is provisioned, or older than release 1.2.
+        template: The terms of a template, or None for an ordinary token.
     """
 
     digest: bytes
@@ -360,11 +398,12 @@ class TokenRecord(Value):
     author_login: bytes = b""
     author_session: bytes = b""
     valid_ms: int = 0
+    template: TemplateTerms | None = None
 
     @property
     def boots_agents(self) -> bool:
         """Whether the token is probably stored for future agents, so that its expiry matters."""
-        if self.kind is not IdentityKind.AGENT or not self.uses:
+        if self.kind is not IdentityKind.AGENT or not self.uses or self.template is not None:
             return False
         if self.valid_ms:
             return self.valid_ms > _ONE_OFF_TOKEN_MAX_MS

@@ -3,6 +3,8 @@
 Its format is:
 
     trimast1-a-<digest of the authority and secret>@10.0.0.1:5050,10.0.0.2:5050
+
+A template has a capital letter for its kind. If it may found a cluster, `+<charter>` follows.
 """
 
 import base64
@@ -38,12 +40,16 @@ class JoinToken:
         authority: A prefix of the SHA-256 of the CA's public key. A machine uses it to verify the
             cluster before it sends the secret.
         addresses: The HTTPS addresses of masters, each as host:port.
+        is_template: `authority` names a key that endorses the CA; see `trimast.auth.endorsement`.
+        charter: An encoded `Charter`, or "" if the token cannot found a cluster.
     """
 
     kind: IdentityKind
     authority: bytes
     secret: bytes
     addresses: tuple[str, ...]
+    is_template: bool = False
+    charter: str = ""
 
     @property
     def digest(self) -> bytes:
@@ -52,14 +58,19 @@ class JoinToken:
 
     def __str__(self) -> str:
         text = base64.b32encode(self.authority + self.secret).decode("ascii").rstrip("=").lower()
-        return f"{_VERSION}-{_LETTERS[self.kind]}-{text}@{','.join(self.addresses)}"
+        letter = _LETTERS[self.kind]
+        if self.is_template:
+            letter = letter.upper()
+        suffix = f"+{self.charter}" if self.charter else ""
+        return f"{_VERSION}-{letter}-{text}@{','.join(self.addresses)}{suffix}"
 
 
 def parse_token(text: str) -> JoinToken:
     """Parse a token, or raise BadToken."""
     head, at, where = text.strip().partition("@")
+    where, _, charter = where.partition("+")
     parts = head.split("-")
-    if not at or len(parts) != 3 or parts[0] != _VERSION or parts[1] not in _KINDS:
+    if not at or len(parts) != 3 or parts[0] != _VERSION or parts[1].lower() not in _KINDS:
         raise BadToken(f"malformed token; a token looks like {_VERSION}-…@10.0.0.1")
     try:
         data = base64.b32decode(parts[2].upper() + "=" * (-len(parts[2]) % 8))
@@ -70,7 +81,14 @@ def parse_token(text: str) -> JoinToken:
     addresses = tuple(_with_port(address) for address in where.split(",") if address)
     if not addresses:
         raise BadToken("the token names no master after its @")
-    return JoinToken(_KINDS[parts[1]], data[:DIGEST_BYTES], data[DIGEST_BYTES:], addresses)
+    return JoinToken(
+        kind=_KINDS[parts[1].lower()],
+        authority=data[:DIGEST_BYTES],
+        secret=data[DIGEST_BYTES:],
+        addresses=addresses,
+        is_template=parts[1].isupper(),
+        charter=charter,
+    )
 
 
 def _with_port(address: str) -> str:

@@ -11,6 +11,11 @@ TOKEN_ID_CHARS: Final = 12
 """Listings identify a token by this many hexadecimal digits of its digest."""
 REPORTED_AFTER_EXPIRY_MS: Final = 30 * DAY_MS
 """How long the masters report an expired token or scrape certificate that nobody has replaced."""
+TEMPLATE_USES: Final = 2**31
+TEMPLATE_VALID_MS: Final = 36_500 * DAY_MS
+"""A template must work whenever a machine is replaced, so it lasts until it is revoked."""
+SPARES_MAX: Final = 2
+"""A template admits at most this many masters beyond the wanted size."""
 _CLOCK_SKEW_MS: Final = 300_000
 """The client computes the expiry, and its clock may be ahead of the leader's."""
 

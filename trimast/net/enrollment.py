@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import secrets
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -19,6 +20,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from trimast.auth.authority import KEY_BYTES, key_to_pem, new_key
 from trimast.auth.certificates import key_digest
 from trimast.auth.client_context import context_trusting
+from trimast.auth.cluster_names import resolve_addresses
+from trimast.auth.endorsement import ENDORSEMENT_HEADER, is_endorsed
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
 from trimast.auth.identity_directory import KEY_FILE, Addresses, write_private
 from trimast.auth.key_wrapping import unwrap_key
@@ -77,6 +80,8 @@ class Enrolled:
     """The level of a user's permissions; "" for machines and users without permissions."""
     replaced_login: str = ""
     """The id of the login that was ended to make room for this one, or ""."""
+    names: tuple[str, ...] = ()
+    """The DNS names of the cluster, each as host:port."""
 
 
 def load_or_create_key(directory: Path) -> ec.EllipticCurvePrivateKey:
@@ -131,14 +136,51 @@ async def is_key_known(token: JoinToken, key: ec.EllipticCurvePrivateKey) -> boo
         CannotEnroll
     """
     try:
-        await _request_with_token(token, RENEW_PATH, {"request": request_for(key)})
+        await renew_with_token(token, key)
     except KeyRefused:
         return False
     return True
 
 
+async def renew_with_token(token: JoinToken, key: ec.EllipticCurvePrivateKey) -> Enrolled:
+    """Like `renew`, but find and verify the cluster with a token. Raises CannotEnroll."""
+    return await _request_with_token(token, RENEW_PATH, {"request": request_for(key)})
+
+
+async def pin_authority(template: JoinToken) -> JoinToken:
+    """Return a template as an ordinary token, for the present authority and masters.
+
+    Raises:
+        CannotEnroll: No master proves that it belongs to the template's cluster.
+    """
+    addresses = await asyncio.to_thread(resolve_addresses, template.addresses)
+    failures: dict[str, Exception] = {}
+
+    async def fetch(address: str) -> bytes | None:
+        try:
+            return await _fetch_authority(address, template)
+        except (CannotEnroll, aiohttp.ClientError, OSError) as error:
+            failures[address] = error
+            return None
+
+    requests = [asyncio.create_task(fetch(address)) for address in addresses]
+    try:
+        for request in asyncio.as_completed(requests):
+            if authorities_pem := await request:
+                signing = x509.load_pem_x509_certificate(authorities_pem)
+                digest = key_digest(signing.public_key())[:DIGEST_BYTES]
+                return JoinToken(template.kind, digest, template.secret, tuple(addresses))
+    finally:
+        for task in requests:
+            task.cancel()
+        await asyncio.gather(*requests, return_exceptions=True)
+    raise _failed({address: failures[address] for address in sorted(failures)})
+
+
 async def _request_with_token(token: JoinToken, path: str, body: Mapping[str, Any]) -> Enrolled:
     """Send a request to the token's cluster, and repeat it for as long as an election takes."""
+    if token.is_template:
+        token = await pin_authority(token)
 
     async def connect(address: str) -> ssl.SSLContext:
         return context_trusting(await _fetch_authority(address, token))
@@ -172,7 +214,7 @@ async def renew(
         try:
             await _get_authorities(address, context)
         except aiohttp.ClientConnectorCertificateError as error:
-            offered_pem = await _get_authorities(address, _unverified_context())
+            offered_pem, _ = await _get_authorities(address, _unverified_context())
             replacement_pem = find_replacement(offered_pem, authorities_pem, datetime.now(UTC))
             if replacement_pem is not None:
                 return context_trusting(replacement_pem)
@@ -255,18 +297,33 @@ def _unverified_context() -> ssl.SSLContext:
     return context
 
 
-async def _get_authorities(address: str, context: ssl.SSLContext) -> bytes:
-    url = f"https://{address}{AUTHORITY_PATH}"
+async def _get_authorities(
+    address: str, context: ssl.SSLContext, query: str = ""
+) -> tuple[bytes, str]:
+    """Return a master's authorities in PEM format, and their endorsement or ""."""
+    url = f"https://{address}{AUTHORITY_PATH}{query}"
     async with (
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session,
         session.get(url, ssl=context, server_hostname=MASTER_HOST) as response,
     ):
-        return await response.read()
+        return await response.read(), response.headers.get(ENDORSEMENT_HEADER, "")
 
 
 async def _fetch_authority(address: str, token: JoinToken) -> bytes:
     """Fetch the CA certificate and verify it against the token, before the secret is sent."""
-    text = await _get_authorities(address, _unverified_context())
+    unverified = _unverified_context()
+    if token.is_template:
+        nonce = secrets.token_hex(16)
+        query = f"?key_id={token.authority.hex()}&nonce={nonce}"
+        text, endorsement = await _get_authorities(address, unverified, query)
+        if not text:
+            raise CannotEnroll("it is still starting")
+        if not is_endorsed(endorsement, token.authority, text, nonce):
+            raise UnknownAuthority(
+                "it does not know this template; after a lockout, see `trimast template issue`"
+            )
+        return text
+    text, _ = await _get_authorities(address, unverified)
     try:
         found = x509.load_pem_x509_certificates(text)
     except ValueError:
@@ -295,6 +352,7 @@ async def _request_certificate(
             authority=enrollment.get("authority", "").encode("ascii"),
             level=enrollment.get("level", ""),
             replaced_login=enrollment.get("replaced_login", ""),
+            names=tuple(enrollment.get("names", ())),
         )
     except (ValueError, KeyError, TypeError, AttributeError):
         raise CannotEnroll(f"answered {status}: {text[:200]}") from None
@@ -379,5 +437,5 @@ def _describe(error: Exception) -> str:
 def _is_untrusted(error: Exception) -> bool:
     """Return whether a server's certificate was refused for another reason than its dates."""
     if not isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return False
+        return isinstance(error, UnknownAuthority)
     return getattr(error.certificate_error, "verify_code", 0) not in _X509_DATE_ERRORS

@@ -14,6 +14,7 @@ import grpc
 import grpc.aio
 
 from trimast.auth.allowed_users import PortOwners
+from trimast.auth.cluster_names import look_up_masters
 from trimast.auth.known_clusters import identity_for, list_master_addresses, save_masters
 from trimast.model.addresses import split_host_port
 from trimast.model.backoff import retry_delay_ms
@@ -275,6 +276,7 @@ class LeaderFinder:
             end_ms = monotonic_ms() + round(timeout_s * 1000)
         rounds = 0
         renewal: asyncio.Task[None] | None = None
+        lookup: asyncio.Task[None] | None = None
         try:
             while True:
                 left_s = (end_ms - monotonic_ms()) / 1000
@@ -295,12 +297,22 @@ class LeaderFinder:
                 is_due = not self.agent and rounds % RENEW_EVERY_ROUNDS == 0
                 if credentials is not None and is_due and is_idle and self._may_be_refused():
                     renewal = asyncio.create_task(self._renew(credentials))
+                is_lookup_due = rounds > 0 and rounds % CONNECTED_ROUNDS == 0
+                if credentials is not None and is_lookup_due and (lookup is None or lookup.done()):
+                    lookup = asyncio.create_task(self._look_up_names(credentials))
                 wait_s = self._wait_ms(rounds) / 1000
                 await asyncio.sleep(min(wait_s, left_s))
                 rounds += 1
         finally:
             if renewal is not None:
                 renewal.cancel()
+            if lookup is not None:
+                lookup.cancel()
+
+    async def _look_up_names(self, credentials: "OwnIdentity") -> None:
+        """Add the masters behind the cluster's DNS names, as all known ones may be replaced."""
+        found = await asyncio.to_thread(look_up_masters, credentials.directory, "grpc")
+        self._known = list(dict.fromkeys([*self._known, *found]))[-ADDRESSES_MAX:]
 
     async def poll(
         self, timeout_s: float, stragglers_s: float = STRAGGLERS_S

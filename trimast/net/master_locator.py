@@ -17,6 +17,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, Final
 
+from trimast.auth.cluster_names import look_up_masters
 from trimast.auth.identity_directory import (
     AUTHORITIES_HEADER,
     MASTERS_HEADER,
@@ -49,6 +50,7 @@ MASTER_STATUS_PATH: Final = "/v1/status/master"
 NEXT_ADDRESS_S: Final = 0.05
 """A master that takes longer to respond does not delay trying the next one, as in RFC 8305."""
 POLL_TIMEOUT_S: Final = 2.0
+LOOKUP_EVERY_S: Final = 5.0
 RENEWAL_CHECK_S: Final = 3_600.0
 _PORT_HINT: Final = "by default, masters have port 5050, and agents 5051"
 
@@ -98,6 +100,7 @@ class MasterLocator:
         # These ports have accepted a connection, but have not responded in HTTP.
         self._rejecting: set[str] = set()
         self._check_at_s = 0.0
+        self._look_up_at_s = 0.0
         self._headers = {AUTHORITIES_HEADER: "", MASTERS_HEADER: ""}
 
     @property
@@ -126,6 +129,8 @@ class MasterLocator:
     def connect_to_any(self, deadline_s: float) -> MasterConnection | None:
         """Connect to the first known master that responds, or return None."""
         master = self.connect(self.addresses, stops_at_rejection=not self._members)
+        if master is None and self._look_up_names():
+            master = self.connect(self.addresses)
         if master is None and self._rejecting:
             with suppress(NoLeader):  # `search` tries again, and reports the error.
                 self._overcome_rejections(deadline_s)
@@ -256,6 +261,7 @@ class MasterLocator:
                 continue
             failure = self._explain(search)
             if not has_responses:
+                self._look_up_names()
                 try:
                     self._overcome_rejections(deadline_s)
                 except NoLeader as error:
@@ -288,6 +294,8 @@ class MasterLocator:
             return self._run_round(SearchRound(pace), MASTER_STATUS_PATH)
 
         responses = ask_all()
+        if not responses and self._look_up_names():
+            responses = ask_all()
         if not responses and self._rejecting:
             self._overcome_rejections(deadline_s)
             responses = ask_all()
@@ -342,6 +350,16 @@ class MasterLocator:
 
     def _add_members(self, addresses: Iterable[str]) -> None:
         self._members = list(dict.fromkeys([*self._members, *filter(None, addresses)]))
+
+    def _look_up_names(self) -> bool:
+        """Add the masters behind the cluster's DNS names, and return whether any is new."""
+        if self.identity is None or time.monotonic() < self._look_up_at_s:
+            return False
+        found = look_up_masters(self.identity, "http")
+        self._look_up_at_s = time.monotonic() + LOOKUP_EVERY_S
+        has_new = not set(found).issubset(self._members)
+        self._add_members(found)
+        return has_new
 
     def _overcome_rejections(self, deadline_s: float) -> None:
         """Remove the two usual causes of rejections: an old certificate, and a gRPC address.

@@ -5,7 +5,8 @@ from typing import Final
 
 import structlog
 
-from trimast.auth.identity_directory import balancer_in, write_identity
+from trimast.auth.cluster_names import look_up_masters
+from trimast.auth.identity_directory import balancer_in, cluster_names_in, write_identity
 from trimast.auth.known_clusters import list_master_addresses
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
@@ -65,6 +66,8 @@ async def renew_certificate(credentials: OwnIdentity) -> None:
     addresses = list_master_addresses(credentials.directory, "http")
     if balancer := balancer_in(credentials.directory):
         addresses.append(balancer)
+    if cluster_names_in(credentials.directory):
+        addresses += await asyncio.to_thread(look_up_masters, credentials.directory, "http")
     new = await renew(credentials.private_key, credentials.authorities_pem, addresses)
     # A master keeps its own addresses; see `save_masters`. An agent takes them only from its
     # leader, because the master that has responded here may be a revoked one.
@@ -74,5 +77,6 @@ async def renew_certificate(credentials: OwnIdentity) -> None:
         authorities_pem=new.authorities_pem,
         certificate_pem=new.certificate_pem,
         masters=new.masters if is_user else None,
+        names=new.names,
     )
     credentials.refresh()

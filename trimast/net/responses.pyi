@@ -234,6 +234,7 @@ class Enrollment(TypedDict):
     registry_key: str
     authority: str
     replaced_login: NotRequired[str]
+    names: NotRequired[list[str]]
 
 # trimast.master.views.event_rows.EventRow
 class EventRow(TypedDict):
@@ -502,6 +503,7 @@ class KnownToken(TypedDict):
     uses: int
     expires_at_ms: int
     login_ms: NotRequired[int]
+    is_template: NotRequired[bool]
     resources: str
     attributes: str
     is_same_person: bool

@@ -33,7 +33,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     },
     "AgentSummary": {"copies", "foreign", "over_disk_share", "successors", "without_limits"},
     "AttemptRow": {"agent_name", "start_error"},
-    "Enrollment": {"replaced_login"},
+    "Enrollment": {"names", "replaced_login"},
     "ClusterSummary": {
         "lost_results",
         "master_identities",
@@ -48,7 +48,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "JobSummary": {"forbidden", "set_aside"},
     "JobVolumeRow": {"used_bytes", "used_inodes"},
     "KnownName": {"expires_at_ms"},
-    "KnownToken": {"author", "digest", "login_ms"},
+    "KnownToken": {"author", "digest", "is_template", "login_ms"},
     "Lane": {"agent_name"},
     "MasterStatus": {"can_commit", "files_error", "impairment", "own_error"},
     "MemberHealth": {"impairment"},

@@ -17,7 +17,14 @@ from trimast.master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
+from trimast.model.access import (
+    AuthorityRecord,
+    Grant,
+    IdentityRecord,
+    Level,
+    TemplateTerms,
+    TokenRecord,
+)
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind
@@ -32,10 +39,12 @@ AGENT: Final = IdentityRecord(IdentityKind.AGENT, "S7", (b"key of S7",))
 FOR_ALICE: Final = TokenRecord(b"for alice", IdentityKind.USER, "alice", 1, ends_at_ms=500)
 FOUND: Final = CreateAuthority(AUTHORITY, (M1, ALICE), "alice", (FOR_ALICE,), ("vera",))
 FOR_AGENTS: Final = TokenRecord(b"digest", IdentityKind.AGENT, "", 2, ends_at_ms=5_000)
+TERMS: Final = TemplateTerms(b"id", b"sealed", ("masters:5050",), ("10.0.0.0/8",), spares=1, size=3)
 SMALL: Final = AgentTraits("", Resources.of({"cpus": 1_000}), (Attribute("rack", "r1"),))
 
 ACCESS_COMMANDS: Final[list[AccessCommand]] = [
     FOUND,
+    CreateToken(replace(FOR_AGENTS, template=TERMS)),
     CreateToken(FOR_AGENTS),
     CreateToken(replace(FOR_AGENTS, trusted=SMALL)),
     CreateToken(replace(FOR_ALICE, digest=b"again", is_same_person=True)),

@@ -44,7 +44,7 @@ BEGIN = BeginLockout(
 )
 WITHOUT_CREDENTIALS = {
     *("version", "_rules", "revoked_masters", "retired_masters", "retired_hosts"),
-    *("ca.pem", "masters.json", "former-masters", "balancer"),
+    *("ca.pem", "masters.json", "former-masters", "balancer", "cluster-names"),
 }
 
 

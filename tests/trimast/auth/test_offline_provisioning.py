@@ -53,7 +53,7 @@ def test_the_token_for_agents_lasts_as_long_as_the_authority_unless_it_is_limite
     provision_cluster(tmp_path / "all", "prod", {"m1": WHERE}, 365, token_days=token_days)
     unpack_identity(tmp_path / "all" / "masters" / "m1", tmp_path / "m1")
     founding = (tmp_path / "m1" / FOUNDING_FILE).read_bytes()
-    [token] = msgpack.decode(founding, type=InitialAccess).tokens
+    token, _verifier = msgpack.decode(founding, type=InitialAccess).tokens
     assert round((token.ends_at_ms / 1000 - time.time()) / 86_400) == expected_days
 
 

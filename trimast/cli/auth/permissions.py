@@ -126,6 +126,9 @@ def _identity_row(
 
 
 def _token_row(token: KnownToken, now_ms: int) -> dict[str, object]:
+    if token.get("is_template"):
+        token_id = token["digest"][:TOKEN_ID_CHARS]
+        return _row("template", f"for {token['kind']}s") | {"token_id": token_id}
     return _row("token", token["name"] or f"for {token['kind']}s") | {
         "uses_left": token["uses"],
         "valid_for": format_time_left(token["expires_at_ms"], now_ms),

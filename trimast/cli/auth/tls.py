@@ -16,6 +16,8 @@ from trimast.cli.auth.ca_options import (
 )
 from trimast.cli.auth.replace import replace_authority
 from trimast.cli.auth.requests import change_access, show_access
+from trimast.cli.auth.templates import found_within_option
+from trimast.cli.auth.tokens import parse_duration
 from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import addresses_at
@@ -55,6 +57,7 @@ tls.add_command(replace_authority)
     type=click.IntRange(1, DAYS_MAX),
     help="Validity of the token for agents.  [default: until the authority expires]",
 )
+@found_within_option
 @ca_options
 def provision(
     target: Path,
@@ -62,6 +65,7 @@ def provision(
     masters: str,
     days: int,
     token_days: int | None,
+    found_within: str,
     ca_cert: Path | None,
     ca_key: Path | None,
 ) -> None:
@@ -91,7 +95,13 @@ def provision(
     authority = load_ca(cluster, ca_cert, ca_key)
     try:
         key = provision_cluster(
-            target, cluster, addresses, days=days, authority=authority, token_days=token_days
+            target,
+            cluster,
+            addresses,
+            days=days,
+            authority=authority,
+            token_days=token_days,
+            found_within_ms=parse_duration("--found-within", found_within),
         )
     except OSError as error:
         raise Failed(f"{error.filename}: {error.strerror}") from error
@@ -143,6 +153,7 @@ def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Ta
         change_access(masters, "POST", "/v1/authority/finish")
         done = "3 of 3: certificates of the old authority are no longer accepted"
         done += "\nJoin tokens name the old authority. Replace those that you have stored."
+        done += "\nTemplates stay valid; `trimast template issue` writes some."
     print(f"step {done}")
     if not is_switched:
         print(

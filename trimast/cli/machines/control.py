@@ -5,11 +5,13 @@ from typing import Final
 
 import click
 
+from trimast.auth.identity_directory import masters_in, write_masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines import startup
-from trimast.cli.machines.directories import Machine, directory_option, machine
+from trimast.cli.machines.directories import Machine, choose_endpoint, directory_option, machine
 from trimast.cli.machines.quorum_check import check_quorum_survives
 from trimast.local.processes import keepers_under, launchers_under, tasks_left_under
+from trimast.model.addresses import is_host, is_wildcard, join_host_port, split_host_port
 
 KINDS: Final = ("master", "agent")
 
@@ -19,12 +21,22 @@ _kind_argument = click.argument("kind", required=False, metavar="[master|agent]"
 @click.command()
 @_kind_argument
 @directory_option
-def start(kind: str | None, directory: Path | None) -> None:
+@click.option(
+    "--peers",
+    metavar="m1=HOST,m2=HOST,..",
+    help="New addresses of the masters, if all have moved. A running master is restarted.",
+)
+def start(kind: str | None, directory: Path | None, peers: str | None) -> None:
     """Start the master and the agent that `trimast init` or `trimast join` has set up here.
 
     This uses systemd if the units are installed. `trimast status` shows when the processes are back
     in service.
     """
+    if peers is not None:
+        if kind not in {None, "master"}:
+            raise InvalidUsage("--peers is for masters; on an agent, run `trimast join` again")
+        [master] = _find_machines("master", directory)
+        _move_masters(master, peers)
     for server in _find_machines(kind, directory):
         if startup.is_running(server):
             click.echo(f"the {server.kind} is running already")
@@ -78,6 +90,31 @@ def reset(directory: Path | None) -> None:
     click.echo(
         "this machine is no longer an agent; remove its former id with `trimast agent remove`"
     )
+
+
+def _move_masters(master: Machine, peers: str) -> None:
+    """Stop the master, and store the hosts at which it finds itself and the others next time."""
+    members = masters_in(master.identity)
+    settings = master.read_settings()
+    stored = master.read_endpoint()
+    new_endpoint = None
+    for peer in peers.split(","):
+        name, _, host = peer.strip().partition("=")
+        if name not in members or not is_host(host):
+            raise InvalidUsage(
+                f"--peers: {peer!r} should be ID=HOST, with one of the ids {', '.join(members)}"
+            )
+        for protocol, address in members[name].items():
+            _, port = split_host_port(address)
+            members[name][protocol] = join_host_port(host, port)
+        if name == settings["id"] and (stored is None or stored.advertised != host):
+            is_on_all_addresses = stored is not None and is_wildcard(stored.bound)
+            bind = settings["host"] if is_on_all_addresses else None
+            new_endpoint = choose_endpoint(host, bind)
+    startup.stop(master)
+    write_masters(master.identity, members)
+    if new_endpoint is not None:
+        master.write_master_settings(settings["cluster"], settings["id"], new_endpoint)
 
 
 def _find_machines(kind: str | None, directory: Path | None) -> list[Machine]:

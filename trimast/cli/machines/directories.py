@@ -17,6 +17,7 @@ import psutil
 from trimast.auth.identity_directory import write_private
 from trimast.auth.known_clusters import default_machine_directory, link_master, read_settings
 from trimast.cli.errors import Failed, InvalidUsage
+from trimast.jobs.masters import LOCAL
 from trimast.model.addresses import (
     address_in,
     is_host,
@@ -38,12 +39,13 @@ from trimast.net.listener import (
 from trimast.process.service_account import acting_as, find_account
 
 MASTER_PORTS: Final = {"raft": 5053, "grpc": 5052, "http": 5050}
+FIRST_MASTER: Final = "m1"
 AGENT_PORT: Final = 5051
 SANDBOX_BYTES_MAX: Final = 10 * 1024**3
 """The sandbox size limit, so that users of a shared machine do not fill its disk by accident."""
 _GUEST_NAT_ADDRESS: Final = "10.0.2.15"
 """VirtualBox and QEMU give this address to every guest, and no other machine can reach it."""
-_OWN_NAME_ON_DEBIAN: Final = "127.0.1.1"
+OWN_NAME_ON_DEBIAN: Final = "127.0.1.1"
 """Debian resolves the machine's own name to this address, unlike all other machines."""
 
 directory_option = click.option(
@@ -76,6 +78,16 @@ def parse_master_address(
         return join_host_port(*split_host_port(text))
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
+
+
+def check_cluster_name(cluster: str) -> None:
+    """Raise InvalidUsage if a new cluster cannot have this name."""
+    if not is_name(cluster):
+        raise InvalidUsage(
+            f"{cluster!r} is not a valid name: use letters, digits, '.', '_' and '-'"
+        )
+    if cluster == LOCAL:
+        raise InvalidUsage(f"the name {LOCAL} is reserved for `trimast up`; choose another one")
 
 
 def _check_id(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
@@ -242,6 +254,26 @@ class Machine:
             }
         )
 
+    def read_endpoint(self) -> Endpoint | None:
+        """Return the endpoint in the settings, or None if there is none. Raises InvalidUsage."""
+        settings = self.read_settings()
+        if self.kind == "master":
+            bound = settings.get("host")
+            advertised = settings.get("advertise")
+        else:
+            bound = settings.get("http_host")
+            advertised = settings.get("hostname")
+        if not bound:
+            return None
+        return Endpoint(advertised or bound, bound, settings.get("follow_address", False))
+
+    def is_at(self, endpoint: Endpoint) -> bool:
+        """Return whether the settings have the addresses of this endpoint."""
+        stored = self.read_endpoint()
+        if stored is None:
+            return False
+        return stored.advertised == endpoint.advertised and stored.bound == endpoint.bound
+
     def locate_data(self) -> Path:
         """Return the real path of the data that the process uses. Raises InvalidUsage."""
         key = "data_dir" if self.kind == "master" else "work_dir"
@@ -350,7 +382,7 @@ def choose_endpoint(address: str | None, bind: str | None, towards: Sequence[str
         )
     if address_in(address) is not None:
         return Endpoint(address, address, follows=True)
-    is_local_only = is_loopback(resolved) and resolved != _OWN_NAME_ON_DEBIAN
+    is_local_only = is_loopback(resolved) and resolved != OWN_NAME_ON_DEBIAN
     if is_local_only:
         return Endpoint(address, address)
     # A name may get another address at any time.

@@ -31,10 +31,12 @@ from trimast.cli.auth.requests import FIRST_AGENTS, new_token, show_access
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import (
+    FIRST_MASTER,
     Endpoint,
     Machine,
     address_option,
     bind_option,
+    check_cluster_name,
     choose_endpoint,
     directory_option,
     id_option,
@@ -45,13 +47,11 @@ from trimast.cli.machines.login import report_replaced_login
 from trimast.cli.machines.restore import print_next_steps, restore_master, restore_options
 from trimast.cli.machines.startup import is_running, start, start_command, stop
 from trimast.cli.machines.token_input import format_token_command
-from trimast.jobs.masters import LOCAL
 from trimast.model.access import Level
-from trimast.model.identity import IdentityKind, is_name
+from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.process.service_account import acting_as
 
-FIRST_MASTER: Final = "m1"
 POLL_S: Final = 0.05
 
 
@@ -78,6 +78,7 @@ def init(
     """Create a cluster with this machine as its first master, and you as its administrator.
 
     It prints the commands with which other machines join, and the recovery key for backups.
+    Repeating it with the same options changes nothing.
     While this is the only master, repeat it with another --address to correct that. All data stays.
     """
     if (key_file or generate) and not backup:
@@ -86,12 +87,7 @@ def init(
     if cluster is None:
         cluster = "trimast"
     restored = None
-    if not is_name(cluster):
-        raise InvalidUsage(
-            f"{cluster!r} is not a valid name: use letters, digits, '.', '_' and '-'"
-        )
-    if cluster == LOCAL:
-        raise InvalidUsage(f"the name {LOCAL} is reserved for `trimast up`; choose another one")
+    check_cluster_name(cluster)
     # Only the backup has the name of a restored cluster, against which a CA is checked.
     authority = None if backup else load_ca(cluster, ca_cert, ca_key)
     here = machine(directory, "master")
@@ -101,6 +97,12 @@ def init(
         founder = _find_only_master(here, expected)
         if founder is not None and _is_elsewhere(here, founder, endpoint):
             _correct_address(here, founder, endpoint, chosen_id)
+            return
+    existing = _find_master(here, expected)
+    if existing is not None and backup is None and here.is_at(endpoint):
+        has_same_ca = authority is None or trusts_any_of(here.identity, authority.certificate_pem)
+        if has_same_ca and chosen_id in {None, existing.identity.name}:
+            _keep_running(here, existing)
             return
     _require_no_master(here)
     here.check_ports(endpoint)
@@ -166,15 +168,31 @@ def _masters_at(here: Machine, endpoint: Endpoint, identity: Path) -> Masters:
     return Masters((advertised,), TIMEOUT_DEFAULT_S, identity, local_http={advertised: local})
 
 
-def _find_only_master(here: Machine, cluster: str | None) -> OwnIdentity | None:
-    """Return the identity of this machine's master, if it alone forms this cluster."""
+def _keep_running(here: Machine, master: OwnIdentity) -> None:
+    """Complete a repeated `init`, which creates no tokens and cannot print the recovery key."""
+    role = f"master {master.identity.name} of the cluster {master.identity.cluster}"
+    if is_running(here):
+        click.echo(f"this machine is {role}; nothing has changed")
+        return
+    start(here)
+    click.echo(f"started {role}")
+
+
+def _find_master(here: Machine, cluster: str | None) -> OwnIdentity | None:
+    """Return the identity of this machine's master, if it belongs to this cluster."""
     is_founded = here.settings.exists() and not (here.identity / FOUNDING_FILE).exists()
     if not is_founded or not here.has_data():
         return None
     master = load_identity(here.identity)
     if master is None or cluster not in {None, master.identity.cluster}:
         return None
-    if set(masters_in(here.identity)) != {master.identity.name}:
+    return master
+
+
+def _find_only_master(here: Machine, cluster: str | None) -> OwnIdentity | None:
+    """Return the identity of this machine's master, if it alone forms this cluster."""
+    master = _find_master(here, cluster)
+    if master is None or set(masters_in(here.identity)) != {master.identity.name}:
         return None
     return master
 

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import click
@@ -14,12 +15,13 @@ from trimast.auth.identity_directory import (
     CERTIFICATE_FILE,
     KEY_FILE,
     SEAL_FILE,
+    TlsFilesRefused,
     masters_in,
     read_authorities,
     write_identity,
     write_private,
 )
-from trimast.auth.own_identity import identity_in
+from trimast.auth.own_identity import OwnIdentity, identity_in
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.machines.admission import admit_master
 from trimast.cli.machines.directories import (
@@ -37,12 +39,14 @@ from trimast.cli.machines.directories import (
 from trimast.cli.machines.startup import (
     CopyRefused,
     is_running,
+    is_up_to_date,
     last_id,
     reset_agent,
     start,
     start_command,
     stop,
 )
+from trimast.cli.machines.templates import boot_from_template
 from trimast.cli.machines.token_input import read_token, token_argument
 from trimast.model.addresses import host_in
 from trimast.model.identity import Identity, IdentityKind
@@ -54,6 +58,7 @@ from trimast.net.enrollment import (
     is_key_known,
     is_named_by,
     load_or_create_key,
+    renew_with_token,
 )
 from trimast.net.enrollment import join as enroll
 from trimast.net.listener import is_foreign_address
@@ -88,12 +93,14 @@ def join(
     """Add this machine to a cluster as a master or an agent, depending on the token.
 
     The token is read from standard input or a file. On a terminal, you are prompted for it.
+    With a file from `trimast template`, the command retries until it succeeds.
 
     The command can be repeated, after a failure or to change the addresses of this machine.
     """
     token = read_token(given)
     if master is not None:
-        token = replace(token, addresses=(master,))
+        # Machines that ask different addresses could elect two founders.
+        token = replace(token, addresses=(master,), charter="")
     if token.kind is IdentityKind.USER:
         raise InvalidUsage("this token is for a user: use trimast login")
     if replaced and (token.kind is not IdentityKind.MASTER or not starts):
@@ -102,7 +109,13 @@ def join(
         )
     here = machine(directory, token.kind)
     endpoint = _endpoint(here, token, address, bind)
-    join_cluster(here, token, endpoint, chosen_id=chosen_id, starts=starts, replaced=replaced)
+    attempt = partial(
+        join_cluster, here, endpoint=endpoint, chosen_id=chosen_id, starts=starts, replaced=replaced
+    )
+    if token.is_template:
+        boot_from_template(here, token, endpoint, attempt, chosen_id=chosen_id, starts=starts)
+    else:
+        attempt(token)
 
 
 def join_cluster(
@@ -123,6 +136,12 @@ def join_cluster(
         # The masters in the token may have moved or been replaced since.
         stored = (member["http"] for member in masters_in(here.identity).values())
         token = replace(token, addresses=tuple(dict.fromkeys([*token.addresses, *stored])))
+        if not replaced and (joined := _find_unchanged(here, token, endpoint, chosen_id)):
+            if token.kind is IdentityKind.MASTER and starts:
+                with cli_errors():
+                    admit_master(here, joined.name, endpoint, replaced)
+            click.echo(f"this machine is {joined.kind} {joined.name}; nothing has changed")
+            return
     with _enrollment_errors():
         if is_returning and token.kind is IdentityKind.MASTER and starts:
             name, has_changed = _enroll_returning_master(here, token, endpoint, chosen_id or "")
@@ -155,6 +174,26 @@ def join_cluster(
             admit_master(here, name, endpoint, replaced)
 
 
+def _find_unchanged(
+    here: Machine, token: JoinToken, endpoint: Endpoint, chosen_id: str | None
+) -> Identity | None:
+    """Return this machine's identity if it runs as wanted, and the cluster accepts it as it is."""
+    if not here.is_at(endpoint) or not is_up_to_date(here):
+        return None
+    try:
+        credentials = OwnIdentity(here.identity)
+        cluster = run_async(lambda: renew_with_token(token, credentials.private_key))
+    except (TlsFilesRefused, CannotEnroll):
+        return None
+    stored = {master["http"] for master in masters_in(here.identity).values()}
+    knows_masters = stored >= {master["http"] for master in cluster.masters.values()}
+    is_trusted = credentials.is_valid() and credentials.authorities_pem == cluster.authorities_pem
+    name = credentials.identity.name
+    if not knows_masters or not is_trusted or chosen_id not in {None, name}:
+        return None
+    return credentials.identity
+
+
 @contextmanager
 def _enrollment_errors() -> Iterator[None]:
     try:
@@ -165,15 +204,9 @@ def _enrollment_errors() -> Iterator[None]:
 
 def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | None) -> Endpoint:
     """Return the endpoint of the options or, without any, that of an earlier run if it is valid."""
-    settings = here.read_settings()
-    if token.kind is IdentityKind.MASTER:
-        bound = settings.get("host")
-        advertised = settings.get("advertise")
-    else:
-        bound = settings.get("http_host")
-        advertised = settings.get("hostname")
-    if address is None and bind is None and bound and not is_foreign_address(bound):
-        return Endpoint(advertised or bound, bound, settings.get("follow_address", False))
+    stored = here.read_endpoint()
+    if address is None and bind is None and stored and not is_foreign_address(stored.bound):
+        return stored
     return choose_endpoint(address, bind, [host_in(master) for master in token.addresses])
 
 
@@ -254,6 +287,7 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
         here.identity,
         authorities_pem=enrolled.authorities_pem,
         certificate_pem=enrolled.certificate_pem,
+        names=enrolled.names,
         key_pem=key_to_pem(key),
         masters=masters,
     )

@@ -82,6 +82,7 @@ def login(given: str, master: str | None, address: str | None) -> None:
         clusters_directory() / identity.cluster,
         authorities_pem=enrolled.authorities_pem,
         certificate_pem=enrolled.certificate_pem,
+        names=enrolled.names,
         key_pem=key_to_pem(key),
         masters=enrolled.masters,
     )
@@ -123,6 +124,7 @@ def _follow_cluster(address: str) -> None:
             known.directory,
             authorities_pem=enrolled.authorities_pem,
             certificate_pem=enrolled.certificate_pem,
+            names=enrolled.names,
             masters=enrolled.masters,
         )
         _remember_balancer(known.directory, address, enrolled)

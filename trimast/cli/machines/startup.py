@@ -88,6 +88,17 @@ def is_running(machine: Machine) -> bool:
     return _find_process(machine) is not None
 
 
+def is_up_to_date(machine: Machine) -> bool:
+    """Return whether the process runs with its present settings, and an agent was accepted."""
+    if not is_running(machine):
+        return False
+    ready = _ready(machine)
+    is_accepted = ready.get("registered") and not ready.get("distrusted")
+    if machine.kind == "agent" and not is_accepted:
+        return False
+    return machine.settings.stat().st_mtime_ns <= machine.ready_file.stat().st_mtime_ns
+
+
 def stop(machine: Machine) -> None:
     """Stop the process if it runs. The tasks of an agent keep running."""
     unit = f"trimast-{machine.kind}"

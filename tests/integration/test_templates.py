@@ -1,0 +1,179 @@
+"""Machines that boot from templates, and commands that a provisioning tool repeats."""
+
+import asyncio
+import json
+import shutil
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+from random import Random
+from subprocess import Popen
+from typing import Any
+
+import pytest
+
+from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
+from tests.harness.conditions import eventually
+from trimast.auth.identity_directory import read_authorities, write_masters
+from trimast.auth.own_identity import OwnIdentity
+from trimast.cli.machines.directories import addresses_at
+from trimast.net.leader_finder import LeaderFinder
+
+Boot = Callable[[Path], Popen[str]]
+NAME = "masters.invalid"
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def boot(cluster: JoinedCluster) -> Iterator[Boot]:
+    """Yield a function that begins `trimast join` on a new machine."""
+
+    def begin(template: Path) -> Popen[str]:
+        machine = cluster.directory / f"machine-{len(cluster.machines) + 1}"
+        cluster.machines.append(machine)
+        arguments = ("join", str(template), *options_of(cluster, machine))
+        process = stack.enter_context(cluster.begin(*arguments, user=machine.name))
+        stack.callback(process.kill)
+        return process
+
+    with ExitStack() as stack:
+        yield begin
+
+
+def options_of(cluster: JoinedCluster, machine: Path) -> tuple[str, ...]:
+    return ("--dir", str(machine), "--address", cluster.address(machine))
+
+
+def create(cluster: JoinedCluster, hosts: int, *options: str) -> Path:
+    directory = cluster.directory / "templates"
+    masters = ",".join(f"{cluster.network}.{number + 1}" for number in range(hosts))
+    cluster.run("template", "create", "--dir", str(directory), "--masters", masters, *options)
+    return directory
+
+
+def finish(process: Popen[str]) -> str:
+    output, errors = process.communicate(timeout=WAIT_MAX_S)
+    assert process.returncode == 0, errors
+    return output
+
+
+def wait_for_notice(process: Popen[str], text: str) -> None:
+    assert process.stderr is not None
+    assert any(text in line for line in process.stderr)
+
+
+def test_a_cluster_boots_from_templates_and_fills_a_vacancy(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    templates = create(cluster, 5, "--masters-from", f"{cluster.network}.0/24,127.0.0.1")
+    agent = boot(templates / "agent")
+    wait_for_notice(agent, "waiting")
+    masters = [boot(templates / "master") for _ in range(3)]
+    assert sum("founded" in finish(master) for master in masters) == 1
+    finish(agent)
+    cluster.run("login", str(templates / "admin"))
+    assert eventually(lambda: len(json.loads(cluster.run("masters", "--json"))) == 3)
+    assert "token" not in cluster.run("status")
+    assert "template" in cluster.run("audit")
+
+    for kind, machine in zip(("agent", "master"), cluster.machines, strict=False):
+        pid = cluster.pid(machine, kind)
+        repeated = cluster.run("join", str(templates / kind), *options_of(cluster, machine))
+        assert "nothing has changed" in repeated
+        assert cluster.pid(machine, kind) == pid
+
+    successor = boot(templates / "master")
+    wait_for_notice(successor, "no vacancy")
+    cluster.kill(cluster.leader())
+    assert "m4" in finish(successor)
+
+
+def test_empty_masters_name_the_restore_once_the_right_to_found_has_expired(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    templates = create(cluster, 1, "--size", "1", "--found-within", "1ms")
+    wait_for_notice(boot(templates / "master"), "trimast init --restore")
+
+
+@pytest.mark.long
+def test_templates_survive_a_rotation_and_end_with_a_lockout(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    templates = create(cluster, 1, "--size", "1", "--spares", "1")
+    finish(boot(templates / "master"))
+    cluster.run("login", str(templates / "admin"))
+    identity = cluster.machines[0] / "master/identity"
+    first_authority = read_authorities(identity)
+    for _ in range(3):
+        cluster.run("tls", "rotate")
+    assert eventually(lambda: first_authority not in read_authorities(identity))
+    finish(boot(templates / "agent"))
+    finish(boot(templates / "master"))
+
+    cluster.run("stop", "--dir", str(cluster.machines[2]), "--force")
+    assert "template issue" in cluster.run("lockout", "--since", "1h", "--yes", "--keep", "m1")
+    wait_for_notice(boot(templates / "master"), "template issue")
+    issued = cluster.directory / "issued"
+    limits = ("--masters", f"{cluster.network}.1", "--masters-from", "192.0.2.0/24")
+    cluster.run("template", "issue", str(issued), *limits)
+    finish(boot(issued / "agent"))
+    wait_for_notice(boot(issued / "master"), "does not admit machines from")
+
+
+def test_a_login_that_knows_no_present_master_finds_the_cluster_by_its_name(
+    cluster: JoinedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.set_up("init")
+    cluster.run("template", "issue", str(cluster.directory / "issued"), "--masters", NAME)
+    cluster.log_in("alice", "developer")
+    resolve = socket.getaddrinfo
+
+    def resolve_name(host: str, *arguments: Any, **options: Any) -> list[Any]:
+        hosts = [host]
+        if host == NAME:
+            hosts = [f"{cluster.network}.98", f"{cluster.network}.1"]
+        return [record for name in hosts for record in resolve(name, *arguments, **options)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve_name)
+    login = cluster.directory / "users/alice/trimast"
+    replaced = addresses_at(f"{cluster.network}.99")
+
+    async def find_like_an_agent() -> str:
+        finder = LeaderFinder([replaced["grpc"]], random=Random(0), identity=OwnIdentity(login))
+        finder.agent = "a1"
+        try:
+            return (await finder.find(WAIT_MAX_S)).master_id
+        finally:
+            await finder.close()
+
+    write_masters(login, {"m0": replaced})
+    assert asyncio.run(find_like_an_agent()) == "m1"
+    for command in ("jobs", "masters"):
+        write_masters(login, {"m0": replaced})
+        cluster.let_expire(login)
+        cluster.run(command, user="alice")
+
+
+@pytest.mark.long
+def test_masters_that_have_all_moved_find_each_other(cluster: JoinedCluster) -> None:
+    for_masters, _ = TOKEN.findall(cluster.set_up("init"))
+    for _ in range(2):
+        cluster.set_up("join", for_masters)
+    assert "nothing has changed" in cluster.run("init", *options_of(cluster, cluster.machines[0]))
+    for machine in cluster.machines:
+        cluster.kill(machine)
+    peers = ",".join(f"m{number}={cluster.network}.1{number}" for number in (1, 2, 3))
+    for machine in cluster.machines:
+        cluster.run("start", "--dir", str(machine), "--peers", peers)
+    shutil.rmtree(cluster.directory / "users/admin/trimast")
+    moved = {f"{cluster.network}.1{number}:5052" for number in (1, 2, 3)}
+    cluster.run("token", "agent", "--timeout", "30")
+    assert eventually(
+        lambda: {row["grpc"] for row in json.loads(cluster.run("masters", "--json"))} == moved
+    )

@@ -1,0 +1,45 @@
+"""The part of a template that lets masters found a cluster."""
+
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from typing import Final
+
+import msgspec
+
+from trimast.model.access import TokenRecord
+from trimast.model.join_token import BadToken
+from trimast.model.value import Value
+
+FIRST_ADMIN: Final = "admin"
+RESTORE_ADVICE: Final = (
+    "if all masters are lost, restore a backup with `trimast init --restore BACKUP`, and then "
+    "write new templates with `trimast template issue`"
+)
+
+
+class Charter(Value):
+    """The description of a cluster that does not exist yet. It contains no secret.
+
+    Attributes:
+        size: The wanted number of voting masters.
+        expires_at_ms: The end of the right to found, in milliseconds since the Unix epoch.
+        recovery_recipient: The public half of the recovery key.
+        tokens: The cluster's templates, to which the founder adds their sealed key.
+    """
+
+    cluster: str
+    size: int
+    expires_at_ms: int
+    recovery_recipient: str
+    tokens: tuple[TokenRecord, ...]
+
+
+def format_charter(charter: Charter) -> str:
+    return urlsafe_b64encode(msgspec.msgpack.encode(charter)).decode("ascii")
+
+
+def parse_charter(text: str) -> Charter:
+    """Parse the `charter` of a `JoinToken`, or raise BadToken."""
+    try:
+        return msgspec.msgpack.decode(urlsafe_b64decode(text), type=Charter)
+    except (ValueError, msgspec.DecodeError):
+        raise BadToken("the template is incomplete; copy the whole file") from None
