@@ -253,9 +253,10 @@ def test_a_thief_keeps_nothing_and_tasks_keep_running(
         printed, errors = lockout.communicate()
         assert is_switched(), errors
     if is_interrupted:
+        # Unlike `status`, this command waits for the election after the restart.
+        assert "lockout --resume" in cluster.run("tls", "rotate", code=1)
         with cluster.begin("status") as status:
             assert "lockout --resume" in status.communicate()[0]
-        assert "lockout --resume" in cluster.run("tls", "rotate", code=1)
         cluster.restart(worker, "agent")  # It renews at its start, which saves the test a minute.
         printed += cluster.run("lockout", "--resume")
     else:
