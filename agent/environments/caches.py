@@ -358,8 +358,10 @@ class UserCache:
         trash = self.path / TRASH
         try:
             trash.mkdir(PRIVATE, exist_ok=True)
-            if path.parent != self.home:  # There, the user could replace it with a symlink.
-                path.chmod(PRIVATE)  # Only root can move a directory that is not writable.
+            # Only root can move a directory that is not writable. Any other agent has the uid of
+            # its tasks, so they would gain nothing by replacing the path with a symlink.
+            if os.geteuid() != 0:
+                path.chmod(PRIVATE)
             path.rename(trash / os.urandom(8).hex())
         except OSError as error:
             if error.errno in DISK_FULL_ERRNOS:  # There is no room even for another name.

@@ -42,6 +42,9 @@ REVIEWED: Final = {
         sandbox/sandboxes:open_to_container sandbox/sandboxes:_close_to_containers
         sandbox/sandboxes:owner_of sandbox/volumes:_hand_over
     """,
+    "It does so only in an agent that has the rights of its tasks.": """
+        environments/caches:_move_to_trash
+    """,
     "It uses a cache or the files of a build, whose names are in directories of the agent.": """
         environments/builds:create environments/builds:write environments/builds:read_log
         environments/builds:_provide_uv
