@@ -26,6 +26,7 @@ def of(news: Plain) -> tuple[str, str, int | None, int | None]:
 
 def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
     greeting = rig.connect()
+    assert isinstance(greeting.pop("can_mount"), bool)  # It depends on the privileges.
     assert greeting == {
         "type": "Greeting",
         "version": 1,
