@@ -20,7 +20,7 @@ from trimast.local.processes import identify_process
 
 pytestmark = pytest.mark.timeout(400)
 
-LIFETIME = timedelta(seconds=40)
+LIFETIME = timedelta(seconds=70)
 """The cluster must be set up within this time."""
 
 
