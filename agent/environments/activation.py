@@ -30,7 +30,8 @@ class Activation(Value):
         activated["TRIMAST_PYTHON"] = f"{self.venv}/bin/python"
         activated["PATH"] = _join(f"{self.venv}/bin", variables.get("PATH", ""))
         if self.import_paths:
-            activated["PYTHONPATH"] = _join(*self.import_paths, variables.get("PYTHONPATH", ""))
+            # They stand for an editable installation, which Python searches after PYTHONPATH.
+            activated["PYTHONPATH"] = _join(variables.get("PYTHONPATH", ""), *self.import_paths)
         return activated
 
 
