@@ -87,12 +87,31 @@ class Nomad:
                 return
             await asyncio.sleep(POLL_S)
 
+    async def find_leader(self) -> int:
+        """Return the number of the leading server."""
+        return self._number_at(await self._ask("status/leader"))
+
+    async def list_voters(self) -> set[int]:
+        """Return the numbers of the voting servers, or an empty set while no leader responds."""
+        configuration = await self._ask("operator/raft/configuration")
+        if configuration is None:
+            return set()
+        servers = configuration["Servers"]
+        return {self._number_at(server["Address"]) for server in servers if server["Voter"]}
+
+    async def add_server(self) -> None:
+        """Start one more server, with a new name and an empty directory."""
+        self._servers.append(_Ports(*free_ports(3, Random())))
+        self.servers.append(self._start_server(len(self.servers)))
+
+    def kill_server(self, number: int) -> None:
+        self.servers[number].kill()
+
     async def kill_leader(self) -> int:
         """Returns the wall clock at the kill, in ns."""
-        leader = await self._ask("status/leader")
-        self._killed = [f"{HOST}:{each.rpc}" for each in self._servers].index(leader)
+        self._killed = await self.find_leader()
         killed_ns = time.time_ns()
-        self.servers[self._killed].kill()
+        self.kill_server(self._killed)
         return killed_ns
 
     async def revive(self) -> None:
@@ -100,6 +119,9 @@ class Nomad:
         self.servers[self._killed].wait()
         self.servers[self._killed] = self._start_server(self._killed)
         await self._wait_until_whole()
+
+    def _number_at(self, address: str) -> int:
+        return [f"{HOST}:{ports.rpc}" for ports in self._servers].index(address)
 
     async def _wait_until_whole(self) -> None:
         async with asyncio.timeout(START_TIMEOUT_S):
