@@ -68,6 +68,7 @@ REST_PATHS: Final = (
     "tests/simulation/cluster/test_process_faults.py",
     "tests/simulation/cluster/test_progress.py",
     "tests/simulation/cluster/test_random_jobs.py",
+    "tests/simulation/raft/test_autopilot.py",
     "tests/simulation/raft/test_enumerated_faults.py",
     "tests/simulation/raft/test_progress.py",
     "tests/simulation/raft/test_short_disks.py",

@@ -1,0 +1,193 @@
+"""The autopilot under pairs of faults, flapping and returning masters, and broken variants of it.
+
+Every run also checks what `piloted` and `World` do: each configuration has one successor, each
+index has one entry, reads and writes are linearizable, and no change lowers the healthy voters.
+"""
+
+import os
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+import pytest
+
+from tests.simulation.raft.fault_pairs import Fault, list_faults
+from tests.simulation.raft.lasting_faults import RECOVERY_S
+from tests.simulation.raft.ledger import Violation
+from tests.simulation.raft.piloted import PilotedQuorum, PilotedReplica, piloted
+from tests.simulation.raft.promise import check_commits
+from tests.simulation.raft.world import address_of
+from tests.simulation.seeds import long_if_in, with_long
+from trimast.master.autopilot import pilot, policy
+from trimast.model.autopilot import MasterCondition
+from trimast.replication.membership import Member
+from trimast.replication.reconfiguration.participation import Participation
+
+SEEDS: Final = int(os.environ.get("SEEDS", "40"))
+SHAPES: Final = (("abc", "de"), ("abc", "d"), ("abc", "de"), ("abcde", "fg"))
+"""The voters and the spares."""
+DEATHS: Final = ("kill", "power_loss", "sigstop", "isolated")
+
+
+def draw_fault(quorum: PilotedQuorum, names: str = "") -> Fault:
+    return quorum.world.random.choice(list_faults(names or "".join(quorum.world.replicas)))
+
+
+def run_into_change(quorum: PilotedQuorum) -> None:
+    """Stop time at a random step of the next change of the voters, if one begins soon."""
+    world = quorum.world
+
+    def is_changing() -> bool:
+        leaders = [replica for replica in world.replicas.values() if replica.is_raft_leader]
+        return any(leader.engine._instance.member_changer.is_in_progress for leader in leaders)
+
+    world.run(2 * RECOVERY_S, until=is_changing)
+    world.run(world.random.expovariate(1 / 0.008))
+
+
+@pytest.mark.parametrize("seed", with_long(range(5 * SEEDS), short=2))
+def test_the_quorum_heals_under_two_faults(seed: int) -> None:
+    zones = "xxyzzyx" if seed % 3 == 0 else ""
+    with piloted(seed, *SHAPES[seed % len(SHAPES)], zones=zones) as quorum:
+        random = quorum.world.random
+        faults = [draw_fault(quorum, quorum.voters), draw_fault(quorum)]
+        random.shuffle(faults)
+        quorum.inject(faults[0])
+        quorum.run(random.choice((0.0, 0.5, 4.0, RECOVERY_S)))
+        quorum.inject(faults[1])
+        quorum.run(2 * RECOVERY_S)
+        quorum.check_heals()
+
+
+@pytest.mark.parametrize("seed", with_long(range(5 * SEEDS), short=2))
+def test_the_quorum_heals_after_a_fault_during_a_swap(seed: int) -> None:
+    with piloted(seed, *SHAPES[seed % len(SHAPES)]) as quorum:
+        random = quorum.world.random
+        quorum.inject(Fault(random.choice(DEATHS), random.choice(quorum.voters)))
+        run_into_change(quorum)
+        if random.random() < 0.5:
+            quorum.end_faults()
+        quorum.inject(draw_fault(quorum))
+        quorum.run(4.0)
+        quorum.check_heals()
+
+
+@pytest.mark.parametrize("seed", with_long(range(SEEDS), short=1))
+def test_faults_that_come_and_go_never_split_the_cluster(seed: int) -> None:
+    with piloted(seed, *SHAPES[seed % len(SHAPES)]) as quorum:
+        random = quorum.world.random
+        for _ in range(6):
+            quorum.inject(Fault(random.choice(DEATHS), random.choice(quorum.voters)))
+            quorum.inject(draw_fault(quorum))
+            quorum.run(random.uniform(1.0, 6.0))
+            quorum.end_faults()
+            quorum.run(random.uniform(0.0, 2.0))
+
+
+@pytest.mark.parametrize("seed", with_long(range(SEEDS), short=1))
+def test_replaced_masters_return_as_spares_and_form_no_second_cluster(seed: int) -> None:
+    with piloted(seed, "abc", "") as quorum:
+        world = quorum.world
+        for victim, replacement in zip(world.random.sample("abc", 3), "def", strict=True):
+            quorum.inject(Fault(world.random.choice(("kill", "power_loss", "sigstop")), victim))
+            quorum.join(replacement)
+            quorum.check_heals()
+        assert quorum.voters == "def"
+        quorum.end_faults()
+        world.partition("abc", "def")
+        quorum.run(5.0)
+
+
+@pytest.mark.parametrize("seed", with_long(range(SEEDS // 4), short=1))
+def test_a_minority_with_all_spares_changes_nothing(seed: int) -> None:
+    with piloted(seed, "abc", "de") as quorum:
+        quorum.world.partition("ade", "bc", at_once=seed % 2 == 0)
+        quorum.run(6.0)
+        assert quorum.voters == "abc"
+
+
+@pytest.mark.parametrize("seed", with_long(range(SEEDS // 4), short=0))
+def test_masters_that_flap_are_swapped_less_and_less(seed: int) -> None:
+    with piloted(seed, "abc", "d") as quorum:
+        for _ in range(12):
+            quorum.inject(Fault("kill", max(quorum.voters)))
+            quorum.run(4.0)
+            quorum.end_faults()
+            quorum.run(1.0)
+        if len(quorum.world.ledger.configurations) > 8:
+            raise Violation("flapping does not back off")
+
+
+@pytest.mark.parametrize("seed", with_long(range(SEEDS // 4), short=0))
+def test_votes_spread_to_healthy_spares_until_a_zone_may_fail(seed: int) -> None:
+    with piloted(seed, "abc", "def", zones="xxxyyz") as quorum:
+        quorum.inject(Fault("slow_disk", "d"))
+        quorum.run(4 * RECOVERY_S)
+        for name in "abc":
+            quorum.inject(Fault("power_loss", name))
+        check_commits(quorum.world, within_s=RECOVERY_S)
+
+
+# Broken variants.
+
+
+def ignore_impairments(patch: pytest.MonkeyPatch) -> None:
+    judge = pilot._judge
+    patch.setattr(pilot, "_judge", lambda peer, **facts: judge(replace(peer, health=None), **facts))
+    patch.setattr(policy, "SETTLED_S", 1.5 * RECOVERY_S)
+    test_votes_spread_to_healthy_spares_until_a_zone_may_fail(0)
+
+
+def demote_without_a_spare(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(policy, "_swap", lambda view: policy._demote(0, view))
+    test_replaced_masters_return_as_spares_and_form_no_second_cluster(0)
+
+
+def wait_for_the_dead(patch: pytest.MonkeyPatch) -> None:
+    patch.setitem(policy.GRACE_S, MasterCondition.UNREACHABLE, 3600.0)
+    test_replaced_masters_return_as_spares_and_form_no_second_cluster(0)
+
+
+def never_back_off(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(policy, "STABLE_FACTOR", 1)
+    test_masters_that_flap_are_swapped_less_and_less(0)
+
+
+def send_spares_no_log(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Participation, "set_roster", lambda _self, _roster: None)
+    test_a_minority_with_all_spares_changes_nothing(0)
+
+
+def swap_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
+    steer = PilotedReplica.steer
+
+    def steer_alone(replica: PilotedReplica) -> None:
+        known = replica.membership.configuration
+        if known.number == 1 and replica.engine.open_sessions == {"d", "e"}:
+            members = {name: Member(f"{name}1", address_of(name)) for name in "ade"}
+            index = replica.applied_index
+            term = replica.wal.term_at(index) or 0
+            forced = replace(known, number=2, members=members, base_index=index, base_term=term)
+            replica.engine._participation.seal_applied(forced)
+        steer(replica)
+
+    patch.setattr(PilotedReplica, "steer", steer_alone)
+    test_a_minority_with_all_spares_changes_nothing(0)
+
+
+VARIANTS: Final[dict[Callable[[pytest.MonkeyPatch], None], str]] = {
+    ignore_impairments: "lowers the healthy voters",
+    demote_without_a_spare: "not the wanted number",
+    swap_without_a_quorum: "applied another entry",
+    wait_for_the_dead: "does not heal",
+    never_back_off: "does not back off",
+    send_spares_no_log: "does not follow",
+}
+
+
+@pytest.mark.parametrize("variant", long_if_in(VARIANTS, list(VARIANTS)[3:]))
+def test_a_broken_autopilot_is_noticed(
+    variant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with pytest.raises(Violation, match=VARIANTS[variant]):
+        variant(monkeypatch)
