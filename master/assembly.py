@@ -360,7 +360,7 @@ def _build_servers(
         replicator.validate_complete,
         access.has_rules,
     )
-    prometheus.register(QuorumCollector(replica.own_id, health.members, health.availability))
+    prometheus.register(QuorumCollector(replica.own_id, health))
     app = _new_guarded_application(config, replica, health)
     addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
     uploads = FileRoutes(content, limits, replica.leader_check.directory)
@@ -526,6 +526,7 @@ def _mount_api(
         MasterRoutes(leader_check, leader.autopilot.change_manually),
         AutopilotRoutes(leader.autopilot),
         StatusRoutes(
+            autopilot=leader.autopilot,
             config=config,
             leader_check=leader_check,
             health=health,

@@ -150,6 +150,7 @@ class MembershipStatus:
             member has not connected since this replica started.
         is_spare: Whether this replica is on the roster, but not in the configuration.
         is_changing: Whether this replica is making a change of members.
+        spares: The replicas that are on the roster, but not in the configuration.
     """
 
     configuration: Configuration
@@ -159,6 +160,7 @@ class MembershipStatus:
     command_versions: Mapping[str, int | None] = field(default_factory=dict)
     is_spare: bool = False
     is_changing: bool = False
+    spares: Mapping[str, NewMember] = field(default_factory=dict)
 
 
 # Quorum sizes. Every guarantee of Raft depends on any two majorities sharing a member.

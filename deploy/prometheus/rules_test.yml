@@ -549,6 +549,33 @@ tests:
             exp_annotations:
               summary: "Master m3 of c runs, but is impaired: disk_stalled."
               runbook_url: "docs/runbook.md#trimastmasterimpaired"
+  # A spare cannot be promoted. Its scrapes do not hide that those of a voter fail.
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_autopilot_waiting{cluster="c", instance="h1", reason="changing"}', values: "1x5 0x9"}
+      - {series: 'trimast_master_autopilot_waiting{cluster="c", instance="h1", reason="backoff"}', values: "0x5 1x9"}
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m1"}', values: "1x15"}
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m2"}', values: "1x15"}
+      - {series: 'trimast_master_spare_healthy{cluster="c", instance="h1", master="m4"}', values: "1x15"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x15"}
+      - {series: 'trimast_master_info{cluster="c", instance="h4", master="m4"}', values: "1x15"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: TrimastAutopilotStuck}
+      - {eval_time: 11m, alertname: TrimastMasterDown}
+      - eval_time: 11m
+        alertname: TrimastAutopilotStuck
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "The autopilot of c cannot complete a change of the voters."
+              runbook_url: "docs/runbook.md#trimastautopilotstuck"
+      - eval_time: 11m
+        alertname: TrimastScrapesFail
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, role: master}
+            exp_annotations:
+              summary: "Prometheus cannot scrape 1 masters of c that are running."
+              runbook_url: "docs/runbook.md#trimastscrapesfail"
   # A master was replaced, and Prometheus still has the old one as a target.
   - interval: 1m
     input_series:

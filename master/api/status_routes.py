@@ -13,6 +13,7 @@ from trimast.master.api.drill_routes import is_owner
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.redaction import redact_summary
 from trimast.master.api.router import Call, route
+from trimast.master.autopilot.driver import AutopilotDriver
 from trimast.master.config import MasterConfig
 from trimast.master.content.quorum import ContentQuorum
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
@@ -20,6 +21,7 @@ from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.recovery.online_backups import backup_error
 from trimast.master.registry.agent_lifecycle import AgentPhase
+from trimast.master.registry.failovers import list_roster
 from trimast.master.registry.records import AgentRecord
 from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth
@@ -36,6 +38,7 @@ from trimast.model.status import (
     CLUSTER_STATUS_PATH,
     TARGETS_PATH,
     AgentSummary,
+    AutopilotDecision,
     BackupSummary,
     ClusterSummary,
     MasterStatus,
@@ -97,7 +100,9 @@ class StatusRoutes:
         content_quorum: ContentQuorum,
         certificates: Callable[[], Mapping[str, float]],
         admission: Admission,
+        autopilot: AutopilotDriver,
     ) -> None:
+        self._autopilot = autopilot
         self._config = config
         self._leader_check = leader_check
         self._clock_ms = leader_check.leadership.registry_log.clock.read
@@ -145,6 +150,7 @@ class StatusRoutes:
             clock_ms=wall_ms(),
             certificates={n: round(1000 * at_s) for n, at_s in self._certificates().items()},
             members=self._health.members(),
+            spares=self._health.spares(),
             impairment=status.health.impairment,
             can_commit=status.can_commit,
             files_error=self._health.validate_files() or "",
@@ -183,7 +189,16 @@ class StatusRoutes:
             underreplicated_jobs=dict(self._content_quorum.scarce_jobs),
             orphans=count_orphans(registry),
             is_locking_out=registry.access.is_locking_out,
+            roster=[master.name for master in list_roster(registry)],
+            autopilot=self._autopilot.status(),
+            autopilot_decision=self._find_last_decision(),
         )
+
+    def _find_last_decision(self) -> AutopilotDecision | None:
+        record = self._reader.registry.autopilot
+        if not record.last_decision:
+            return None
+        return AutopilotDecision(record.last_decision, record.decided_at_ms)
 
     def _list_master_tokens(self) -> list[MasterToken]:
         now_ms = self._clock_ms()
@@ -263,6 +278,7 @@ class StatusRoutes:
         """
         if role == "master":
             targets = [master.http for master in self._leader_check.directory.masters.values()]
+            targets += [spare.http for spare in self._health.spares()]
         else:
             self._require_current()
             targets = [

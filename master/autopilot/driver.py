@@ -2,21 +2,25 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
-import structlog
-
 from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.autopilot.pilot import STEP_S, Autopilot, Fleet
-from trimast.master.autopilot.policy import Change, Goal, Wait
+from trimast.master.autopilot.policy import Change, Goal
+from trimast.master.autopilot.reporter import AutopilotReporter
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.auth import RecordAction, RevokeIdentity
+from trimast.master.registry.auth import RevokeIdentity
 from trimast.master.registry.command import Command
-from trimast.master.registry.failovers import SIZE_DEFAULT, ConfigureAutopilot, list_roster
+from trimast.master.registry.failovers import (
+    SIZE_DEFAULT,
+    ConfigureAutopilot,
+    RecordAutopilotDecision,
+    list_roster,
+)
 from trimast.master.registry.state import RegistryState
 from trimast.master.replica import Replica
 from trimast.master.server.leader_check import await_callback
@@ -35,8 +39,6 @@ from trimast.replication.membership import (
     PeerAddress,
 )
 
-log = structlog.get_logger()
-
 DRILL_RECOVERY_MS: Final = 30_000
 """How long after the fault of a drill its master still counts as stopped on purpose."""
 
@@ -47,9 +49,6 @@ class AutopilotDriver:
     Args:
         is_provisioned: Whether masters get their keys from files, with which they may always
             return. Such keys are never revoked automatically.
-
-    Attributes:
-        observers: Called with each automatic change of the voters, and its outcome.
     """
 
     def __init__(
@@ -61,12 +60,12 @@ class AutopilotDriver:
         self._requests = requests
         self._is_provisioned = is_provisioned
         self._author = audit_name(IdentityKind.MASTER, replica.own_id)
-        self._pilot = Autopilot(self._log, self._on_outcome)
+        self._reporter = AutopilotReporter(self._record, self.status)
+        self._pilot = Autopilot(self._log, self._reporter.on_outcome)
         self._fleet = Fleet(roster={})
         self._fleet_version: object = None
-        self._logged: Change | Wait | None = None
         self._to_forget: str | None = None
-        self.observers: Final[list[Callable[[Change, ChangeOutcome], None]]] = []
+        replica.prometheus.register(self._reporter)
 
     def status(self) -> AutopilotStatus | None:
         """Return the status, or None on a follower and in a cluster that has no autopilot."""
@@ -146,17 +145,13 @@ class AutopilotDriver:
         self._to_forget = None
         if isinstance(decision, Change) and decision.action is Action.FORGET:
             [self._to_forget] = decision.remove
-        if decision != self._logged and record.size and self._log.status().leading:
-            self._logged = decision
-            self._report(decision)
+        is_steering = record.size > 0 and self._replica.leadership.leader is not None
+        self._reporter.on_decision(decision if is_steering else None, time.monotonic())
 
-    def _report(self, decision: Change | Wait) -> None:
-        if isinstance(decision, Wait):
-            log.info("autopilot_waits", reason=decision.reason, detail=decision.detail)
-            return
-        log.warning("autopilot_decided", action=decision.action, detail=decision.detail)
-        record = RecordAction(f"autopilot: {decision.detail}")
-        self._replica.leadership.submit(CommandRequested(0, record, by=self._author))
+    def _record(self, decision: RecordAutopilotDecision) -> None:
+        # Only commands with an author appear in the audit log.
+        author = "" if decision.is_wait else self._author
+        self._replica.leadership.submit(CommandRequested(0, decision, by=author))
 
     def _read_fleet(self) -> Fleet:
         version = (self._registry.access.version, self._registry.autopilot)
@@ -170,10 +165,6 @@ class AutopilotDriver:
         if self._replica.registry_log.clock.read() >= end_ms:
             return self._fleet
         return replace(self._fleet, excused=(changes.drill.master_id,))
-
-    def _on_outcome(self, change: Change, outcome: ChangeOutcome) -> None:
-        for observe in self.observers:
-            observe(change, outcome)
 
     async def _commit(self, command: Command, by: str = "") -> Refused | None:
         leader = self._replica.leadership.leader

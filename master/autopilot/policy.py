@@ -228,7 +228,8 @@ def _explain(goal: Goal, view: QuorumView) -> Wait:
         detail = f"{len(view.voters)} masters vote instead of {goal.size}: trimast master remove ID"
         return Wait(WaitReason.SURPLUS, detail)
     else:
-        return Wait(WaitReason.STEADY, "all voters are healthy")
+        names = ", ".join(voter.id for voter in view.voters)
+        return Wait(WaitReason.STEADY, f"all voters are healthy: {names}")
     usable = (MasterCondition.HEALTHY, MasterCondition.CATCHING_UP)
     missing = needed - sum(spare.condition in usable for spare in view.spares)
     if missing > 0:

@@ -21,6 +21,7 @@ from trimast.master.registry.ownership import owner_of_job
 from trimast.master.registry.pool_records import Stage
 from trimast.master.registry.records import FrameworkState
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.health import MasterHealth
 from trimast.master.views.agents.health import METRIC_STATES, metric_state
 from trimast.master.views.cluster_counts import offered_resources, total_resources, used_resources
 from trimast.master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
@@ -31,7 +32,7 @@ from trimast.model.ids import JobName
 from trimast.model.impairment import Impairment
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING
-from trimast.model.status import MemberHealth, failure_tolerance
+from trimast.model.status import failure_tolerance
 from trimast.model.strings import is_countable_lag
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import MIB
@@ -177,21 +178,16 @@ class StateCollector:
 class QuorumCollector:
     """A Prometheus collector for this master's id, and for what it knows of the quorum."""
 
-    def __init__(
-        self,
-        own_id: str,
-        members: Callable[[], Sequence[MemberHealth]],
-        availability: Callable[[], Mapping[str, bool]],
-    ) -> None:
+    def __init__(self, own_id: str, health: MasterHealth) -> None:
         self._own_id = own_id
-        self._members = members
-        self._availability = availability
+        self._health = health
 
     def collect(self) -> Iterator[Metric]:
         yield InfoMetricFamily(
             "trimast_master", "The id of this master.", value={"master": self._own_id}
         )
-        members = [member for member in self._members() if member.error is not None]
+        members = [member for member in self._health.members() if member.error is not None]
+        spares = [spare for spare in self._health.spares() if spare.error is not None]
         healthy = GaugeMetricFamily(
             "trimast_master_member_healthy",
             "1 while a master votes, responds and keeps up. Only the leader reports this.",
@@ -206,19 +202,27 @@ class QuorumCollector:
             "1 while a master runs, but is unhealthy for this reason. Only the leader reports it.",
             labels=["master", "reason"],
         )
+        healthy_spares = GaugeMetricFamily(
+            "trimast_master_spare_healthy",
+            "1 while a connected spare responds and keeps up. Only the leader reports this.",
+            labels=["master"],
+        )
+        for spare in spares:
+            healthy_spares.add_metric([spare.id], not spare.error)
         for member in members:
             healthy.add_metric([member.id], not member.error)
+        for member in (*members, *spares):
             for reason in Impairment:
                 impaired.add_metric([member.id, reason], member.impairment == reason)
         if members:
             count = sum(1 for member in members if not member.error)
             tolerance.add_metric([], failure_tolerance(count, len(members)))
-        yield from (healthy, impaired, tolerance)
+        yield from (healthy, healthy_spares, impaired, tolerance)
         yield from self._estimates()
 
     def _estimates(self) -> Iterator[Metric]:
         """Yield the metrics on which alerts fall back if the leader cannot be scraped."""
-        availability = self._availability()
+        availability = self._health.availability()
         available = GaugeMetricFamily(
             "trimast_master_member_available",
             "1 while a master is connected to this one and not impaired. Every master reports it.",

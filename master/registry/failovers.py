@@ -172,6 +172,32 @@ class ConfigureAutopilot(Command):
         return f"configure the autopilot: {', '.join(changes) or 'no change'}"
 
 
+class RecordAutopilotDecision(Command):
+    """Adds a decision of the autopilot to the events of all masters.
+
+    Attributes:
+        state: An `Action`, `refused`, or a `WaitReason`.
+        detail: The decision in words.
+        is_wait: Whether it is a decision to change nothing, which the registry does not keep.
+    """
+
+    SINCE: ClassVar[int] = 3
+
+    state: str
+    detail: str
+    is_wait: bool = False
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        if not self.is_wait:
+            state.autopilot = replace(
+                state.autopilot, last_decision=self.detail, decided_at_ms=commit.at_ms
+            )
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"autopilot: {self.detail}"
+
+
 def list_roster(state: RegistryState) -> list[IdentityRecord]:
     """Return the masters that the autopilot may use, in the order in which they have joined."""
     if not state.autopilot.size:

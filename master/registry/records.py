@@ -460,11 +460,15 @@ class AutopilotRecord(Value):
         is_on: Whether it may take the vote from a master.
         size: The wanted number of voters, or 0 while the cluster has no autopilot.
         removed: The masters that an operator has removed, which must not become spares.
+        last_decision: The last change that it has begun or given up, in words; or "".
+        decided_at_ms: The wall-clock time of that decision, for display only.
     """
 
     is_on: bool = False
     size: int = 0
     removed: tuple[str, ...] = ()
+    last_decision: str = ""
+    decided_at_ms: int = 0
 
 
 class ClusterIdentity(Value):

@@ -83,6 +83,27 @@ class MasterHealth:
             for name in sorted(membership.configuration.members or addresses)
         ]
 
+    def spares(self) -> list[MemberHealth]:
+        """Return the spares that are connected to this master. Only a leader knows their health.
+
+        The other spares are mostly destroyed machines, which nobody should wait for or scrape.
+        """
+        replicated_log = self.leader_check.replicated_log
+        known = replicated_log.membership().spares
+        is_leading = replicated_log.status().leading
+        spares: list[MemberHealth] = []
+        for peer in self.peers():
+            name = peer.replica_id
+            if name not in known or not peer.connected:
+                continue
+            address = self.leader_check.directory.address_of(name, known[name])
+            error = None
+            if is_leading:
+                error = validate_follower(peer, learners=()) or ""
+            impairment = (peer.health or HealthReport()).impairment
+            spares.append(MemberHealth(name, address.http, address.grpc, error, impairment))
+        return spares
+
     def availability(self) -> dict[str, bool]:
         """Return whether each member is connected to this master and reports no impairment.
 

@@ -8,7 +8,7 @@ from trimast.model.addresses import host_in, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
 from trimast.net.http_peer import HttpPeer
-from trimast.replication.membership import Configuration, Member
+from trimast.replication.membership import Configuration, Member, NewMember
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -87,7 +87,7 @@ class PeerDirectory:
             self.own, grpc=join_host_port(host, grpc), http=join_host_port(host, http)
         )
 
-    def address_of(self, name: str, member: Member) -> MasterAddress:
+    def address_of(self, name: str, member: Member | NewMember) -> MasterAddress:
         grpc, slash, http = member.note.partition("/")
         if not slash:
             # Older configurations have no addresses.

@@ -24,6 +24,7 @@ from trimast.master.registry.agents import (
 )
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch, RecordInternalError
+from trimast.master.registry.failovers import ConfigureAutopilot, RecordAutopilotDecision
 from trimast.master.registry.frameworks import (
     AdmitFramework,
     MarkFrameworkDisconnected,
@@ -66,6 +67,7 @@ class Subject(StrEnum):
     TASK = "task"
     POOL = "pool"
     MACHINE = "machine"
+    AUTOPILOT = "autopilot"
 
 
 class LogEvent(Value):
@@ -139,6 +141,8 @@ def log_events(
         case RecordInternalError():
             detail = f"search its log for {command.request.hex()[:8]}"
             return [LogEvent(*at, Subject.LEADER, command.master_id, "internal error", detail)]
+        case ConfigureAutopilot() | RecordAutopilotDecision():
+            return [_autopilot_event(at, registry, command)]
         case ControlJob():
             detail = f"{command.job} was retried"
             revived = (
@@ -180,6 +184,15 @@ def log_events(
 
 _At = tuple[int, int]
 """The log index and the wall-clock time."""
+
+
+def _autopilot_event(
+    at: _At, registry: RegistryState, command: ConfigureAutopilot | RecordAutopilotDecision
+) -> LogEvent:
+    leader_id = registry.leader_id or ""
+    if isinstance(command, ConfigureAutopilot):
+        return LogEvent(*at, Subject.AUTOPILOT, leader_id, "configured", str(command)[:DETAIL_MAX])
+    return LogEvent(*at, Subject.AUTOPILOT, leader_id, command.state, command.detail[:DETAIL_MAX])
 
 
 def _backoff_events(at: _At, registry: RegistryState, agent_id: AgentId) -> list[LogEvent]:

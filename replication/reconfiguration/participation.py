@@ -82,6 +82,7 @@ class Participation:
             self._command_versions(),
             is_spare=self._membership.replica_id in self._spares,
             is_changing=self.instance.member_changer.is_in_progress,
+            spares=self._spares,
         )
 
     @property

@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
 
 
@@ -21,6 +21,26 @@ def find(cluster: JoinedCluster, *, is_voter: bool, condition: str = "healthy") 
         for master in show(cluster)["masters"]
         if (master["is_voter"], master["condition"]) == (is_voter, condition)
     ]
+
+
+def check_reports(cluster: JoinedCluster, *, spare: Path) -> None:
+    """Check what an operator sees after m3 has lost its vote to m1, and has returned."""
+    leader = f"master {cluster.address(cluster.leader())}:5050"
+    events = f"{leader} /v1/events?subject=autopilot"
+    swap = "swap m3, which is unreachable, for m1"
+    assert eventually(lambda: "healthy: m1, m2, m4" in response_to(cluster, "admin", events)[1])
+    assert swap in response_to(cluster, "admin", events)[1]
+    status = cluster.run("status")
+    assert "3 of 3 masters healthy, failure tolerance 1" in status
+    assert "Spares        m3 (healthy)" in status
+    assert "the loss of one zone can end the quorum" in status
+    assert f"ago: {swap}" in status
+    _, metrics = response_to(cluster, "admin", f"{leader} /metrics")
+    assert 'trimast_master_autopilot_waiting{reason="steady"} 1' in metrics
+    assert 'trimast_master_spare_healthy{master="m3"} 1' in metrics
+    assert "trimast_master_failure_tolerance 1" in metrics
+    _, targets = response_to(cluster, "admin", f"{leader} /v1/prometheus/targets?role=master")
+    assert f"{cluster.address(spare)}:5050" in targets
 
 
 def test_a_replacement_votes_so_that_a_second_death_is_survived(tmp_path: Path) -> None:
@@ -47,6 +67,7 @@ def test_a_replacement_votes_so_that_a_second_death_is_survived(tmp_path: Path) 
         assert eventually(lambda: find(cluster, is_voter=True) == ["m1", "m2", "m4"])
         cluster.revive(third)
         assert eventually(lambda: find(cluster, is_voter=False) == ["m3"])
+        check_reports(cluster, spare=third)
 
         # A master that an operator removes stays out, although it runs.
         cluster.run("master", "remove", "m1")

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
+from trimast.model.autopilot import AutopilotStatus
 from trimast.model.disk_use import UserDiskUse
 from trimast.model.jobs.results import is_in_store
 
@@ -19,7 +20,7 @@ BRAKE_REMEDY: Final = (
 
 @dataclass(frozen=True, slots=True)
 class MemberHealth:
-    """A member of the quorum.
+    """A member of the quorum, or a spare.
 
     Attributes:
         id: The id of the master.
@@ -61,6 +62,7 @@ class MasterStatus:
         can_commit: Whether it knows a leader, and a majority that can write follows that leader.
         files_error: Which files of jobs it still has to copy, or "". It can be ready meanwhile.
         own_error: Like `error`, but "" if it only lacks a majority that can write.
+        spares: The masters without a vote that are connected to it.
     """
 
     id: str
@@ -83,6 +85,7 @@ class MasterStatus:
     can_commit: bool = True
     files_error: str = ""
     own_error: str | None = None
+    spares: list[MemberHealth] = field(default_factory=list)
 
 
 class FailureKind(StrEnum):
@@ -282,6 +285,19 @@ class MasterToken:
 
 
 @dataclass(frozen=True, slots=True)
+class AutopilotDecision:
+    """A change that the autopilot has begun or given up.
+
+    Attributes:
+        detail: The decision in words.
+        at_ms: Its time, in milliseconds since the Unix epoch.
+    """
+
+    detail: str
+    at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterSummary:
     """The agents, work and backups of a cluster, according to the registry of one master.
 
@@ -298,6 +314,9 @@ class ClusterSummary:
         orphans: The number of unfinished jobs and frameworks of each user who was revoked, or may
             no longer run work.
         is_locking_out: Whether `trimast lockout` has begun, and has not finished.
+        roster: The ids of the masters that the autopilot may use, as voters or spares.
+        autopilot: Its status, or null without a leader or an autopilot.
+        autopilot_decision: Its last decision to change something, if any.
     """
 
     agents: AgentSummary
@@ -310,6 +329,9 @@ class ClusterSummary:
     underreplicated_jobs: dict[str, int] = field(default_factory=dict)
     orphans: dict[str, int] = field(default_factory=dict)
     is_locking_out: bool = False
+    roster: list[str] = field(default_factory=list)
+    autopilot: AutopilotStatus | None = None
+    autopilot_decision: AutopilotDecision | None = None
 
 
 def majority_of(members: int) -> int:

@@ -14,10 +14,10 @@ groups:
       # A new leader needs a moment to learn what its predecessor knew.
       - record: trimast:leader:settled
         expr: max by (cluster) (trimast_master_leading == 1 and min_over_time(trimast_master_leading[1m]) == 1)
-      # The leader's view of each master, or else that of its followers.
+      # The leader's view of each voter and each connected spare, or else that of its followers.
       - record: trimast:member:healthy
         expr: >
-          max by (cluster, master) (trimast_master_member_healthy)
+          max by (cluster, master) (trimast_master_member_healthy or trimast_master_spare_healthy)
           or on (cluster) max by (cluster, master) (trimast_master_member_available
           and on (cluster, instance) trimast_log_has_leader == 1)
       # A cluster that has had no targets for a day counts as dismantled.
@@ -128,6 +128,17 @@ groups:
         annotations:
           summary: "Master {{ $labels.master }} of {{ $labels.cluster }} runs, but is impaired: {{ $labels.reason }}."
           runbook_url: "docs/runbook.md#trimastmasterimpaired"
+      - record: trimast:problem
+        labels: {alertname: TrimastAutopilotStuck}
+        # The lack of a spare is left to TrimastMasterDown.
+        expr: max by (cluster) (trimast_master_autopilot_waiting{reason=~"backoff|changing|spare_unstable"}) == 1
+      - alert: TrimastAutopilotStuck
+        expr: trimast:problem{alertname="TrimastAutopilotStuck"} or trimast:held{alertname="TrimastAutopilotStuck"}
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The autopilot of {{ $labels.cluster }} cannot complete a change of the voters."
+          runbook_url: "docs/runbook.md#trimastautopilotstuck"
       - record: trimast:problem
         labels: {alertname: TrimastScrapesFail}
         expr: >

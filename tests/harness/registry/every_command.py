@@ -48,6 +48,7 @@ from trimast.master.registry.failovers import (
     ConfigureAutopilot,
     Reconnection,
     Reconnections,
+    RecordAutopilotDecision,
     RecordFailover,
 )
 from trimast.master.registry.frameworks import (
@@ -246,6 +247,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     MapAccount("ann", "asmith"),
     ConfirmQuorum(),
     ConfigureAutopilot(is_on=True, size=5, remove=("m2",), admit=("m4",)),
+    RecordAutopilotDecision("swap", "swap m1, which is unreachable, for m4"),
     BeginDrill(MasterId("m1"), 5, JobName("drill-1")),
     BeginDiskDrill(MasterId("m1"), 5, JobName("drill-1")),
     BeginIsolationDrill(MasterId("m1"), 5, JobName("drill-1")),

@@ -94,7 +94,7 @@ class Bundle:
             return
         self._add_json("status.json", diagnosis_to_json(diagnosis))
         sources: list[tuple[str, HttpPeer, str]] = []
-        for row in diagnosis.masters:
+        for row in (*diagnosis.masters, *diagnosis.spares):
             if row.version is None:
                 self.errors.append(f"masters/{row.id}: it does not respond")
                 continue

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
+from trimast.model.autopilot import AutopilotStatus, WaitReason
 from trimast.model.disk_use import DISK_USE_REMEDY, format_disk_use
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
@@ -61,11 +62,11 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class MasterRow:
-    """One member of the quorum.
+    """One member of the quorum, or a spare.
 
     Attributes:
         state: leading, following, no leader, or unreachable (from this machine).
-        healthy: Whether the master counts towards the failure tolerance.
+        healthy: Whether the master counts towards the failure tolerance, or would with a vote.
         version: None if it is unreachable.
         error: Why it is not healthy, or "".
         impairment: The kind of that error if the master runs, such as `disk_stalled`; or None.
@@ -96,6 +97,7 @@ class Diagnosis:
         quorum: Whether a master leads, which requires a majority.
         can_commit: Whether that majority can also write.
         failure_tolerance: How many more masters may fail without losing quorum.
+        masters, spares: The voters, and the running masters without a vote.
         versions: The number of reachable masters and connected agents with each version.
         next_certificate: The certificate of a master or the authority that expires first, or None
             if the cluster has none.
@@ -110,6 +112,7 @@ class Diagnosis:
     failure_tolerance: int
     leader: str | None
     masters: list[MasterRow]
+    spares: list[MasterRow]
     versions: dict[str, int]
     next_certificate: CertificateExpiry | None
     expiries: dict[str, CertificateExpiry]
@@ -146,7 +149,10 @@ def diagnose(
     """
     best = best_informed(reports)
     masters = judge_masters(reports)
-    reports = {master.id: reports[master.id] for master in masters if master.id in reports}
+    spares = [_judge_master(spare, reports.get(spare.id)) for spare in best.spares]
+    voter_reports = {master.id: reports[master.id] for master in masters if master.id in reports}
+    spare_reports = {spare.id: reports[spare.id] for spare in spares if spare.id in reports}
+    reports = voter_reports | spare_reports
     versions = Counter(report.version for report in reports.values())
     if summary is not None:
         versions.update(summary.agents.versions)
@@ -154,13 +160,15 @@ def diagnose(
     certificates = [expiries[kind] for kind in ("authority", "own") if kind in expiries]
     certificate = min(certificates, key=lambda expiry: expiry.expires_at_ms, default=None)
     problems = [
-        *_quorum_problems(best, reports, is_local=is_local),
+        *_quorum_problems(best, voter_reports, is_local=is_local),
         *_master_problems(masters, reports, has_leader=best.leader is not None, is_local=is_local),
+        *_spare_problems(spares),
         *_clock_problems(reports, now_ms),
         *_expiry_problems(expiries, now_ms),
         *_version_problems(versions),
     ]
     if summary is not None:
+        problems += _autopilot_problems(summary.autopilot)
         problems += _master_key_problems(summary, masters, now_ms)
         problems += _lockout_problems(summary)
         problems += _backup_problems(summary.backup, now_ms)
@@ -182,6 +190,7 @@ def diagnose(
         failure_tolerance=tolerance,
         leader=best.leader,
         masters=masters,
+        spares=spares,
         versions=dict(versions),
         next_certificate=certificate,
         expiries=expiries,
@@ -304,6 +313,21 @@ def _master_problems(
             yield Problem(f"{name} is not ready: {error}", remedy)
 
 
+def _spare_problems(spares: list[MasterRow]) -> Iterator[Problem]:
+    """Yield the impaired spares, since a swap would otherwise hide the fault that has caused it."""
+    for spare in spares:
+        if remedy := _IMPAIRMENT_REMEDIES.get(spare.impairment or ""):
+            yield Problem(f"spare {spare.id} ({spare.http}) is impaired: {spare.error}", remedy)
+
+
+def _autopilot_problems(autopilot: AutopilotStatus | None) -> Iterator[Problem]:
+    if autopilot is not None and autopilot.reason is WaitReason.BACKOFF:
+        yield Problem(
+            f"the autopilot {autopilot.detail}",
+            "it tries again by itself; if this lasts, repair the master that it names",
+        )
+
+
 def _clock_problems(reports: Mapping[str, MasterStatus], now_ms: int) -> Iterator[Problem]:
     wrong = {
         name: abs(report.clock_ms - now_ms)
@@ -359,9 +383,9 @@ def describe_expiry(certificate: CertificateExpiry, now_ms: int) -> str:
 def _master_key_problems(
     summary: ClusterSummary, masters: list[MasterRow], now_ms: int
 ) -> Iterator[Problem]:
-    """Yield who has, or can get, the keys of the cluster without being a member of the quorum."""
+    """Yield who has, or can get, the keys of the cluster without being a voter or a spare."""
     members = {master.id for master in masters}
-    for name in sorted(set(summary.master_identities) - members):
+    for name in sorted(set(summary.master_identities).difference(members, summary.roster)):
         yield Problem(
             f"{name} has the keys of a master, but is not a member of the quorum",
             f"if it waits for a partner, join one more master; otherwise: trimast revoke master "

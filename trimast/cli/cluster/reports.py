@@ -35,14 +35,22 @@ def collect_reports(masters: Masters) -> MasterReports:
     polled = masters.api().poll_masters(is_patient=masters.is_patient)
     statuses = {status["id"]: status for status in polled.values()}
     addresses = {status["id"]: address for address, status in polled.items()}
+    unasked = {
+        spare["id"]: spare["http"]
+        for status in polled.values()
+        for spare in status.get("spares", ())
+    }
     if balancers := _list_balancers(polled):
         members = {member["id"] for status in polled.values() for member in status["members"]}
-        ask = partial(_ask_through, masters, balancers[0])
-        with ThreadPoolExecutor() as pool:
+        unasked = dict.fromkeys([*members, *unasked], balancers[0])
+    unasked = {name: address for name, address in unasked.items() if name not in statuses}
+    with ThreadPoolExecutor() as pool:
+        responses = pool.map(partial(_ask, masters), unasked.values(), unasked.keys())
+        for address, response in zip(unasked.values(), responses, strict=True):
             # A master of release 1.0 responds for itself, so only the id in the status counts.
-            for status in filter(None, pool.map(ask, members - statuses.keys())):
-                statuses[status["id"]] = status
-                addresses[status["id"]] = balancers[0]
+            if response is not None:
+                statuses[response["id"]] = response
+                addresses[response["id"]] = address
     return MasterReports(statuses, addresses)
 
 
@@ -59,16 +67,20 @@ def find_required_balancer(masters: Masters) -> str | None:
 
 def _list_balancers(polled: Mapping[str, MasterStatus]) -> list[str]:
     """Return the addresses that have responded, but that no master advertises."""
-    advertised = {member["http"] for status in polled.values() for member in status["members"]}
+    advertised = {
+        master["http"]
+        for status in polled.values()
+        for master in (*status["members"], *status.get("spares", ()))
+    }
     return sorted(polled.keys() - advertised)
 
 
-def _ask_through(masters: Masters, balancer: str, master_id: str) -> MasterStatus | None:
+def _ask(masters: Masters, address: str, master_id: str) -> MasterStatus | None:
     timeout_s = masters.response_timeout_s
     if not masters.is_patient:
         timeout_s = min(timeout_s, POLL_TIMEOUT_S)
     try:
-        body = fetch(masters.master_at(balancer), MASTER_STATUS_PATH, timeout_s, master_id)
+        body = fetch(masters.master_at(address), MASTER_STATUS_PATH, timeout_s, master_id)
         status: MasterStatus = json.loads(body)
     except (ClusterError, ValueError):
         return None

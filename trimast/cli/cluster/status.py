@@ -126,6 +126,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
     for master in masters:
         line = f"{master.id:<{id_width}}  {master.http:<{http_width}}  {master.state:<11}"
         yield "", f"{line}  {master.version or ''}".rstrip()
+    if summary is not None:
+        yield from _autopilot_facts(summary, now_ms)
     yield "Versions", ", ".join(f"{name} ({n})" for name, n in sorted(diagnosis.versions.items()))
     if summary is None:
         yield "Agents, jobs", "unknown until a master leads"
@@ -151,6 +153,33 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
                 "",
                 f"the {EXPIRING[kind].noun} of {expiry.name} {describe_expiry(expiry, now_ms)}",
             )
+
+
+def _autopilot_facts(summary: ClusterSummary, now_ms: int) -> Iterator[tuple[str, str]]:
+    autopilot = summary.autopilot
+    if autopilot is None:
+        if summary.roster:
+            yield "Autopilot", "nothing is changed without a quorum"
+        return
+    spares = [
+        f"{master.id} ({master.condition.replace('_', ' ')})"
+        for master in autopilot.masters
+        if not master.is_voter
+    ]
+    if spares:
+        yield "Spares", ", ".join(spares)
+    if autopilot.survives_zone_loss is not None:
+        voters = [master for master in autopilot.masters if master.is_voter]
+        zones = ", ".join(f"{voter.id} in {voter.zone or 'an unknown zone'}" for voter in voters)
+        if autopilot.survives_zone_loss:
+            yield "Zones", f"the loss of any one zone is survived: {zones}"
+        else:
+            yield "Zones", f"the loss of one zone can end the quorum: {zones}"
+    setting = f"on, size {autopilot.size}" if autopilot.is_on else "off"
+    yield "Autopilot", f"{setting}; {autopilot.detail}"
+    if decision := summary.autopilot_decision:
+        age = format_duration(max(0, now_ms - decision.at_ms))
+        yield "", f"last decision, {age} ago: {decision.detail}"
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:

@@ -21,7 +21,7 @@ export function events(state, actions) {
   return panel("Events", { wide: true, aside: "the last 10,000, newest first" },
     filters(
       searchField("Search", "text", state, actions, { hint: "id, state or message" }),
-      selectField("About", "subject", [["", "everything"], "leader", "agent", "framework", "job", "task"], state, actions),
+      selectField("About", "subject", [["", "everything"], "leader", "autopilot", "agent", "framework", "job", "task"], state, actions),
       group && h("p", {}, `Only ${group.replace("/", " ")}; `, link("show all", "events"))),
     eventList(state, actions), pages(state, state.responses.events?.data));
 }

@@ -7,6 +7,7 @@ import pytest
 
 from trimast.cli.cluster.diagnosis import NAMED_MAX, Diagnosis, diagnose
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
+from trimast.model.autopilot import AutopilotStatus, WaitReason
 from trimast.model.disk_use import UserDiskUse
 from trimast.model.status import (
     AgentSummary,
@@ -84,6 +85,46 @@ def test_a_healthy_cluster_fits_on_one_screen() -> None:
     document = diagnosis_to_json(diagnosis)
     assert (document["healthy"], document["failure_tolerance"]) == (True, 2)
     assert document["agents"]["states"] == {"active": 3}
+
+
+def with_spare(found: dict[str, MasterStatus], **fields: Any) -> Diagnosis:
+    """Judge a cluster with the running spare m6, and the destroyed one m7."""
+    listed = [MemberHealth("m6", "m6:5050", "m6:5052", "")]
+    found = {name: replace(report, spares=listed) for name, report in found.items()}
+    found["m6"] = replace(found["m2"], id="m6", is_voter=False, spares=[], **fields)
+    roster = [*IDS, "m6", "m7"]
+    return diagnose(found, replace(SUMMARY, master_identities=roster, roster=roster), 0)
+
+
+def test_spares_are_no_problem_and_add_no_failure_tolerance() -> None:
+    diagnosis = with_spare(reports())
+    assert (diagnosis.problems, diagnosis.failure_tolerance) == ([], 2)
+    problem = with_spare(reports(IDS[:2], leader=None)).problems[0].problem
+    assert problem == "no master leads: 2 of 5 can vote, and quorum is 3"
+
+
+def test_a_spare_that_is_impaired_or_not_upgraded_is_a_problem() -> None:
+    diagnosis = with_spare(reports(), impairment="disk_slow", error="it is slow", version="0")
+    assert [found.problem for found in diagnosis.problems] == [
+        "spare m6 (m6:5050) is impaired: it is slow",
+        "the cluster runs 2 versions",
+    ]
+
+
+@pytest.mark.parametrize("reason", WaitReason)
+def test_each_reason_of_the_autopilot_is_shown(reason: WaitReason) -> None:
+    autopilot = AutopilotStatus(
+        is_on=True,
+        size=5,
+        masters=[],
+        failure_tolerance=2,
+        survives_zone_loss=None,
+        reason=reason,
+        detail="why",
+    )
+    diagnosis = diagnose(reports(), replace(SUMMARY, autopilot=autopilot), 0)
+    assert "Autopilot     on, size 5; why" in format_diagnosis(diagnosis, 0)
+    assert diagnosis.healthy == (reason is not WaitReason.BACKOFF)
 
 
 def test_without_a_leader_agents_and_jobs_are_marked_as_outdated() -> None:
