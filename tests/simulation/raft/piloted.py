@@ -160,7 +160,14 @@ class PilotedQuorum:
         return command in world.ledger.acknowledged
 
     def _has_majority(self) -> bool:
-        return is_majority(count_healthy(self.voters, self.faults), len(self.voters))
+        """Return whether a majority is healthy. A change counts once a healthy master knows it."""
+        known = [
+            replica.membership.configuration
+            for name, replica in self.world.replicas.items()
+            if count_healthy(name, self.faults)
+        ]
+        newest = max(known, key=lambda configuration: configuration.number)
+        return is_majority(count_healthy(newest.members, self.faults), self._size)
 
     def _is_healed(self) -> bool:
         victims = "".join(fault.victims for fault in self.faults)
@@ -193,6 +200,12 @@ class PilotedQuorum:
                 certain.append(outage.fault)
             elif outage.end_s > horizon_s:
                 uncertain.append(outage.fault)
+        added = sorted(sealed.members.keys() - previous.members.keys())
+        is_faulty = count_healthy(added, certain) < len(added)
+        # Slowness is relative, so only a healthy majority can notice it.
+        judges = count_healthy(previous.members, [*certain, *uncertain])
+        if is_faulty and is_majority(judges, self._size):
+            raise Violation(f"a faulty spare gets a vote: {added} under {certain}")
         for count in range(len(uncertain) + 1):
             for assumed in combinations(uncertain, count):
                 faults = [*certain, *assumed]

@@ -20,12 +20,16 @@ from tests.simulation.raft.world import address_of
 from tests.simulation.seeds import long_if_in, with_long
 from trimast.master.autopilot import pilot, policy
 from trimast.model.autopilot import MasterCondition
+from trimast.replication.health import HealthReport
 from trimast.replication.membership import Member
 from trimast.replication.reconfiguration.participation import Participation
+from trimast.replication.transport import wire
+from trimast.replication.transport.wire import encode_health_report
 
 SEEDS: Final = int(os.environ.get("SEEDS", "40"))
 SHAPES: Final = (("abc", "de"), ("abc", "d"), ("abc", "de"), ("abcde", "fg"))
 """The voters and the spares."""
+IMPAIRMENTS: Final = ("slow_disk", "no_files", "throttled", "frozen_disk", "full_disk")
 DEATHS: Final = ("kill", "power_loss", "sigstop", "isolated")
 
 
@@ -121,11 +125,21 @@ def test_masters_that_flap_are_swapped_less_and_less(seed: int) -> None:
 @pytest.mark.parametrize("seed", with_long(range(SEEDS // 4), short=0))
 def test_votes_spread_to_healthy_spares_until_a_zone_may_fail(seed: int) -> None:
     with piloted(seed, "abc", "def", zones="xxxyyz") as quorum:
-        quorum.inject(Fault("slow_disk", "d"))
+        quorum.inject(Fault("cut_link", "bd"))
+        quorum.inject(Fault("cut_link", "cd"))
         quorum.run(4 * RECOVERY_S)
         for name in "abc":
             quorum.inject(Fault("power_loss", name))
         check_commits(quorum.world, within_s=RECOVERY_S)
+
+
+@pytest.mark.parametrize("kind", long_if_in(IMPAIRMENTS, IMPAIRMENTS[1:]))
+def test_a_spare_stays_impaired_when_a_voter_dies(kind: str) -> None:
+    with piloted(0, "abc", "de") as quorum:
+        quorum.inject(Fault(kind, "d"))
+        quorum.run(RECOVERY_S)
+        quorum.inject(Fault("kill", "a"))
+        quorum.check_heals()
 
 
 # Broken variants.
@@ -134,6 +148,14 @@ def test_votes_spread_to_healthy_spares_until_a_zone_may_fail(seed: int) -> None
 def ignore_impairments(patch: pytest.MonkeyPatch) -> None:
     judge = pilot._judge
     patch.setattr(pilot, "_judge", lambda peer, **facts: judge(replace(peer, health=None), **facts))
+    test_a_spare_stays_impaired_when_a_voter_dies("slow_disk")
+
+
+def ignore_links(patch: pytest.MonkeyPatch) -> None:
+    def forget_links(report: HealthReport) -> bytes:
+        return encode_health_report(replace(report, impairment=None, unreachable=()))
+
+    patch.setattr(wire, "encode_health_report", forget_links)
     patch.setattr(policy, "SETTLED_S", 1.5 * RECOVERY_S)
     test_votes_spread_to_healthy_spares_until_a_zone_may_fail(0)
 
@@ -176,9 +198,10 @@ def swap_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
 
 
 VARIANTS: Final[dict[Callable[[pytest.MonkeyPatch], None], str]] = {
-    ignore_impairments: "lowers the healthy voters",
+    ignore_links: "lowers the healthy voters",
     demote_without_a_spare: "not the wanted number",
     swap_without_a_quorum: "applied another entry",
+    ignore_impairments: "a faulty spare gets a vote",
     wait_for_the_dead: "does not heal",
     never_back_off: "does not back off",
     send_spares_no_log: "does not follow",
