@@ -18,6 +18,7 @@ from trimast.replication.membership import (
     MembershipChange,
     MembershipStatus,
     NewMember,
+    majority_of,
 )
 from trimast.replication.node.fail_stop import FailStop
 from trimast.replication.observer import LogObserver
@@ -432,6 +433,7 @@ class Engine:
         is_short_of_space = self._participation.is_short_of_space
         self._health.check(
             voters=instance.voters,
+            quorum_size=majority_of(len(self._membership.configuration.members)),
             leader_id=self.leader_id,
             is_short_of_space=is_short_of_space,
             can_commit=not instance.core.is_leader or instance.can_commit,

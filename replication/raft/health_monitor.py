@@ -224,6 +224,7 @@ class HealthMonitor:
         self,
         *,
         voters: Collection[str],
+        quorum_size: int,
         leader_id: str | None,
         is_short_of_space: bool,
         can_commit: bool,
@@ -232,6 +233,7 @@ class HealthMonitor:
 
         Args:
             voters: All other members.
+            quorum_size: The size of a majority of the members, to which a spare does not belong.
             can_commit: See `HealthReport`.
         """
         self._next_check_s = self._real_s() + _CHECK_INTERVAL_S
@@ -239,7 +241,8 @@ class HealthMonitor:
         for delay in (self._sync_time, self._cpu_wait, self._loop_lag, self._round_trip):
             delay.close_interval()
         unreachable = tuple(peer for peer in voters if self.report_of(peer) is None)
-        suspicions = self._compare_with_peers(voters, is_leader=leader_id == self._replica_id)
+        is_leader = leader_id == self._replica_id
+        suspicions = self._compare_with_peers(voters, quorum_size, is_leader=is_leader)
         if broken_links := self._find_broken_links(unreachable, leader_id):
             unreachable = tuple(sorted({*unreachable, *broken_links}))
             suspicions.append(Impairment.LINK_DOWN)
@@ -301,10 +304,11 @@ class HealthMonitor:
                 substitutes += witnesses[:1]
         return healthy + substitutes
 
-    def _compare_with_peers(self, voters: Collection[str], *, is_leader: bool) -> list[Impairment]:
+    def _compare_with_peers(
+        self, voters: Collection[str], quorum_size: int, *, is_leader: bool
+    ) -> list[Impairment]:
         """Return the respects in which a healthy majority is far faster than this replica."""
         healthy = self._find_healthy_reports(voters)
-        quorum_size = majority_of(len(voters) + 1)
         if len(healthy) < quorum_size:
             return []
         quorum_cpu_wait_s = sorted(report.cpu_wait_s for report in healthy)[quorum_size - 1]
