@@ -121,6 +121,11 @@ class AuditCheck(TypedDict):
     last_index: int
     digest: str
 
+# trimast.model.status.AutopilotDecision
+class AutopilotDecision(TypedDict):
+    detail: str
+    at_ms: int
+
 # trimast.model.autopilot.AutopilotStatus
 class AutopilotStatus(TypedDict):
     is_on: bool
@@ -180,6 +185,9 @@ class ClusterSummary(TypedDict):
     underreplicated_jobs: NotRequired[dict[str, int]]
     orphans: NotRequired[dict[str, int]]
     is_locking_out: bool
+    roster: NotRequired[list[str]]
+    autopilot: NotRequired[AutopilotStatus | None]
+    autopilot_decision: NotRequired[AutopilotDecision | None]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -621,6 +629,7 @@ class MasterStatus(TypedDict):
     can_commit: NotRequired[bool]
     files_error: NotRequired[str]
     own_error: NotRequired[str | None]
+    spares: NotRequired[list[MemberHealth]]
 
 # trimast.model.status.MasterToken
 class MasterToken(TypedDict):
