@@ -20,12 +20,12 @@ class HealthReport:
         impairment: The replica's own verdict, or None if it is healthy.
         disk_delay_s: The usual time of its syncs, or the age of an unfinished one if that is more.
         cpu_wait_s: How long its event loop usually waits before it can run.
-        unreachable: The members from which it receives no reports.
+        unreachable: The members from which it receives no reports, or that receive none from it.
         can_commit: False if it leads, but a majority of the members cannot write.
         round_trip_s: The time in which it can exchange a message with a majority.
         sent_s: The time of this report, on the sender's clock.
-        echoes: For each peer, `sent_s` of its last report plus the time since that arrived. The
-            peer subtracts this from its own clock, which leaves the round-trip time.
+        echoes: For each peer that it hears, `sent_s` of the last report plus the time since that
+            arrived. The peer subtracts this from its own clock, which leaves the round-trip time.
         is_stopping: Whether it is shutting down in an orderly way.
     """
 

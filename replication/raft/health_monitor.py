@@ -243,6 +243,7 @@ class HealthMonitor:
         unreachable = tuple(peer for peer in voters if self.report_of(peer) is None)
         is_leader = leader_id == self._replica_id
         suspicions = self._compare_with_peers(voters, quorum_size, is_leader=is_leader)
+        unreachable += self._find_deaf_followers(voters, leader_id)
         if broken_links := self._find_broken_links(unreachable, leader_id):
             unreachable = tuple(sorted({*unreachable, *broken_links}))
             suspicions.append(Impairment.LINK_DOWN)
@@ -268,7 +269,9 @@ class HealthMonitor:
     def _echoes(self) -> dict[str, float]:
         now_s = self._real_s()
         return {
-            name: peer.report.sent_s + now_s - peer.received_s for name, peer in self._peers.items()
+            name: peer.report.sent_s + now_s - peer.received_s
+            for name, peer in self._peers.items()
+            if self.report_of(name) is not None
         }
 
     def _measure_round_trip(self, voters: Collection[str]) -> None:
@@ -332,6 +335,17 @@ class HealthMonitor:
         if is_leader and self._round_trip.value_s > link_limit_s:
             suspicions.append(Impairment.LINKS_SLOW)
         return suspicions
+
+    def _find_deaf_followers(
+        self, voters: Collection[str], leader_id: str | None
+    ) -> tuple[str, ...]:
+        """Return the followers that hear the leader, but not this replica, which hears them."""
+        deaf: list[str] = []
+        for peer in voters:
+            report = self.report_of(peer) or HealthReport()
+            if leader_id in report.echoes and self._replica_id not in report.echoes:
+                deaf.append(peer)
+        return tuple(deaf)
 
     def _find_broken_links(self, unreachable: Collection[str], leader_id: str | None) -> list[str]:
         """Return the running members with which this follower cannot exchange messages.

@@ -125,8 +125,9 @@ def test_masters_that_flap_are_swapped_less_and_less(seed: int) -> None:
 @pytest.mark.parametrize("seed", with_long(range(SEEDS // 4), short=0))
 def test_votes_spread_to_healthy_spares_until_a_zone_may_fail(seed: int) -> None:
     with piloted(seed, "abc", "def", zones="xxxyyz") as quorum:
-        quorum.inject(Fault("cut_link", "bd"))
-        quorum.inject(Fault("cut_link", "cd"))
+        kind = "one_way_link" if seed % 2 else "cut_link"
+        quorum.inject(Fault(kind, "db"))
+        quorum.inject(Fault(kind, "dc"))
         quorum.run(4 * RECOVERY_S)
         for name in "abc":
             quorum.inject(Fault("power_loss", name))
@@ -139,6 +140,13 @@ def test_a_spare_stays_impaired_when_a_voter_dies(kind: str) -> None:
         quorum.inject(Fault(kind, "d"))
         quorum.run(RECOVERY_S)
         quorum.inject(Fault("kill", "a"))
+        quorum.check_heals()
+
+
+@pytest.mark.parametrize("link", long_if_in(["cb", "bc"], ["bc"]))
+def test_a_link_that_fails_in_one_direction_causes_a_swap(link: str) -> None:
+    with piloted(0, "abc", "d") as quorum:
+        quorum.inject(Fault("one_way_link", link))
         quorum.check_heals()
 
 
