@@ -267,7 +267,7 @@ def _choose_authority(
 
 
 def _reseal(backup: VerifiedBackup, seal: Seal) -> None:
-    """Encrypt the authorities and the secrets of a backup with another registry key."""
+    """Encrypt the authorities, secrets and templates of a backup with another registry key."""
     access = backup.state.access
     old_seal = with_former_keys(backup.seal_key, access.lockout)
     access.authorities = tuple(
@@ -275,6 +275,11 @@ def _reseal(backup: VerifiedBackup, seal: Seal) -> None:
     )
     for key, secret in list(backup.state.secrets.items()):
         backup.state.secrets[key] = replace(secret, sealed=seal.close(old_seal.open(secret.sealed)))
+    for digest, token in list(access.tokens.items()):
+        if token.template is not None:
+            sealed_key = seal.close(old_seal.open(token.template.sealed_key))
+            terms = replace(token.template, sealed_key=sealed_key)
+            access.tokens[digest] = replace(token, template=terms)
     if access.lockout is not None:
         stolen = reseal_authority(access.lockout.stolen_authority, old_seal, seal)
         # After its rotation, a lockout only encrypts the secrets again, which has happened here.

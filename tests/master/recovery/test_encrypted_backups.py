@@ -34,7 +34,14 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.records import BackupRecord, SecretKey, SecretRecord
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
-from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
+from trimast.model.access import (
+    AuthorityRecord,
+    Grant,
+    IdentityRecord,
+    Level,
+    TemplateTerms,
+    TokenRecord,
+)
 from trimast.model.command import STORED_FILE_URI, Uri
 from trimast.model.identity import Identity, IdentityKind
 from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused
@@ -59,6 +66,9 @@ def a_registry() -> RegistryState:
     state.access.authorities = (AuthorityRecord(*sealed_authority(authority, SEAL)),)
     state.access.put_identity(IdentityRecord(IdentityKind.MASTER, "m1", (b"lost",)))
     state.access.put_token(TokenRecord(b"digest", IdentityKind.MASTER, "", 1, 1 << 60), 0)
+    terms = TemplateTerms(b"id", SEAL.close(b"endorsement key"))
+    for_agents = TokenRecord(b"agents", IdentityKind.AGENT, "", 1, 1 << 60, template=terms)
+    state.access.put_token(for_agents, 0)
     state.access.grants["viewer"] = Grant(Level.VIEWER)
     state.access.revoked_users["mallory"] = 1
     state.secrets[SECRET] = SecretRecord(SECRET, SEAL.close(b"hunter2"), True, 1, 0, "alice")
@@ -113,9 +123,11 @@ def test_a_restore_has_the_authority_and_the_files_but_not_the_lost_masters(site
         own = OwnIdentity(directory)
         assert state.access.knows(own.identity.kind, own.identity.name, key_digest(own.public_key))
     assert state.access.grant_of("root") == Grant(Level.ADMIN)
-    assert (state.access.revoked_masters, state.access.tokens) == ((b"lost",), {})
+    assert state.access.revoked_masters == (b"lost",)
+    assert list(state.access.tokens) == [b"agents"]
     seal = Seal.in_directory(new / "identity")
     assert seal.key != SEAL.key
+    assert seal.open(state.access.list_templates()[0].sealed_key) == b"endorsement key"
     assert seal.open(state.access.authorities[0].sealed_key)
     assert seal.open(state.secrets[SECRET].sealed) == b"hunter2"
     assert (new / "data/content" / SHA256).read_bytes() == CONTENT
