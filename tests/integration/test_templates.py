@@ -11,6 +11,7 @@ from random import Random
 from subprocess import Popen
 from typing import Any
 
+import msgspec
 import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
@@ -18,6 +19,7 @@ from tests.harness.conditions import eventually
 from trimast.auth.identity_directory import read_authorities, write_masters
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines.directories import addresses_at
+from trimast.cli.machines.founder_election import Ballot
 from trimast.net.leader_finder import LeaderFinder
 
 Boot = Callable[[Path], Popen[str]]
@@ -88,6 +90,11 @@ def test_a_cluster_boots_from_templates_and_fills_a_vacancy(
         assert "nothing has changed" in repeated
         assert cluster.pid(machine, kind) == pid
 
+    # The next machine has won an earlier election, and went down before it could found.
+    [ballot, *_] = cluster.directory.glob("machine-*/master/identity/ballot-*")
+    identity = cluster.directory / "machine-5/master/identity"
+    identity.mkdir(mode=0o700, parents=True)
+    (identity / ballot.name).write_bytes(msgspec.json.encode(Ballot("0", "0", has_won=True)))
     successor = boot(templates / "master")
     wait_for_notice(successor, "no vacancy")
     cluster.kill(cluster.leader())

@@ -143,6 +143,9 @@ class FounderElection:
 
     async def run(self) -> bool:
         """Return True if this machine must found the cluster, and False if it must join."""
+        # This machine may have been down since it won, while its voters were replaced.
+        if self._ballot.has_won and await self._is_founded():
+            return False
         _, port = split_host_port(self._local_address)
         secret = self._template.secret
         server = await serve_ballot(self._endpoint.bound, port, secret, lambda: self._ballot)
