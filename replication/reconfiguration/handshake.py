@@ -4,6 +4,7 @@ Replicas exchange Raft messages only if they know the same configuration. So a v
 acknowledgement is never counted in a configuration that its sender has already left.
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
@@ -70,6 +71,14 @@ class Handshake:
             self._membership.record_start(peer, info)
             self.rollbacks.record_info(peer, info)
         return None
+
+    def forget_others(self, contacts: Collection[str]) -> None:
+        """Forget former peers, which would pile up as the machines of a cluster are replaced."""
+        current = {*contacts, *self.peer_infos, *self._membership.configuration.members}
+        for peer in self.command_versions.keys() - current:
+            del self.command_versions[peer]
+            self._stale_disks.discard(peer)
+            self.rollbacks.forget(peer)
 
     def is_raft_peer(self, peer: str) -> bool:
         info = self.peer_infos.get(peer)
@@ -197,6 +206,9 @@ class RollbackDetector:
             seen.matched_index = max(seen.matched_index, matched_index)
         elif isinstance(envelope.body, Vote):
             seen.has_voted = True
+
+    def forget(self, peer: str) -> None:
+        self._by_peer.pop(peer, None)
 
     def is_rolled_back(self, peer: str, info: ReplicaInfo) -> bool:
         seen = self._by_peer.get(peer)

@@ -263,7 +263,9 @@ class Participation:
     def _update_contacts(self) -> None:
         learners = {**self._spares, **self._learners}
         addresses = {name: learner.address for name, learner in learners.items()}
-        self._links.set_contacts(self._handshake.contacts(addresses))
+        contacts = self._handshake.contacts(addresses)
+        self._links.set_contacts(contacts)
+        self._handshake.forget_others(contacts)
 
     def _begin(self) -> None:
         for peer in list(self._handshake.peer_infos):

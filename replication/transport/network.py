@@ -118,6 +118,10 @@ class Network:
             self._dialer.drop(peer)
             if peer in self._open:
                 self._open[peer].close()
+        for peer in {*moved, *self._refusals}.difference(contacts):
+            self._dialer.forget_address(peer)
+            self._newest_hello.pop(peer, None)
+            self._refusals.pop(peer, None)
         if self._is_started:
             self._dialer.update(self._contacts)
 
@@ -523,6 +527,10 @@ class Dialer:
         if self._announced.get(peer) != address:
             self._announced[peer] = address
             self.drop(peer)
+
+    def forget_address(self, peer: str) -> None:
+        """Undo `redirect` for a peer that is no contact any more."""
+        self._announced.pop(peer, None)
 
     def drop(self, peer: str) -> None:
         """Stop dialing a peer that was removed or has a new address."""

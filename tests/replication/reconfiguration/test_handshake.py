@@ -59,6 +59,17 @@ def test_peers_with_the_same_configuration_exchange_raft_messages() -> None:
     assert not met.is_learner("b")
 
 
+def test_former_peers_are_forgotten_but_absent_members_and_spares_are_not() -> None:
+    met = meeting(known=configuration(2))
+    for name in ("b", "spare", "former"):
+        met.opened(name, info(name, 2))
+    met.peer_infos.clear()
+    met.forget_others(["spare"])
+    assert set(met.command_versions) == {"b", "spare"}
+    assert met.rollbacks.is_rolled_back("b", info("b", 1))
+    assert not met.rollbacks.is_rolled_back("former", info("former", 1))
+
+
 def test_the_voters_of_two_clusters_exchange_no_raft_messages() -> None:
     met = meeting(known=configuration(1))
     assert met.opened("b", replace(info("b", 1, disk=2), is_voter=True)) is None
