@@ -60,7 +60,7 @@ class Fleet:
     Attributes:
         roster: The masters that may vote. Those that do not are the spares.
         retired: Further masters, which only wait to be forgotten.
-        excused: The masters whose faults are planned, as in a drill.
+        excused: The masters whose faults are planned, as in a drill. They keep their votes.
     """
 
     roster: Mapping[str, NewMember]
@@ -172,6 +172,8 @@ class Autopilot:
             if name in self._masters:
                 # Without a quorum, this replica may be the one that is partitioned.
                 counted_s = elapsed_s if status.can_commit else 0.0
+                if name in self._fleet.excused and not master.is_healthy:
+                    counted_s = 0.0  # A drill may last longer than any grace period.
                 master = _continue_history(self._masters[name], master, counted_s)
             masters.append(master)
         can_commit = status.leading and status.can_commit
