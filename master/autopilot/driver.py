@@ -12,6 +12,7 @@ from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.autopilot.pilot import STEP_S, Autopilot, Fleet
 from trimast.master.autopilot.policy import Change, Goal
 from trimast.master.autopilot.reporter import AutopilotReporter
+from trimast.master.autopilot.roster import locate_roster
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.auth import RevokeIdentity
 from trimast.master.registry.command import Command
@@ -19,14 +20,11 @@ from trimast.master.registry.failovers import (
     SIZE_DEFAULT,
     ConfigureAutopilot,
     RecordAutopilotDecision,
-    list_roster,
 )
 from trimast.master.registry.state import RegistryState
 from trimast.master.replica import Replica
 from trimast.master.server.leader_check import await_callback
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
-from trimast.master.server.peers import peers_from_text
-from trimast.model.addresses import split_host_port
 from trimast.model.autopilot import Action, AutopilotStatus
 from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.refusal import Refused
@@ -35,8 +33,6 @@ from trimast.replication.membership import (
     ChangeRefusalCause,
     ChangeRefused,
     MembershipChange,
-    NewMember,
-    PeerAddress,
 )
 
 DRILL_RECOVERY_MS: Final = 30_000
@@ -183,12 +179,5 @@ def choose_size(voters: Collection[str]) -> int:
 
 
 def _build_fleet(registry: RegistryState) -> Fleet:
-    # A later master may have taken over the address of a dead one.
-    by_address: dict[str, tuple[str, NewMember]] = {}
-    for identity in list_roster(registry):
-        with suppress(ValueError):  # A master without addresses cannot be a spare.
-            [address] = peers_from_text([f"{identity.name}={identity.addresses}"]).values()
-            member = NewMember(PeerAddress(*split_host_port(address.raft)), address.note)
-            by_address[address.raft] = (identity.name, member)
-    roster = dict(by_address.values())
+    roster = locate_roster(registry)
     return Fleet(roster=roster, retired=registry.access.master_ids - roster.keys())

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import click
 
+from trimast.master.autopilot.roster import locate_roster
 from trimast.master.recovery.data_directories import (
     Failed,
     InspectedDirectory,
@@ -29,7 +30,7 @@ from trimast.model.addresses import join_host_port
 from trimast.model.strings import printable
 from trimast.net.listener import is_listening
 from trimast.net.messages import BadMessage
-from trimast.replication.membership import Configuration, Member
+from trimast.replication.membership import Configuration, Member, NewMember
 from trimast.replication.recovery.inspection import READ_ERRORS, Findings
 from trimast.replication.recovery.restored_directory import Base, base_beyond, write_base_snapshot
 from trimast.replication.recovery.survivors import (
@@ -185,14 +186,16 @@ def plan(inspected: Sequence[InspectedDirectory]) -> dict[str, Any]:
         "may_be_lost": assessment.may_be_lost,
         "why": assessment.reason,
         **_registry_fields(best.findings, assessment),
-        "configuration": as_fields(_single_member_configuration(assessment, base)),
+        "configuration": as_fields(_single_member_configuration(assessment, best.findings, base)),
     }
 
 
-def _single_member_configuration(assessment: Assessment, base: Base) -> Configuration:
+def _single_member_configuration(
+    assessment: Assessment, findings: Findings, base: Base
+) -> Configuration:
     best = assessment.best
     before = best.configuration
-    old_member = before.members.get(best.replica_id)
+    old_member = before.members.get(best.replica_id) or _find_spare(best, findings)
     if old_member is None:
         raise Failed(
             f"{best.place} is the best survivor, but {best.replica_id} is not a member, "
@@ -201,6 +204,12 @@ def _single_member_configuration(assessment: Assessment, base: Base) -> Configur
     others = {name: other for name, other in before.members.items() if name != best.replica_id}
     member = Member(best.disk_id, old_member.address, old_member.note)
     return Configuration(base.number, {best.replica_id: member}, others, base.index, base.term)
+
+
+def _find_spare(survivor: Survivor, findings: Findings) -> NewMember | None:
+    """Return the addresses of a survivor that was a spare. Only the registry has them."""
+    registry = registry_after(findings, survivor.last_index)
+    return locate_roster(registry).get(survivor.replica_id)
 
 
 def _survivors(inspected: Sequence[InspectedDirectory]) -> tuple[list[Survivor], list[str]]:

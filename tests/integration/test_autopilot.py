@@ -76,3 +76,36 @@ def test_a_replacement_votes_so_that_a_second_death_is_survived(tmp_path: Path) 
 
         os.kill(cluster.pid(third), signal.SIGTERM)
         assert eventually(lambda: find(cluster, is_voter=True, condition="stopped") == ["m3"])
+
+
+def test_a_spare_has_the_jobs_and_their_files_when_all_voters_are_lost(tmp_path: Path) -> None:
+    def submit(name: str) -> None:
+        (tmp_path / name).write_text(f"{name} data")
+        options = ("--name", name, "--file", str(tmp_path / name))
+        cluster.run(
+            "submit", *options, "--project", "none", "--requirements", "none", "--", "cat", name
+        )
+
+    def list_files(machine: Path) -> set[str]:
+        return {path.name for path in (machine / "master/data/content").iterdir()}
+
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        token, _ = TOKEN.findall(cluster.set_up("init"))
+        submit("earlier")
+        assert "joined as a spare" in cluster.set_up("join", token)
+        voter, spare = cluster.machines
+        submit("later")
+        assert eventually(lambda: list_files(spare) == list_files(voter))
+
+        for machine in cluster.machines:
+            cluster.run("stop", "--force", "--dir", str(machine))
+        data = str(spare / "master/data")
+        plan = str(tmp_path / "plan")
+        cluster.run("recover", "plan", data, "--out", plan)
+        cluster.run("recover", "apply", "--data-dir", data, "--plan", plan, "--yes")
+        cluster.revive(spare)
+        cluster.run("login", "--address", cluster.address(spare))
+        cluster.set_up("join", cluster.token("agent"))
+        for name in ("earlier", "later"):
+            cluster.run("job", "wait", name)
+            assert f"{name} data" in cluster.run("logs", name)
