@@ -90,10 +90,14 @@ def test_a_spare_has_the_jobs_and_their_files_when_all_voters_are_lost(tmp_path:
         return {path.name for path in (machine / "master/data/content").iterdir()}
 
     with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
-        token, _ = TOKEN.findall(cluster.set_up("init"))
+        token, _ = TOKEN.findall(cluster.set_up("init", "--zone", "a"))
         submit("earlier")
         assert "joined as a spare" in cluster.set_up("join", token)
         voter, spare = cluster.machines
+        join_again = ("join", token, "--dir", str(spare), "--zone", "b")
+        assert "nothing has changed" not in cluster.run(*join_again)
+        assert "nothing has changed" in cluster.run(*join_again)
+        assert [master["zone"] for master in show(cluster)["masters"]] == ["a", "b"]
         submit("later")
         assert eventually(lambda: list_files(spare) == list_files(voter))
 

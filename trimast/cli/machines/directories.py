@@ -90,11 +90,12 @@ def check_cluster_name(cluster: str) -> None:
         raise InvalidUsage(f"the name {LOCAL} is reserved for `trimast up`; choose another one")
 
 
-def _check_id(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+def _check_name(_context: click.Context, option: click.Parameter, text: str | None) -> str | None:
     if text is not None and not is_name(text):
+        noun = str(option.metavar).lower()
         raise click.BadParameter(
-            f"{text!r} is not a valid id: use up to 64 letters, digits, '.', '_' and '-', and begin"
-            " with a letter or a digit"
+            f"{text!r} is not a valid {noun}: use up to 64 letters, digits, '.', '_' and '-', and "
+            "begin with a letter or a digit"
         )
     return text
 
@@ -119,8 +120,14 @@ id_option = click.option(
     "--id",
     "chosen_id",
     metavar="ID",
-    callback=_check_id,
+    callback=_check_name,
     help="Id of the new master or agent. It cannot be changed later.  [default: generated]",
+)
+zone_option = click.option(
+    "--zone",
+    metavar="ZONE",
+    callback=_check_name,
+    help="Failure domain of a master, such as a rack. Voters are spread over zones.",
 )
 master_option = click.option(
     "--master",
@@ -135,17 +142,19 @@ start_option = click.option(
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """The addresses of a process.
+    """The addresses and the zone of a process.
 
     Attributes:
         advertised: The host at which other machines reach it.
         bound: The host on which it listens.
         follows: Whether a master may switch to another address if the machine loses this one.
+        zone: The failure domain of a master, or None to keep the one in its settings.
     """
 
     advertised: str
     bound: str
     follows: bool = False
+    zone: str | None = None
 
     @property
     def local(self) -> str:
@@ -223,6 +232,8 @@ class Machine:
         backup_dir = self._read_chosen_path("backup_dir", "backups")
         if backup_dir is None:
             backup_dir = str(self.directory / "backups")
+        # After a rollback, an earlier release would not know the setting.
+        zone = {} if endpoint.zone is None else {"zone": endpoint.zone}
         return self.write_settings(
             {
                 "id": name,
@@ -234,6 +245,7 @@ class Machine:
                 "follow_address": endpoint.follows,
                 "ready_file": str(self.ready_file),
                 "backup_dir": backup_dir,
+                **zone,
             }
         )
 
@@ -268,9 +280,9 @@ class Machine:
         return Endpoint(advertised or bound, bound, settings.get("follow_address", False))
 
     def is_at(self, endpoint: Endpoint) -> bool:
-        """Return whether the settings have the addresses of this endpoint."""
+        """Return whether the settings have the addresses and the zone of this endpoint."""
         stored = self.read_endpoint()
-        if stored is None:
+        if stored is None or endpoint.zone not in {None, self.read_settings().get("zone")}:
             return False
         return stored.advertised == endpoint.advertised and stored.bound == endpoint.bound
 

@@ -6,6 +6,7 @@ import shutil
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +42,7 @@ from trimast.cli.machines.directories import (
     directory_option,
     id_option,
     machine,
+    zone_option,
 )
 from trimast.cli.machines.join import join_cluster
 from trimast.cli.machines.login import report_replaced_login
@@ -60,6 +62,7 @@ POLL_S: Final = 0.05
 @id_option
 @address_option
 @bind_option
+@zone_option
 @directory_option
 @ca_options
 @restore_options
@@ -68,6 +71,7 @@ def init(
     chosen_id: str | None,
     address: str | None,
     bind: str | None,
+    zone: str | None,
     directory: Path | None,
     ca_cert: Path | None,
     ca_key: Path | None,
@@ -92,7 +96,7 @@ def init(
     authority = None if backup else load_ca(cluster, ca_cert, ca_key)
     here = machine(directory, "master")
     here.check_data_directory()
-    endpoint = choose_endpoint(address, bind)
+    endpoint = replace(choose_endpoint(address, bind), zone=zone)
     if address is not None and backup is None:
         founder = _find_only_master(here, expected)
         if founder is not None and _is_elsewhere(here, founder, endpoint):

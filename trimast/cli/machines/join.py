@@ -35,6 +35,7 @@ from trimast.cli.machines.directories import (
     machine,
     master_option,
     start_option,
+    zone_option,
 )
 from trimast.cli.machines.startup import (
     CopyRefused,
@@ -71,6 +72,7 @@ from trimast.process.service_account import acting_as
 @id_option
 @address_option
 @bind_option
+@zone_option
 @directory_option
 @start_option
 @click.option(
@@ -86,6 +88,7 @@ def join(
     chosen_id: str | None,
     address: str | None,
     bind: str | None,
+    zone: str | None,
     directory: Path | None,
     starts: bool,
     replaced: str,
@@ -107,8 +110,12 @@ def join(
         raise InvalidUsage(
             "--replace needs a token for masters, and cannot be used with --no-start"
         )
+    if zone is not None and token.kind is not IdentityKind.MASTER:
+        raise InvalidUsage(
+            f"--zone is for masters; for agents, use: trimast token agent --attributes zone:{zone}"
+        )
     here = machine(directory, token.kind)
-    endpoint = _endpoint(here, token, address, bind)
+    endpoint = replace(_endpoint(here, token, address, bind), zone=zone)
     attempt = partial(
         join_cluster, here, endpoint=endpoint, chosen_id=chosen_id, starts=starts, replaced=replaced
     )
