@@ -98,6 +98,8 @@ def test_a_spare_has_the_jobs_and_their_files_when_all_voters_are_lost(tmp_path:
         assert "nothing has changed" not in cluster.run(*join_again)
         assert "nothing has changed" in cluster.run(*join_again)
         assert [master["zone"] for master in show(cluster)["masters"]] == ["a", "b"]
+        cluster.run("master", "remove", "m2")
+        assert "nothing has changed" not in cluster.run(*join_again)
         submit("later")
         assert eventually(lambda: list_files(spare) == list_files(voter))
 

@@ -37,11 +37,14 @@ _TRANSIENT: Final = (
 )
 
 
-def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "") -> None:
+def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "") -> bool:
     """Wait until this machine's master is a ready voter or spare, and print which it is.
 
     Args:
         replaced: The id of a lost master, which is removed and whose certificate is revoked.
+
+    Returns:
+        Whether the cluster had to be changed, as for a master that an operator has removed.
     """
     local = here.master_addresses(endpoint.local)
     joiner = parse_member(name, "/".join(here.master_addresses(endpoint.advertised).values()))
@@ -54,15 +57,7 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
         here.identity,
         local_http={joiner["http"]: local["http"]},
     )
-    end_s = time.monotonic() + CHANGE_TIMEOUT_S
-    while True:
-        try:
-            _request_admission(masters, joiner, replaced)
-            break
-        except ClusterError as error:  # Other masters may join at the same time.
-            if error.code is not ErrorCode.UNAVAILABLE or time.monotonic() >= end_s:
-                raise
-        time.sleep(POLL_S)
+    has_changed = _retry_admission(masters, joiner, replaced)
     if replaced not in {"", name}:
         revoke_identity(masters, IdentityKind.MASTER, replaced)
     _wait_until_in_service(masters, joiner)
@@ -70,29 +65,44 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
     voters = list(fetch_members(masters))
     if status is not None and name not in voters:
         click.echo(f"{name} has joined as a spare, and does not vote yet: {status['detail']}")
-        return
+        return has_changed
     _wait_until_in_service(masters, joiner)  # A promotion is followed by an election.
     failures = pluralize((len(voters) - 1) // 2, "failure")
     click.echo(f"the masters are {', '.join(voters)}; the cluster tolerates {failures}")
+    return has_changed
 
 
-def _request_admission(masters: Masters, joiner: Member, replaced: str) -> None:
-    """Make the changes that the autopilot would not make by itself."""
+def _retry_admission(masters: Masters, joiner: Member, replaced: str) -> bool:
+    end_s = time.monotonic() + CHANGE_TIMEOUT_S
+    while True:
+        try:
+            return _request_admission(masters, joiner, replaced)
+        except ClusterError as error:  # Other masters may join at the same time.
+            if error.code is not ErrorCode.UNAVAILABLE or time.monotonic() >= end_s:
+                raise
+        time.sleep(POLL_S)
+
+
+def _request_admission(masters: Masters, joiner: Member, replaced: str) -> bool:
+    """Make the changes that the autopilot would not make, and return whether there were any."""
     name = joiner["id"]
     voters = fetch_members(masters)
     if replaced in voters and replaced != name:
         change_membership(masters, CHANGE_TIMEOUT_S, add=[joiner], remove=[replaced], own_id=name)
-        return
+        return True
     if name in voters:
-        return
+        return False
     if replaced and not _is_master(masters, replaced):
         raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voters))}")
     status = fetch_autopilot(masters)
     if status is None:  # Masters of earlier releases know no spares.
         change_membership(masters, CHANGE_TIMEOUT_S, add=[joiner], own_id=name)
-    elif all(master["id"] != name for master in status["masters"]):
-        with masters.api() as api:
-            api.write("POST", "/v1/autopilot", {"admit": [name]})
+        return True
+    if any(master["id"] == name for master in status["masters"]):
+        return False
+    with masters.api() as api:
+        api.write("POST", "/v1/autopilot", {"admit": [name]})
+    return True
 
 
 def _is_master(masters: Masters, name: str) -> bool:

@@ -146,7 +146,9 @@ def join_cluster(
         if not replaced and (joined := _find_unchanged(here, token, endpoint, chosen_id)):
             if token.kind is IdentityKind.MASTER and starts:
                 with cli_errors():
-                    admit_master(here, joined.name, endpoint, replaced)
+                    was_readmitted = admit_master(here, joined.name, endpoint)
+                if was_readmitted:
+                    return
             click.echo(f"this machine is {joined.kind} {joined.name}; nothing has changed")
             return
     with _enrollment_errors():
