@@ -56,6 +56,7 @@ class Site:
         for machine, name in ((self.laptop, "alice"), (self.alerts.machine, "monitor")):
             [token] = TOKEN.findall(first.run(SETUP.command("token user", NAME=name)).out)
             machine.run(SETUP.command("login", TOKEN=token))
+        first.run(f"trimast master autopilot --size {MASTERS}")
         join_first = SETUP.command("join -", TOKEN=TOKEN.findall(printed)[0])
         in_parallel(lambda machine: machine.run(join_first), self.masters[1:3])
         in_parallel(lambda each: self.join(each, "master"), self.masters[3:])
