@@ -135,9 +135,12 @@ class Cluster:
         founder = masters[0]
         founder.set_up("init", "--cluster", "prod")
         [token] = TOKEN.findall(founder.trimast("token", "master", "--uses", str(size)))
+        # The faults choose their victims among the voters, so only the test may change those.
+        founder.trimast("master", "autopilot", "off")
         # The last master would make the number even, so it waits without a vote.
         for master in masters[1:]:
             master.set_up("join", "-", token=token)
+        founder.trimast("master", "remove", masters[-1].name)  # Or it would fill a vacancy.
         administrator = OwnIdentity(_LOGINS / "prod")
         self.size = size
         self.masters = {master.name: master for master in masters}
