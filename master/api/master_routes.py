@@ -215,7 +215,7 @@ def _parse_change(body: MemberChange) -> MembershipChange:
     return MembershipChange(added, frozenset(body.remove))
 
 
-SIZES: Final = (1, 3, 5, 7)
+SIZES: Final = (1, 3, 5, 7, 9)
 
 
 class AutopilotSettings(Body, frozen=True):
@@ -223,7 +223,7 @@ class AutopilotSettings(Body, frozen=True):
 
     Attributes:
         is_on: Whether failed voters are swapped for spares.
-        size: The wanted number of voters: 1, 3, 5 or 7.
+        size: The wanted number of voters: 1, 3, 5, 7 or 9.
         admit: The ids of removed masters that become spares again.
     """
 
@@ -254,7 +254,7 @@ class AutopilotRoutes:
         """Turn the autopilot on or off, or change the wanted number of voters."""
         size = body.size
         if size is not None and size not in SIZES:
-            raise ApiError(400, f"size: must be 1, 3, 5 or 7, not {size}")
+            raise ApiError(400, f"size: must be 1, 3, 5, 7 or 9, not {size}")
         status = await self.show_autopilot(call)
         if unknown := set(body.admit).difference(call.registry.access.master_ids):
             raise ApiError(400, f"admit: {min(unknown)[:64]!r} is not a master: see trimast access")

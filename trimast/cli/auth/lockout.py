@@ -25,6 +25,7 @@ from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.auth.ca_options import ca_options, describe_next_ca, generate_option, read_ca_files
 from trimast.cli.auth.requests import identity_of, show_access
 from trimast.cli.auth.tokens import parse_duration
+from trimast.cli.cluster.autopilot import fetch_autopilot
 from trimast.cli.cluster.member_changes import change_membership
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
@@ -128,12 +129,8 @@ def _begin(masters: Masters, theft: Document, *, is_confirmed: bool) -> Masters:
     is_user = caller.identity.kind is IdentityKind.USER
     if is_user:
         _store_next_key(caller.directory, login_key)
-    # The leader creates the new keys, so a stolen master must no longer be able to lead. They are
-    # removed singly, because a change must keep at least half of the members.
-    for master in plan["removed_masters"]:
-        membership = change_membership(masters, STEP_TIMEOUT_S, remove=[master])
-        addresses = tuple(member["http"] for member in membership["members"])
-        masters = replace(masters, addresses=addresses)
+    # The leader creates the new keys, so a stolen master must no longer be able to lead.
+    masters = _remove_masters(masters, plan["removed_masters"])
     # The key is shown first, so that no interruption leaves backups that nobody can read.
     click.echo(f"\n{recovery_key.format_notice()}\n")
     failure = "the cluster does not know your new key"
@@ -147,6 +144,23 @@ def _begin(masters: Masters, theft: Document, *, is_confirmed: bool) -> Masters:
         failure = str(error)
     if not _adopt_next_key(masters):
         raise Failed(f"{failure}. Keep the old recovery key too, and repeat this command")
+    return masters
+
+
+def _remove_masters(masters: Masters, names: list[str]) -> Masters:
+    """Remove these masters, keep the wanted size, and return the remaining masters."""
+    if not names:
+        return masters
+    before = fetch_autopilot(masters)
+    # They are removed singly, because a change must keep at least half of the members.
+    for name in names:
+        membership = change_membership(masters, STEP_TIMEOUT_S, remove=[name])
+        addresses = tuple(member["http"] for member in membership["members"])
+        masters = replace(masters, addresses=addresses)
+    # The leader takes a removal for the wish to shrink, so the replacements would not vote.
+    if before is not None:
+        with masters.api() as api:
+            api.write("POST", "/v1/autopilot", {"size": before["size"]})
     return masters
 
 

@@ -13,7 +13,7 @@ from trimast.net.responses import AutopilotStatus
 
 @click.command()
 @click.argument("switch", required=False, type=click.Choice(["on", "off"]))
-@click.option("--size", type=int, metavar="N", help="Wanted number of voters: 1, 3, 5 or 7.")
+@click.option("--size", type=int, metavar="N", help="Wanted number of voters: 1, 3, 5, 7 or 9.")
 @masters_options
 @json_option
 def autopilot(switch: str | None, size: int | None, target: Target, as_json: bool) -> None:
