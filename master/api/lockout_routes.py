@@ -19,7 +19,7 @@ from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.registry.auth import FinishRotation, SwitchAuthority
 from trimast.master.registry.auth_state import AccessState
-from trimast.master.registry.failovers import list_roster
+from trimast.master.registry.autopilot import list_roster
 from trimast.master.registry.lockout import (
     EXPOSURES,
     BeginLockout,

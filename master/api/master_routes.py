@@ -7,8 +7,8 @@ from typing import Final
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.router import Body, Call, route
 from trimast.master.autopilot.driver import AutopilotDriver, choose_size
+from trimast.master.registry.autopilot import ConfigureAutopilot
 from trimast.master.registry.epochs import ConfirmQuorum
-from trimast.master.registry.failovers import ConfigureAutopilot
 from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.server.leader_check import LeaderCheck, transfer_leadership
 from trimast.master.server.operator_requests import LeadershipLost

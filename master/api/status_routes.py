@@ -21,7 +21,7 @@ from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.recovery.online_backups import backup_error
 from trimast.master.registry.agent_lifecycle import AgentPhase
-from trimast.master.registry.failovers import list_roster
+from trimast.master.registry.autopilot import list_roster
 from trimast.master.registry.records import AgentRecord
 from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth

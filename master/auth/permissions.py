@@ -13,10 +13,11 @@ from trimast.master.leader.effects import CloseFrameworkStream
 from trimast.master.leader.events import FrameworkSubscribed, LeaderEvent
 from trimast.master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.auth import EnrollIdentity
+from trimast.master.registry.autopilot import ConfigureAutopilot
 from trimast.master.registry.backups import ReleaseHold
 from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import ConfirmQuorum
-from trimast.master.registry.failovers import BeginDrill, ConfigureAutopilot
+from trimast.master.registry.failovers import BeginDrill
 from trimast.master.registry.jobs.command import validate_start
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import SubmitJob

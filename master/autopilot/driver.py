@@ -15,12 +15,12 @@ from trimast.master.autopilot.reporter import AutopilotReporter
 from trimast.master.autopilot.roster import locate_roster
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.auth import RevokeIdentity
-from trimast.master.registry.command import Command
-from trimast.master.registry.failovers import (
+from trimast.master.registry.autopilot import (
     SIZE_DEFAULT,
     ConfigureAutopilot,
     RecordAutopilotDecision,
 )
+from trimast.master.registry.command import Command
 from trimast.master.registry.state import RegistryState
 from trimast.master.replica import Replica
 from trimast.master.server.leader_check import await_callback

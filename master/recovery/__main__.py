@@ -20,8 +20,8 @@ from trimast.master.recovery.description import (
 from trimast.master.recovery.encryption import key_option
 from trimast.master.recovery.poisoned_log import find_entry_command, void_entry_command
 from trimast.master.recovery.quorum_loss import apply_command, plan_command
+from trimast.master.recovery.registry_counts import format_counts
 from trimast.master.recovery.restore import first_master_command, restore_command
-from trimast.master.registry.summary import format_counts
 from trimast.model.jobs.results import is_in_store
 
 INTERRUPTED = 130

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import click
 
+from trimast.master.recovery.registry_counts import RegistryCounts, count
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.summary import RegistryCounts, count
 from trimast.master.server.registry_log import RegistryLog
 from trimast.process.service_account import acting_as, find_account
 from trimast.replication.recovery.inspection import Findings, inspect

@@ -8,7 +8,7 @@ from trimast.master.recovery.data_directories import (
     count_records,
     registry_after,
 )
-from trimast.master.registry.summary import format_counts
+from trimast.master.recovery.registry_counts import format_counts
 from trimast.model.units import format_timestamp
 from trimast.replication.recovery.inspection import READ_ERRORS, Damage, Findings
 from trimast.replication.storage.configuration_codec import as_fields

@@ -25,11 +25,11 @@ from trimast.master.recovery.backup_stores import (
     name_failed_backup,
     upload_backup,
 )
+from trimast.master.recovery.registry_counts import count
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure
 from trimast.master.registry.command import Command
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.summary import count
 from trimast.master.server.leadership import Leadership
 from trimast.master.server.streamed_replies import ReplyStream, StreamedReplies, write
 from trimast.model.ids import MasterId

@@ -21,9 +21,9 @@ from trimast.master.recovery.data_directories import (
     inspect_directory,
     registry_after,
 )
+from trimast.master.recovery.registry_counts import format_counts
 from trimast.master.registry.restore import begin_restored_cluster
 from trimast.master.registry.snapshot import capture
-from trimast.master.registry.summary import format_counts
 from trimast.master.server.registry_codec import command_from_bytes
 from trimast.master.server.registry_log import CapturedRegistry
 from trimast.model.addresses import join_host_port

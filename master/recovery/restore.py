@@ -52,11 +52,11 @@ from trimast.master.recovery.data_directories import (
     count_records,
 )
 from trimast.master.recovery.encryption import key_option
+from trimast.master.recovery.registry_counts import format_counts
 from trimast.master.registry.auth import LOGINS_MAX
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.snapshot import capture
-from trimast.master.registry.summary import format_counts
 from trimast.master.server.peers import MasterAddress, peers_from_text
 from trimast.master.server.registry_log import CapturedRegistry
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level

@@ -5,6 +5,7 @@ from typing import Any, Final, TypeGuard
 from trimast.master.registry import (
     agents,
     auth,
+    autopilot,
     backups,
     epochs,
     failovers,
@@ -46,6 +47,7 @@ _SUBJECTS: Final = (
     survivors,
     volume_commands,
     lockout,
+    autopilot,
 )
 
 

@@ -22,9 +22,9 @@ from trimast.master.registry.agents import (
     TrustAgent,
     UpdateAgent,
 )
+from trimast.master.registry.autopilot import ConfigureAutopilot, RecordAutopilotDecision
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch, RecordInternalError
-from trimast.master.registry.failovers import ConfigureAutopilot, RecordAutopilotDecision
 from trimast.master.registry.frameworks import (
     AdmitFramework,
     MarkFrameworkDisconnected,

@@ -35,9 +35,9 @@ from trimast.local import startup
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member
 from trimast.local.processes import ProcessIdentity, start_detached
+from trimast.master.recovery.registry_counts import count
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.summary import count
 from trimast.master.server.registry_log import CapturedRegistry
 from trimast.replication.config import PeerAddress
 from trimast.replication.membership import Configuration, Member

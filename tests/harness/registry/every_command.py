@@ -33,6 +33,7 @@ from trimast.master.registry.agents import (
 )
 from trimast.master.registry.auth import MapAccount, ReplaceAuthority
 from trimast.master.registry.auth_state import LockoutRecord, PasswordHashes
+from trimast.master.registry.autopilot import ConfigureAutopilot, RecordAutopilotDecision
 from trimast.master.registry.backups import (
     RecordBackup,
     RecordBackupFailure,
@@ -45,10 +46,8 @@ from trimast.master.registry.failovers import (
     BeginDiskDrill,
     BeginDrill,
     BeginIsolationDrill,
-    ConfigureAutopilot,
     Reconnection,
     Reconnections,
-    RecordAutopilotDecision,
     RecordFailover,
 )
 from trimast.master.registry.frameworks import (
