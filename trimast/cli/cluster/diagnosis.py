@@ -388,7 +388,7 @@ def _master_key_problems(
     for name in sorted(set(summary.master_identities).difference(members, summary.roster)):
         yield Problem(
             f"{name} has the keys of a master, but is not a member of the quorum",
-            f"to use it, run `trimast join` on it again; otherwise: trimast revoke master "
+            f"to use it, on its machine: trimast join; otherwise: trimast revoke master "
             f"{name}, and if you do not know that machine: trimast tls rotate",
         )
     for token in summary.master_tokens[:NAMED_MAX]:
