@@ -25,7 +25,7 @@ _BY_PRODUCTS: Final = ("__pycache__", ".egg-info", "~")
 
 Aspect = Literal[
     "text",
-    "inline metadata",
+    "inline_metadata",
     "version",
     "presence",
     "tree",
@@ -90,7 +90,7 @@ def take_fingerprint(aspect: Aspect, path: Path) -> Fingerprint:
     match aspect:
         case "text":
             state = os.path.expandvars(read_text(path))  # Requirements may contain ${NAME}.
-        case "inline metadata":
+        case "inline_metadata":
             state = read_inline_metadata(path)
         case "version":
             state = read_version_lines(path)
@@ -111,7 +111,7 @@ def take_fingerprint(aspect: Aspect, path: Path) -> Fingerprint:
 
 def list_declarations(fingerprints: Iterable[Fingerprint]) -> set[str]:
     """Return the paths of the files from which a resolution has read requirements or settings."""
-    return {path for aspect, path, _ in fingerprints if aspect in ("text", "inline metadata")}
+    return {path for aspect, path, _ in fingerprints if aspect in ("text", "inline_metadata")}
 
 
 def _list_input_names(directory: Path) -> list[str]:

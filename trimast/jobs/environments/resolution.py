@@ -199,7 +199,7 @@ class _Resolution:
 
     def _add_script(self, script: Path) -> None:
         lock = script.with_name(f"{script.name}.lock")
-        self._contents.depend_on("inline metadata", script)
+        self._contents.depend_on("inline_metadata", script)
         self._contents.depend_on("text", lock)
         text = read_inline_metadata(script)
         if text is None:
