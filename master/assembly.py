@@ -90,7 +90,7 @@ from trimast.master.server.streams import Streams
 from trimast.master.server.supervision import Supervision
 from trimast.master.server.warm_up import count_streams
 from trimast.mesos.zookeeper.server import ZooKeeperServer
-from trimast.model.addresses import join_host_port
+from trimast.model.addresses import host_in, join_host_port
 from trimast.model.agent_link import Order
 from trimast.net.grpc_server import new_grpc_server
 from trimast.net.http_server import (
@@ -485,7 +485,7 @@ def _new_guarded_application(
     directory = replica.directory
     app = new_application()
     replica.access.guard(app)
-    names = HostNames(config.host, config.host_names, known=directory.host_names)
+    names = HostNames(config.host, config.host_names, known=partial(_list_host_names, replica))
     CrossSiteGuard(
         names, config.jsonp_origins, lambda request: is_from_web_ui(request, directory)
     ).mount(app)
@@ -494,6 +494,11 @@ def _new_guarded_application(
     add_recent_log_route(app)
     add_health_routes(app, health, replica.registry_log)
     return app
+
+
+def _list_host_names(replica: Replica) -> list[str]:
+    cluster_names = replica.registry_log.state.access.list_cluster_names()
+    return [*replica.directory.host_names(), *map(host_in, cluster_names)]
 
 
 def _mount_api(

@@ -324,9 +324,8 @@ class JoinRoutes:
             if not isinstance(signing.key, EllipticCurvePublicKey):
                 raise ApiError(400, "request: a master needs an elliptic-curve key")
             registry_key = wrap_key(registry_key, signing.key)
-        names = {name for terms in access.list_templates() for name in terms.names}
         return Enrollment(
-            names=sorted(names),
+            names=access.list_cluster_names(),
             replaced_login="" if login is None else format_login_id(login.replaced),
             certificate=certificate.decode("ascii"),
             authorities=access.authorities_pem.decode("ascii"),

@@ -343,6 +343,10 @@ class AccessState:
     def list_templates(self) -> list[TemplateTerms]:
         return [token.template for token in self.tokens.values() if token.template is not None]
 
+    def list_cluster_names(self) -> list[str]:
+        """Return the DNS names that the templates have for the masters, each as host:port."""
+        return sorted({name for terms in self.list_templates() for name in terms.names})
+
     def tokens_of(self, user: str) -> list[bytes]:
         """Return the digests of the tokens with which this user can log in."""
         return [

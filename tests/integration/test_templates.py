@@ -139,6 +139,7 @@ def test_a_login_that_knows_no_present_master_finds_the_cluster_by_its_name(
     cluster.set_up("init")
     cluster.run("template", "issue", str(cluster.directory / "issued"), "--masters", NAME)
     cluster.log_in("alice", "developer")
+    assert NAME not in cluster.run("prometheus")
     resolve = socket.getaddrinfo
 
     def resolve_name(host: str, *arguments: Any, **options: Any) -> list[Any]:
@@ -148,6 +149,9 @@ def test_a_login_that_knows_no_present_master_finds_the_cluster_by_its_name(
         return [record for name in hosts for record in resolve(name, *arguments, **options)]
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve_name)
+    [scraping] = json.loads(cluster.run("prometheus"))["scrape_configs"]
+    assert all(NAME in discovery["url"] for discovery in scraping["http_sd_configs"])
+    cluster.run("jobs", "--master", f"{NAME}:5050", user="alice")
     login = cluster.directory / "users/alice/trimast"
     replaced = addresses_at(f"{cluster.network}.99")
 

@@ -11,6 +11,7 @@ import click
 
 from trimast import monitoring
 from trimast.auth.authority import key_to_pem
+from trimast.auth.cluster_names import resolve_address
 from trimast.auth.identity_directory import (
     CA_FILE,
     CERTIFICATE_FILE,
@@ -27,7 +28,14 @@ from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.model.access import Level
 from trimast.model.identity import MEMBER_HOST, IdentityKind
 from trimast.model.status import TARGETS_PATH
-from trimast.net.enrollment import CannotEnroll, EnrollmentRefused, join, load_or_create_key, renew
+from trimast.net.enrollment import (
+    CannotEnroll,
+    Enrolled,
+    EnrollmentRefused,
+    join,
+    load_or_create_key,
+    renew,
+)
 
 RULES: Final = Path(monitoring.__file__).with_name("alerts.yml").resolve()
 """The alerting rules of `deploy/prometheus/`, which every installation includes."""
@@ -102,9 +110,12 @@ def prometheus(
     output.mkdir(mode=0o700, parents=True, exist_ok=True)
     if caller is not None:
         try:
-            run_async(lambda: _write_certificate(masters, caller, addresses, output, user))
+            enrolled = run_async(
+                lambda: _write_certificate(masters, caller, addresses, output, user)
+            )
         except CannotEnroll as error:
             raise Failed(f"cannot get a certificate for Prometheus: {error}") from error
+        addresses = _prefer_names(enrolled.names, addresses)
     rules = RULES.read_text(encoding="utf-8").replace(
         f'runbook_url: "{RUNBOOK}', f"runbook_url: {json.dumps(runbook_url)[:-1]}"
     )
@@ -166,9 +177,25 @@ def _print_victoria_metrics_flags(rules: Path) -> None:
         click.echo(f"  {shlex.join(command)}", err=True)
 
 
+def _prefer_names(names: tuple[str, ...], addresses: list[str]) -> list[str]:
+    """Return the DNS names of the cluster if they work here, since they outlive every master.
+
+    The addresses are then left out: Prometheus would keep the last response from each for ever.
+    """
+    if any(resolve_address(name) for name in names):
+        return list(names)
+    if names:
+        click.echo(
+            f"This machine cannot resolve {', '.join(names)}, so Prometheus loses the cluster once "
+            "all present masters are replaced. Correct its DNS, and repeat this command.",
+            err=True,
+        )
+    return addresses
+
+
 async def _write_certificate(
     masters: Masters, caller: OwnIdentity, addresses: list[str], directory: Path, user: str
-) -> None:
+) -> Enrolled:
     """Write the certificate of a viewer: the caller's, or that of `user`. Raises CannotEnroll."""
     key = caller.private_key
     enrolled = None
@@ -202,6 +229,7 @@ async def _write_certificate(
         certificate_pem=enrolled.certificate_pem,
         key_pem=key_to_pem(key),
     )
+    return enrolled
 
 
 def _give_to_owner(directory: Path) -> None:
