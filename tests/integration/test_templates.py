@@ -14,12 +14,15 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.harness.clients.url_opener import opener_for
 from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.auth.identity_directory import read_authorities, write_masters
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines.directories import addresses_at
 from trimast.cli.machines.founder_election import Ballot
+from trimast.model.identity import IdentityKind
+from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderFinder
 
 Boot = Callable[[Path], Popen[str]]
@@ -151,8 +154,10 @@ def test_a_login_that_knows_no_present_master_finds_the_cluster_by_its_name(
     monkeypatch.setattr(socket, "getaddrinfo", resolve_name)
     [scraping] = json.loads(cluster.run("prometheus"))["scrape_configs"]
     assert all(NAME in discovery["url"] for discovery in scraping["http_sd_configs"])
-    cluster.run("jobs", "--master", f"{NAME}:5050", user="alice")
     login = cluster.directory / "users/alice/trimast"
+    master = HttpPeer(f"{NAME}:5050", OwnIdentity(login), IdentityKind.MASTER)
+    with opener_for(master).open(scraping["http_sd_configs"][0]["url"]) as response:
+        assert json.load(response)[0]["targets"] == [f"{cluster.network}.1:5050"]
     replaced = addresses_at(f"{cluster.network}.99")
 
     async def find_like_an_agent() -> str:

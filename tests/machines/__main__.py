@@ -8,6 +8,7 @@ import time
 
 from deploy.release import ROOT
 from tests.harness.machines import cache
+from tests.harness.machines.cloud import CLOUD_PACKAGES
 from tests.harness.machines.images import build_caches
 from tests.harness.machines.isolation import SCRATCH, run_isolated
 
@@ -26,6 +27,7 @@ def main() -> int:
     cache.disk(cache.released_package())
     package = cache.package(is_exact=options.exact)
     cache.disk(package)
+    cache.disk(package, *CLOUD_PACKAGES)
     build_caches(package)
     logs = ROOT / "build" / "machines" / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
     print(f"The journals of the machines are in {logs}", flush=True)

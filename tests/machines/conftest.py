@@ -10,6 +10,7 @@ import pytest
 from tests.harness.machines import cache, guest
 from tests.harness.machines.bed import Bed
 from tests.harness.machines.cgroups import Cgroup
+from tests.harness.machines.cloud import CLOUD_PACKAGES, configure_image
 from tests.harness.machines.cluster import DEVELOPER, MachineCluster
 from tests.harness.machines.host import copy_disk, mounted
 from tests.harness.machines.images import PODMAN_PACKAGES
@@ -40,6 +41,26 @@ def fresh_disk(package: Path, pytestconfig: pytest.Config) -> Path:
 def podman_disk(package: Path, bed: Bed, pytestconfig: pytest.Config) -> Path:
     cached = cache.disk(package, *PODMAN_PACKAGES)
     return _prepare_disk(cached, bed.directory / "podman.img", pytestconfig)
+
+
+@pytest.fixture
+def cloud_disk(package: Path, bed: Bed, pytestconfig: pytest.Config) -> Path:
+    cached = cache.disk(package, *CLOUD_PACKAGES)
+    disk = _prepare_disk(cached, bed.directory / "cloud.img", pytestconfig)
+    with mounted(disk) as root:
+        configure_image(root, bed)
+    return disk
+
+
+@pytest.fixture(scope="session")
+def present_package(package: Path, fresh_disk: Path, pytestconfig: pytest.Config) -> Path:
+    """Return a Debian package with the code of this checkout."""
+    if not pytestconfig.getoption("--update-source"):
+        return package
+    repacked = SCRATCH / "present.deb"
+    with mounted(fresh_disk) as root:
+        guest.repack(package, root, repacked)
+    return repacked
 
 
 def _prepare_disk(cached: Path, disk: Path, pytestconfig: pytest.Config) -> Path:

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 from urllib.error import HTTPError
@@ -58,11 +59,30 @@ class MachineCluster:
         master_token, self._agent_token = TOKEN.findall(printed)
         for machine in self.masters[1:]:
             machine.run(join_command(machine, master_token))
-        for user, level in ((ADMIN, "admin"), (DEVELOPER, "developer")):
-            [token] = TOKEN.findall(first.run(f"trimast token user {user} --level {level}"))
-            with self.acting_as(user):
-                login = self.command("login", "-", stdin=token)
-            assert login.code == 0, login.output
+        self.add_user(ADMIN, "admin")
+        self.add_user(DEVELOPER, "developer")
+
+    def create_templates(self, masters: str, size: int = 3) -> Path:
+        """Return the directory with the templates, for a test that boots `masters` by itself."""
+        templates = self.bed.directory / "templates"
+        options = (f"--cluster={_NAME}", f"--masters={masters}", f"--size={size}")
+        created = self.command("template", "create", f"--dir={templates}", *options)
+        assert created.code == 0, created.output
+        return templates
+
+    def log_in_with(self, templates: Path) -> None:
+        """Log in both users of a cluster that has booted from templates."""
+        self._log_in(ADMIN, (templates / "admin").read_text())
+        self.add_user(DEVELOPER, "developer")
+
+    def add_user(self, user: str, level: str) -> None:
+        [token] = TOKEN.findall(self.masters[0].run(f"trimast token user {user} --level {level}"))
+        self._log_in(user, token)
+
+    def _log_in(self, user: str, token: str) -> None:
+        with self.acting_as(user):
+            login = self.command("login", "-", stdin=token)
+        assert login.code == 0, login.output
 
     def add_agent(self) -> Machine:
         """Return a new machine with only an agent."""

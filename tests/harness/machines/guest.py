@@ -2,6 +2,7 @@
 
 import shutil
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 from deploy.release import PREFIX, PYTHON, ROOT
@@ -74,6 +75,18 @@ def update_source(root: Path) -> None:
         run("chroot", root, PREFIX / "bin/python", "-m", "py_compile", *modules)
     for unit in ROOT.glob("deploy/systemd/*.service"):
         shutil.copy(unit, root / "usr/lib/systemd/system")
+
+
+def repack(package: Path, root: Path, target: Path) -> None:
+    """Write a copy of a Debian package that has the code and the units of an updated disk."""
+    with TemporaryDirectory(dir=target.parent) as directory:
+        files = Path(directory, "files")
+        run("dpkg-deb", "--raw-extract", package, files)
+        run("rsync", "--archive", "--delete", f"{root}{PREFIX}/", f"{files}{PREFIX}")
+        units = "usr/lib/systemd/system"
+        run("rsync", "--archive", "--existing", f"{root / units}/", files / units)
+        (files / "DEBIAN/md5sums").unlink()
+        run("dpkg-deb", "--build", "-Zzstd", "-z1", files, target)
 
 
 def add_modules(root: Path, kernel: Path) -> None:
