@@ -185,7 +185,8 @@ class Engine:
     def set_roster(self, roster: Mapping[str, NewMember]) -> None:
         """Name the replicas that may vote. Those that are no members get the log as spares.
 
-        A spare counts for no quorum, so replicas need not agree on the roster.
+        A spare counts for no quorum, so replicas need not agree on the roster. Call this
+        periodically: a spare at the address of a member counts only while that member is away.
         """
         if self._has_stopped:
             return

@@ -238,6 +238,7 @@ class Participation:
 
     def set_roster(self, roster: Mapping[str, NewMember]) -> None:
         """See `Engine.set_roster`."""
+        roster = self._drop_displaced(roster)
         if roster == self._roster:
             return
         dropped = self._spares.keys() - roster.keys()
@@ -252,12 +253,20 @@ class Participation:
     @property
     def _spares(self) -> dict[str, NewMember]:
         members = self._membership.configuration.members
-        # A member may have taken over the address of a dead spare.
-        taken = {member.address for member in members.values()}
+        return {name: spare for name, spare in self._roster.items() if name not in members}
+
+    def _drop_displaced(self, roster: Mapping[str, NewMember]) -> dict[str, NewMember]:
+        """Return the roster without the dead spares whose addresses members have taken over.
+
+        Only a member that runs holds its address. The successor of a dead one may have it too.
+        """
+        members = self._membership.configuration.members
+        running = {self._membership.replica_id, *self.peer_infos}
+        taken = {member.address for name, member in members.items() if name in running}
         return {
-            name: spare
-            for name, spare in self._roster.items()
-            if name not in members and spare.address not in taken
+            name: replica
+            for name, replica in roster.items()
+            if name in members or replica.address not in taken
         }
 
     def _update_contacts(self) -> None:

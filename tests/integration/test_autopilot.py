@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 from contextlib import closing
 from pathlib import Path
@@ -115,3 +116,17 @@ def test_a_spare_has_the_jobs_and_their_files_when_all_voters_are_lost(tmp_path:
         for name in ("earlier", "later"):
             cluster.run("job", "wait", name)
             assert f"{name} data" in cluster.run("logs", name)
+
+
+def test_a_reinstalled_machine_replaces_the_voter_that_had_its_address(tmp_path: Path) -> None:
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        token, _ = TOKEN.findall(cluster.set_up("init"))
+        for _ in range(2):
+            cluster.set_up("join", token)
+        token = cluster.token("master")
+        cluster.kill(cluster.machines[2])
+        assert eventually(lambda: find(cluster, is_voter=True) == ["m1", "m2"])
+        shutil.rmtree(cluster.machines.pop())
+        cluster.set_up("join", token)
+        assert eventually(lambda: find(cluster, is_voter=True) == ["m1", "m2", "m4"])
+        assert eventually(lambda: "is healthy" in cluster.run("status"), retry_on=(AssertionError,))
