@@ -22,7 +22,7 @@ def seeds() -> list[int]:
     return list(range(SEEDS)) if SEED is None else [int(SEED)]
 
 
-@pytest.mark.parametrize("seed", with_long(seeds(), short=3, step=3))
+@pytest.mark.parametrize("seed", with_long(seeds(), short=12, step=3))
 def test_a_cluster_with_frequent_snapshots_keeps_every_guarantee(seed: int) -> None:
     names = "abcde" if seed % 12 == 11 else "abc"
     under_way = 1 if seed % 2 else 64
