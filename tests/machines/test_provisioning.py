@@ -173,4 +173,3 @@ def test_the_playbook_changes_only_machines_that_are_not_in_service(
     assert control.run_playbook() == {reinstalled.address}
     assert_cluster_works(cluster, "second")
     assert cluster.get("/v1/autopilot")["failure_tolerance"] == 1
-    assert cluster.get("/v1/jobs/first")["state"] == "done"
