@@ -89,6 +89,7 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
             "shared_python": "/usr/bin/python3",
             "shared_module": "json",
         },
+        "provenance": {"commit": "0" * 40, "files": {"a.py": 1}, "packages": ["six==1.16.0"]},
     },
 )
 
