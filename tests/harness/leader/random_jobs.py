@@ -75,10 +75,11 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     ),
 }
 """The values of each field. None leaves the field out."""
-DRAWN_SEPARATELY: Final = ("name", "after", "input_from", "environment")
+DRAWN_SEPARATELY: Final = ("name", "after", "input_from", "environment", "provenance")
 _WITH_ENVIRONMENT: Final = {
     "uris": [ENVIRONMENT_URI],
     "environment": {"digest": ENVIRONMENT["digest"], "python": "3"},
+    "provenance": {"commit": "0" * 40, "packages": ["six==1.16.0"]},
 }
 _CHANGEABLE: Final = (
     *("command", "cpus", "count", "max_parallel", "max_per_agent"),
