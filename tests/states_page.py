@@ -35,6 +35,8 @@ _PHASES: Final = {
     AgentPhase.STOPPING: "It has announced its exit, and terminates its tasks",
     AgentPhase.STOPPED: "It has exited as announced",
     AgentPhase.UNREACHABLE: "It has not responded in time; its tasks may still run",
+    AgentPhase.REPLACED: "A new agent has [taken its place](agents.md#replaced-agents)",
+    AgentPhase.STRANDED: "A new agent has taken its place, but lacks its data",
     AgentPhase.RETIRED: "It was drained, and has been switched off",
     AgentPhase.GONE: "It was removed, and is about to be forgotten",
 }
@@ -91,8 +93,9 @@ instances, whether its silence can count for [the brake](agents.md#the-brake), a
 | --- | --- | --- | --- | --- | --- |
 {_agent_rows()}
 
-An agent that returns is active again, or draining if it was drained. `trimast agents` shows retired
-and gone agents as `unreachable`. It also shows what only the leader knows: that an agent is
+An agent that returns is active again, or draining if it was drained. `trimast agents` shows
+replaced, stranded, retired and gone agents as `unreachable`.
+It also shows what only the leader knows: that an agent is
 `disconnected`, or has a condition. Such an agent gets no new tasks in any phase.
 
 ### Connections

@@ -260,6 +260,9 @@ tests:
     input_series:
       - {series: 'trimast_master_agents{cluster="c", state="unreachable", instance="m2"}', values: "1x4 5x20"}
       - {series: 'trimast_master_agents{cluster="c", state="active", instance="m2"}', values: "19x4 15x20"}
+      # Earlier turnover neither pages nor hides a loss.
+      - {series: 'trimast_master_agents{cluster="c", state="replaced", instance="m2"}', values: "90x24"}
+      - {series: 'trimast_master_agents{cluster="c", state="stranded", instance="m2"}', values: "9x24"}
       - {series: 'trimast_log_has_leader{cluster="c", instance="m2"}', values: "1x24"}
     alert_rule_test:
       - {eval_time: 1m, alertname: TrimastManyAgentsGone}
@@ -270,6 +273,13 @@ tests:
             exp_annotations:
               summary: "25% of the agents of c are unreachable."
               runbook_url: "docs/runbook.md#trimastmanyagentsgone"
+      - eval_time: 3m
+        alertname: TrimastAgentUnreachable
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "14 agents of c are unreachable, and so are their tasks."
+              runbook_url: "docs/runbook.md#trimastagentunreachable"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_pool_paused{cluster="c", instance="m1", pool="gpu"}', values: "0x2 1x5"}

@@ -281,10 +281,11 @@ class StatusRoutes:
             targets += [spare.http for spare in self._health.spares()]
         else:
             self._require_current()
+            switched_off = (AgentPhase.RETIRED, AgentPhase.REPLACED)
             targets = [
                 agent.info.http_address
                 async for agent in self._agents()
-                if agent.info.http_port and agent.phase is not AgentPhase.RETIRED
+                if agent.info.http_port and agent.phase not in switched_off
             ]
         # Prometheus keeps the last response of a master that has died, and merges equal targets of
         # all masters. So the labels contain nothing that can change for an address, such as an id:

@@ -154,7 +154,7 @@ def mesos_metrics(samples: Samples, *, uptime_s: float) -> dict[str, float]:
 
 
 _PRESENT: Final = ("active", "stopping", "rejected")
-_ABSENT: Final = ("unreachable", "retired", "stopped", "gone")
+_ABSENT: Final = ("unreachable", "replaced", "stranded", "retired", "stopped", "gone")
 
 
 def _agents(samples: Samples) -> Iterator[tuple[str, float]]:

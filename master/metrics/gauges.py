@@ -439,7 +439,8 @@ def _agent_metrics(registry: RegistryState, leader: LeaderState | None) -> Itera
         "trimast_master_agents",
         "Agents in the registry. Drained ones that are not connected are retired, not unreachable. "
         "Those that have announced a shutdown are stopping, and then stopped. Only the leader "
-        "knows which are rejected.",
+        "knows which are rejected. Lost ones with a successor are replaced, or stranded while "
+        "their data is missed.",
         "state",
         states,
     )

@@ -18,6 +18,10 @@ class AgentPhase(StrEnum):
     """It has exited as announced."""
     UNREACHABLE = "unreachable"
     """It has not responded for the agent timeout. Its tasks may still run."""
+    REPLACED = "replaced"
+    """It is stopped or unreachable, and a new agent has taken its place."""
+    STRANDED = "stranded"
+    """A new agent has taken its place, but lacks its data."""
     RETIRED = "retired"
     """It was drained, and has been switched off."""
     GONE = "gone"
@@ -48,6 +52,8 @@ LIFECYCLE: Final = {
     AgentPhase.STOPPING: PhaseRules(),
     AgentPhase.STOPPED: PhaseRules(is_missed=True),
     AgentPhase.UNREACHABLE: PhaseRules(may_be_partitioned=True, is_missed=True),
+    AgentPhase.REPLACED: PhaseRules(may_be_partitioned=True),
+    AgentPhase.STRANDED: PhaseRules(may_be_partitioned=True, is_missed=True),
     AgentPhase.RETIRED: PhaseRules(may_be_partitioned=True),
     AgentPhase.GONE: PhaseRules(),
 }

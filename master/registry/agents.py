@@ -90,7 +90,11 @@ class AdmitAgent(Command):
                 drain=known.drain,
                 last_port=known.last_port,
                 broken_gpus=known.broken_gpus,
+                joined_ms=known.joined_ms,
+                is_successor=known.is_successor,
             )
+        elif state.has_rules_of_1_2:
+            agent = replace(agent, joined_ms=commit.clock_ms)
         if state.has_rules_of_1_1:
             agent = self._with_incarnation(agent, known, commit.index)
             agent = _with_machine_name(state, agent)
@@ -444,6 +448,32 @@ def delete_agent(state: RegistryState, agent_id: AgentId) -> None:
         # If it returns with a release before 1.2, it cannot name its cluster.
         state.removed_agents[agent_id] = state.clock_ms
         keep_newest(state.removed_agents, REMOVED_MAX)
+
+
+class ReplaceAgent(Command):
+    """Records the successor of an absent agent, or a change in whether its data is missed."""
+
+    SINCE: ClassVar[int] = 3
+
+    agent_id: AgentId
+    successor_id: AgentId
+    is_stranded: bool
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        agent = state.agents.get(self.agent_id)
+        if agent is None or agent.is_reachable:
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.agent_id} is not absent")
+        if agent.successor_id is None:
+            successor = state.agents.get(self.successor_id)
+            if successor is None or successor.is_successor:
+                return refused(RefusalReason.NOTHING_TO_DO, f"{self.successor_id} is not new")
+            state.agents[self.successor_id] = replace(successor, is_successor=True)
+            agent = replace(agent, successor_id=self.successor_id)
+        state.agents[self.agent_id] = replace(agent, is_stranded=self.is_stranded)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"agent {self.successor_id} replaces agent {self.agent_id}"
 
 
 class ForgetAgent(Command):

@@ -120,6 +120,10 @@ class AgentRecord(Value):
         machine_name: The host name that its machine is trusted to have, whereas `info.hostname`
             is often an IP address. It is "" with the agents or the rules of release 1.0.
         change_skew_ms: The skew of `changed_at_ms`; see `clock.py`.
+        joined_ms: The cluster time of its first registration, or 0 before release 1.2.
+        is_successor: Whether it has taken the place of a lost agent, which it can do only once.
+        successor_id: The agent that has taken its place while it is absent, or None.
+        is_stranded: Whether its data is missed, although it has a successor.
     """
 
     agent_id: AgentId
@@ -140,6 +144,10 @@ class AgentRecord(Value):
     copy: AgentCopy | None = None
     machine_name: str = ""
     change_skew_ms: int = 0
+    joined_ms: int = 0
+    is_successor: bool = False
+    successor_id: AgentId | None = None
+    is_stranded: bool = False
 
     @property
     def changed_clock_ms(self) -> ClusterMs:
@@ -181,6 +189,10 @@ class AgentRecord(Value):
             return AgentPhase.GONE
         if self.drain is not None:
             return AgentPhase.RETIRED
+        if self.is_stranded:
+            return AgentPhase.STRANDED
+        if self.successor_id is not None:
+            return AgentPhase.REPLACED
         if self.has_announced_stop:
             return AgentPhase.STOPPED
         return AgentPhase.UNREACHABLE

@@ -19,6 +19,7 @@ from trimast.master.registry.agents import (
     RecordAgentStall,
     RecordBrokenGpus,
     RemoveAgent,
+    ReplaceAgent,
     TrustAgent,
     UpdateAgent,
 )
@@ -170,6 +171,10 @@ def log_events(
         case RecordAgentStall():
             state = "stalled" if command.reason else "recovered"
             return [LogEvent(*at, Subject.AGENT, command.agent_id, state, command.reason)]
+        case ReplaceAgent():
+            state = "stranded" if command.is_stranded else "replaced"
+            detail = f"its successor is {command.successor_id}"
+            return [LogEvent(*at, Subject.AGENT, command.agent_id, state, detail)]
         case ForgetAgent():
             return [
                 LogEvent(*at, Subject.AGENT, command.agent_id, "removed", "absent for too long")

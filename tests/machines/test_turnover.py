@@ -55,7 +55,6 @@ class ScalingGroups:
         self._templates = cluster.create_templates(MASTERS_NAME)
         cluster.masters += [self._create("master") for _ in range(MASTERS)]
         self.agents = [self._create("agent") for _ in range(AGENTS)]
-        self.destroyed_agent_ids: set[str] = set()
 
     @property
     def machines(self) -> list[Machine]:
@@ -72,7 +71,6 @@ class ScalingGroups:
     def replace(self, victim: Machine) -> None:
         """Destroy a machine with its disk, and return once its successor has joined."""
         masters = self._cluster.masters
-        self.destroyed_agent_ids.update(self._cluster.agents_at(victim))
         victim.cut_power()
         victim.disk.unlink()
         if victim in masters:
@@ -140,12 +138,10 @@ def groups(cluster: MachineCluster, cloud_disk: Path) -> Iterator[ScalingGroups]
         yield ScalingGroups(cluster, cloud_disk, dns)
 
 
-def list_problems(cluster: MachineCluster, groups: ScalingGroups) -> list[str]:
-    """Return the problems in `trimast status`, except that destroyed agents are unreachable."""
+def list_problems(cluster: MachineCluster) -> list[str]:
     with cluster.acting_as(ADMIN):
         status = json.loads(cluster.command("status", "--json").output)
-    expected = tuple(f"agent {agent_id} " for agent_id in groups.destroyed_agent_ids)
-    return [row["problem"] for row in status["problems"] if not row["problem"].startswith(expected)]
+    return [row["problem"] for row in status["problems"]]
 
 
 def wait_for_health(
@@ -159,7 +155,7 @@ def wait_for_health(
     cluster.wait_until(lambda: cluster.get("/v1/autopilot")["failure_tolerance"] == 1, "3 voters")
     cluster.wait_until(lambda: client.responding_hosts == agent_hosts, "both instances serve", 120)
     cluster.wait_until(is_scraped, "Prometheus scrapes each machine once")
-    cluster.wait_until(lambda: not list_problems(cluster, groups), "the cluster is healthy", 120)
+    cluster.wait_until(lambda: not list_problems(cluster), "the cluster is healthy", 120)
 
 
 @pytest.mark.timeout(1800)
@@ -206,7 +202,7 @@ def test_a_cluster_outlives_all_of_its_machines(
             wait_for_health(cluster, groups, client, monitor)
             assert waiting.state == "waiting"
         cluster.wait_until(
-            lambda: len(monitor.ask('up{role="master"}')) == MASTERS, "no lost master is a target"
+            lambda: len(monitor.ask("up")) == MASTERS + AGENTS, "no lost machine is a target"
         )
         pages = monitor.ask('ALERTS{alertstate="firing", severity="page"}')
 
@@ -220,5 +216,4 @@ def test_a_cluster_outlives_all_of_its_machines(
     with cluster.acting_as(SLEEPING_PROGRAM):
         assert Job("array").state == "done"
     assert client.outages == []
-    # Destroyed agents count as unreachable until they are forgotten.
-    assert {page["metric"]["alertname"] for page in pages} <= {"TrimastManyAgentsGone"}
+    assert pages == []

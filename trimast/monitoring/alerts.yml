@@ -354,7 +354,7 @@ groups:
         labels: {alertname: TrimastAgentUnreachable}
         # A master without a leader has an outdated registry.
         expr: >
-          max by (cluster) (trimast_master_agents{state="unreachable"}
+          max by (cluster) (sum by (cluster, instance) (trimast_master_agents{state=~"unreachable|stranded"})
           and on (cluster, instance) trimast_log_has_leader == 1) > 0
       - alert: TrimastAgentUnreachable
         expr: trimast:problem{alertname="TrimastAgentUnreachable"} or trimast:held{alertname="TrimastAgentUnreachable"}
@@ -368,7 +368,7 @@ groups:
         expr: >
           (max by (cluster) (trimast_master_agents{state="unreachable"}
           and on (cluster, instance) trimast_log_has_leader == 1) > 1)
-          / sum by (cluster) (max by (cluster, state) (trimast_master_agents{state!="retired"})) > 0.1
+          / sum by (cluster) (max by (cluster, state) (trimast_master_agents{state!~"retired|replaced|stranded"})) > 0.1
       - alert: TrimastManyAgentsGone
         expr: trimast:problem{alertname="TrimastManyAgentsGone"} or trimast:held{alertname="TrimastManyAgentsGone"}
         for: 1m

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from trimast.master.leader.agents.missing_tasks import report_task_removed
+from trimast.master.leader.agents.successors import plan_replacements
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs.memory.retention import AgentStep
 from trimast.master.leader.periodic import PeriodicTask
@@ -27,6 +28,9 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
 
 INTERVAL_MS: Final = 3_600_000
+WATCH_INTERVAL_MS: Final = 5_000
+WATCH_MS_PER_AGENT: Final = 10
+"""The pause between rounds while an agent is absent. It grows with the length of a round."""
 STEPS_MAX: Final = 500
 REPORTED_MAX: Final = 100
 """The most tasks to report as gone in one event loop iteration."""
@@ -36,6 +40,7 @@ def forget_dead_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Continue the current round for a bounded time."""
     memory = state.retention
     if memory.agent_steps is None:
+        memory.has_lost_agents = False
         memory.agent_steps = _plan_round(state, state.clock_ms(now_ms))
     for count, step in enumerate(memory.agent_steps):
         if step is None and count < STEPS_MAX:
@@ -45,7 +50,16 @@ def forget_dead_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     memory.agent_steps = None
     pause_ms = min(INTERVAL_MS, state.settings.agent_retention_ms)
     state.schedule_by(PeriodicTask.FORGET_DEAD_AGENTS, now_ms + pause_ms, now_ms)
+    if memory.has_lost_agents:
+        watch_lost_agents(state, now_ms)
     return []
+
+
+def watch_lost_agents(state: LeaderState, now_ms: int) -> None:
+    """Have the next round begin soon, since a lost agent may get a successor at any time."""
+    state.retention.has_lost_agents = True
+    pause_ms = WATCH_INTERVAL_MS + WATCH_MS_PER_AGENT * len(state.registry.agents)
+    state.schedule_by(PeriodicTask.FORGET_DEAD_AGENTS, now_ms + pause_ms, now_ms)
 
 
 def _propose_change(state: LeaderState, change: Command | TaskRecord, now_ms: int) -> LeaderEffect:
@@ -60,6 +74,7 @@ def _plan_round(state: LeaderState, at_ms: ClusterMs) -> Iterator[AgentStep]:
     if registry.has_rules_of_1_2:
         for agent_id in list(registry.agents):
             yield from _forget_if_dead(state, agent_id, at_ms)
+        yield from plan_replacements(state, at_ms)
         yield from _expire_keys(registry, at_ms)
     yield from state.jobs.failing.prune(registry.agents)
     yield from state.jobs.ports.prune(agent.info for agent in list(registry.agents.values()))

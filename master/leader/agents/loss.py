@@ -10,6 +10,7 @@ from typing import Final
 from trimast.master.leader.agent_changes import apply_agent_event, exclude_from_shares
 from trimast.master.leader.agents.absences import record_all_outages
 from trimast.master.leader.agents.conditions import record_broken_gpus, record_link
+from trimast.master.leader.agents.dead_agents import watch_lost_agents
 from trimast.master.leader.agents.missing_tasks import report_task_removed
 from trimast.master.leader.effects import (
     AnnounceAgentFailure,
@@ -217,6 +218,7 @@ def on_agent_marked_unreachable(
         return effects
     agent = state.registry.agents.get(agent_id)
     exclude_from_shares(state, agent_id)
+    watch_lost_agents(state, now_ms)
     if agent is not None and not agent.has_announced_stop:
         conditions = state.agents.status(agent_id).conditions
         reason = conditions.get(Condition.STALLED, "it has not reconnected in time")

@@ -86,7 +86,7 @@ def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs 
     # Runs go first, so that a frequent cron job does not displace its owner's other jobs.
     runs, others = yield from _partition(unneeded, attrgetter("is_run"))
     old, recent = yield from _split_surplus(runs + others, PAST_JOBS_MAX)
-    unstored, expired = yield from _partition(old, lambda job: _has_only_copy(registry, job, at_ms))
+    unstored, expired = yield from _partition(old, lambda job: has_only_copy(registry, job, at_ms))
     # A job array outlasts the many single steps of a workflow.
     unstored.sort(key=attrgetter("done"))
     displaced, spared = yield from _split_surplus(unstored, UNSTORED_JOBS_MAX)
@@ -98,7 +98,7 @@ def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs 
     yield from _batch(expired + displaced + oversized, from_past=True)
 
 
-def _has_only_copy(registry: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
+def has_only_copy(registry: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
     """Return whether an agent may still have results of this job that are in no store."""
     if job.is_run or job.info.policy.is_service or at_ms >= job.ended_clock_ms + UNSTORED_MS:
         return False

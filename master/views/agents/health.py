@@ -30,6 +30,8 @@ _NAMES: Final[Mapping[AgentPhase, _Names]] = {
     AgentPhase.STOPPING: _Names("stopping", "stopping"),
     AgentPhase.STOPPED: _Names("stopped", "stopped"),
     AgentPhase.UNREACHABLE: _Names("unreachable", "unreachable"),
+    AgentPhase.REPLACED: _Names("unreachable", "replaced"),
+    AgentPhase.STRANDED: _Names("unreachable", "stranded"),
     AgentPhase.RETIRED: _Names("unreachable", "retired"),
     AgentPhase.GONE: _Names("unreachable", "gone"),
 }
@@ -74,6 +76,12 @@ def metric_state(agent: AgentRecord, unavailability: Unavailability | None) -> s
 def describe_health(agent: AgentRecord, leader: LeaderState | None) -> AgentHealth:
     """Return the state of an agent, with a problem and its remedy if the leader knows more."""
     state = listed_state(agent, leader)
+    if agent.phase is AgentPhase.STRANDED and state == _NAMES[agent.phase].listing:
+        return AgentHealth(
+            state,
+            f"replaced by agent {agent.successor_id}, which lacks its results, volumes or tasks",
+            f"start its machine; to give them up: trimast agent remove {agent.agent_id}",
+        )
     if leader is None:
         return AgentHealth(state)
     status = leader.agents.status(agent.agent_id)

@@ -28,6 +28,7 @@ from trimast.master.registry.agents import (
     RecordAgentStall,
     RecordBrokenGpus,
     RemoveAgent,
+    ReplaceAgent,
     TrustAgent,
     UpdateAgent,
 )
@@ -311,6 +312,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     FinishResultAudit(AGENT, 7),
     ForgetAgent(AGENT, 7_000),
     ExpireAgent(AGENT),
+    ReplaceAgent(AGENT, AgentId("a2"), is_stranded=True),
     EvictJobs(((JOB, 7),), from_past=True),
     FinishManifests((("ann/train.7.0000000000008", 9),)),
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),

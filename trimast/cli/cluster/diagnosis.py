@@ -40,7 +40,9 @@ STALL_BRAKE_REMEDY: Final = (
 )
 NAMED_MAX: Final = 3
 """How many agents or jobs with the same problem are named, so that the output fits on a screen."""
-_EXPECTED_AGENT_STATES: Final = frozenset({"active", "draining", "stopping", "retired", "gone"})
+_EXPECTED_AGENT_STATES: Final = frozenset(
+    {"active", "draining", "stopping", "replaced", "retired", "gone"}
+)
 _AGENT_REMEDIES_OF_1_1: Final = {"stalled": STALL_REMEDY, "short_of_space": DISK_USE_REMEDY}
 """Leaders before release 1.2 send no remedy with the state of an agent."""
 _IMPAIRMENT_REMEDIES: Final[Mapping[str, str]] = {
@@ -453,7 +455,8 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             remedy,
         )
     for agent in agents.missing[:NAMED_MAX]:
-        if successor := agents.successors.get(agent.id):
+        successor = agents.successors.get(agent.id)
+        if successor and not agent.problem:
             yield Problem(
                 f"agent {agent.id} is {agent.state}, and agent {successor} has its address",
                 f"if the machine was reinstalled: trimast agent remove {agent.id}",

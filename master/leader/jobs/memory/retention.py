@@ -44,6 +44,7 @@ class RetentionMemory:
     Attributes:
         eviction_steps: The rest of the current round of eviction, or None between rounds.
         agent_steps: The same for the search for dead agents.
+        has_lost_agents: Whether an agent has been absent since that search last began.
         unexamined: The rest of the current pass over the pending manifests.
         has_news: Whether another pass must follow at once.
         awaited: The manifests that agents are writing, by owner and store.
@@ -52,6 +53,7 @@ class RetentionMemory:
 
     eviction_steps: Iterator[EvictJobs | None] | None = None
     agent_steps: Iterator[AgentStep] | None = None
+    has_lost_agents: bool = False
     writes: dict[str, ManifestWrite] = field(default_factory=dict)
     unexamined: deque[str] = field(default_factory=deque)
     has_news: bool = False
