@@ -10,12 +10,12 @@ from trimast.master.leader.liveness.states import UNKNOWN_AGENT
 from trimast.master.leader.liveness.tracker import StatusChange
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import RecordAgentStall
+from trimast.master.registry.agents import RecordAbsences, RecordAgentStall
 from trimast.model.ids import AgentId
 from trimast.model.status_update import StatusReason
 
 RECORD_AFTER_MS: Final = 1_000
-"""The registry follows outages with this delay, so a mere reconnection causes no write."""
+"""An outage is stored with this delay, so a mere reconnection causes no write."""
 
 
 def apply_agent_event(
@@ -33,7 +33,8 @@ def apply_agent_event(
         state.outage_backlog.to_exclude.pop(agent_id, None)
         state.ledger.mark_reachable(agent_id)
     if after.outage is not before.outage:
-        _on_outage_changed(state, agent_id, change, now_ms)
+        effects += _store_outage(state, agent_id, now_ms)
+        _on_outage_changed(state, agent_id, change)
     if after.last_stall != before.last_stall and after.is_connected:
         effects += _announce_stall(state, agent_id, after.last_stall, now_ms)
     if before.outage is not None and before.outage.was_marked and after.is_working:
@@ -81,12 +82,22 @@ def record_outage_soon(state: LeaderState, agent_id: AgentId, now_ms: int) -> No
     state.schedule_by(PeriodicTask.RECORD_ABSENCES, due_ms, now_ms)
 
 
-def _on_outage_changed(
-    state: LeaderState, agent_id: AgentId, change: StatusChange, now_ms: int
-) -> None:
+def _store_outage(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[LeaderEffect]:
+    """Store a changed outage soon, but its end at once."""
     record = state.registry.agents.get(agent_id)
-    if record is not None and (change.after.outage or record.absence):
+    if record is None:
+        return []
+    if agent_id in state.agents.outages:
         record_outage_soon(state, agent_id, now_ms)
+        return []
+    if record.absence is None:
+        return []
+    # This precedes the agent's next launch in the log. Otherwise, the next leader could count the
+    # former outage against that task.
+    return [propose(state, RecordAbsences(((agent_id, None),)), now_ms)]
+
+
+def _on_outage_changed(state: LeaderState, agent_id: AgentId, change: StatusChange) -> None:
     state.jobs.lost.reexamine(agent_id)
     if change.after.outage is not None:
         if change.before is UNKNOWN_AGENT:  # Many new agents at once must not engage the brake.

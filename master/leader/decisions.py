@@ -169,8 +169,7 @@ def on_command_decided(
         case UpdateAgent() as command:
             return follow_drain(state, command.agent_id, now_ms)
         case RecordAbsences() as command:
-            on_absences_decided(state, command, now_ms)
-            return []
+            return on_absences_decided(state, command, event.outcome, now_ms)
         case MarkResultsLost() as command:
             on_results_marked(state, command, now_ms)
             return []

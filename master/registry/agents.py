@@ -93,6 +93,9 @@ class AdmitAgent(Command):
                 joined_ms=known.joined_ms,
                 is_successor=known.is_successor,
             )
+            if state.has_rules_of_1_2:
+                # Its outage lasts until the end of its handshake, which may never come.
+                agent = replace(agent, absence=known.absence)
         elif state.has_rules_of_1_2:
             agent = replace(agent, joined_ms=commit.clock_ms)
         if state.has_rules_of_1_1:

@@ -19,8 +19,10 @@ from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agents import RecordAbsences
+from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import Absence
 from trimast.model.ids import AgentId
+from trimast.model.refusal import Refused
 
 RECORDED_MAX: Final = 200
 TAKEOVER_GRACE_MS: Final = 2_000
@@ -42,24 +44,37 @@ def record_absences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if state.registry.has_rules_of_1_1:
         oldest = islice(unrecorded.items(), RECORDED_MAX)
         due = [agent_id for agent_id, due_ms in oldest if due_ms <= state.listening_ms(now_ms)]
-    changes: list[tuple[AgentId, Absence | None]] = []
     for agent_id in due:
         del unrecorded[agent_id]
+    if unrecorded:
+        state.reschedule(PeriodicTask.RECORD_ABSENCES, now_ms, is_more=len(due) == RECORDED_MAX)
+    return _propose_differences(state, due, now_ms)
+
+
+def on_absences_decided(
+    state: LeaderState, command: RecordAbsences, outcome: Outcome, now_ms: int
+) -> list[LeaderEffect]:
+    """Correct the absences that have ended before their commit, or retry after a refusal."""
+    agent_ids = [agent_id for agent_id, _ in command.absences]
+    if not isinstance(outcome, Refused):
+        return _propose_differences(state, agent_ids, now_ms)
+    for agent_id in agent_ids:
+        record_outage_soon(state, agent_id, now_ms)
+    return []
+
+
+def _propose_differences(
+    state: LeaderState, agent_ids: Iterable[AgentId], now_ms: int
+) -> list[LeaderEffect]:
+    changes: list[tuple[AgentId, Absence | None]] = []
+    for agent_id in agent_ids:
         agent = state.registry.agents.get(agent_id)
         absence = _describe_absence(state, agent_id)
         if agent is not None and not _is_alike(agent.absence, absence):
             changes.append((agent_id, absence))
-    if unrecorded:
-        state.reschedule(PeriodicTask.RECORD_ABSENCES, now_ms, is_more=len(due) == RECORDED_MAX)
     if not changes:
         return []
     return [propose(state, RecordAbsences(tuple(changes)), now_ms)]
-
-
-def on_absences_decided(state: LeaderState, command: RecordAbsences, now_ms: int) -> None:
-    """Compare again, since the command may have been refused, or an agent may have returned."""
-    for agent_id, _ in command.absences:
-        record_outage_soon(state, agent_id, now_ms)
 
 
 def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:

@@ -124,7 +124,7 @@ def on_agent_admitted(
     agent_id = command.agent_id
     was_registered = agent_id in state.ledger.accounts
     if was_registered:
-        # The admission has erased the stored outage, although the handshake may never finish.
+        # Under the rules of release 1.1, the admission has erased the stored outage.
         record_outage_soon(state, agent_id, now_ms)
     effects = _fit_account(state, agent_id)
     effects += apply_agent_event(state, agent_id, AdmissionCommitted(), now_ms)

@@ -10,7 +10,6 @@ from typing import Final
 
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
-from trimast.master.registry.agents import AdmitAgent
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
@@ -113,7 +112,6 @@ class LivenessOracle:
         self._links: dict[LinkId, Link] = {}
         self._working: set[AgentId] = set()
         self._stopped_ms: dict[AgentId, int] = {}
-        self._admitted_ms: dict[AgentId, int] = {}
         self._downtimes: dict[AgentId, list[Downtime]] = defaultdict(list)
         self._work: dict[str, Work] = {}
         self._given_up: set[str] = set()
@@ -169,8 +167,6 @@ class LivenessOracle:
 
     def on_commit(self, command: Command) -> None:
         """Observe a message to the log. It shows a loss even if no agent can take the work."""
-        if isinstance(command, AdmitAgent):
-            self._admitted_ms[command.agent_id] = self.now_ms
         if isinstance(command, SubmitJob):
             self._lost_after_ms[command.info.name] = command.info.policy.lost_after_ms
         if isinstance(command, StartInstances):  # Its agent may fail before the order is sent.
@@ -194,12 +190,9 @@ class LivenessOracle:
     def on_failover(self) -> None:
         """Observe an election. The new leader knows only what the former one has stored."""
         for agent_id, downtimes in self._downtimes.items():
-            recent = self._recent_downtimes(agent_id, STORED_MS)
-            if agent_id not in self._working:
-                # After an admission, the downtime has to be stored again.
-                changed_ms = max(recent[-1].noticed_ms, self._admitted_ms.get(agent_id, 0))
-                if changed_ms < self.now_ms - STORED_MS:
-                    continue
+            recent = self._recent_downtimes(agent_id, COMMIT_MS)  # An end is proposed at once.
+            if agent_id not in self._working and recent[-1].noticed_ms < self.now_ms - STORED_MS:
+                continue
             window = Window(self.now_ms - PING_MS, self.now_ms + STORED_MS + STALL_GRACE_MS)
             merged = Downtime(self.now_ms, window, window)
             for downtime in recent:

@@ -19,7 +19,7 @@ from tests.harness.leader.machine_cluster import FIRST, MachineCluster, with_job
 from trimast.master.leader.agents.absences import RECORDED_MAX, TAKEOVER_GRACE_MS
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
-from trimast.master.registry.agents import RecordAbsences
+from trimast.master.registry.agents import AdmitAgent, RecordAbsences
 from trimast.master.registry.records import Absence
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import (
@@ -87,7 +87,7 @@ def test_an_overdue_agent_gets_a_moment_to_reach_a_new_leader() -> None:
 
 def test_a_clock_that_was_ahead_postpones_no_deadline_for_long() -> None:
     cluster = with_job(service=True)
-    cluster.decide(RecordAbsences(((AGENT, Absence(1 << 50, 1 << 50)),)))
+    cluster.registry.agents[AGENT] = replace(cluster.record(), absence=Absence(1 << 50, 1 << 50))
     fail_over(cluster)
     cluster.wait(RESTART_GRACE_MS + 15_000)
     assert is_replaced(cluster)
@@ -121,7 +121,6 @@ def test_an_absence_that_commits_after_the_return_is_erased() -> None:
     cluster.hello()
     cluster.release_log()
     assert cluster.committed(RecordAbsences)
-    cluster.wait(RECORDED_MS)
     assert cluster.record().absence is None
 
 
@@ -250,14 +249,39 @@ def test_an_agent_is_responsive_while_it_sends_any_message(
     assert not is_replaced(cluster)
 
 
-def test_a_deadline_survives_an_admission_and_a_failover_in_one_outage() -> None:
+@pytest.mark.parametrize("gap_ms", [0, 500, 5_000])
+def test_a_deadline_survives_an_admission_and_a_failover_in_one_outage(gap_ms: int) -> None:
     cluster = with_job(lost_after="20s")
     cluster.connect("spare")
     cluster.disconnect(AGENT)
     cluster.wait(10_000)
     larger = an_agent(cpus=4)
     cluster.feed(Hello(cluster.newest_link, AGENT, larger, b"other tasks", 0, incarnation=FIRST))
-    cluster.wait(5_000)
+    cluster.wait(gap_ms)
     fail_over(cluster)
-    cluster.wait(7_000)
+    cluster.wait(12_000 - gap_ms)
     assert is_replaced(cluster)
+
+
+@pytest.mark.parametrize("absent_ms", [20_000, 60_000])
+def test_a_new_leader_counts_no_former_outage_against_new_work(absent_ms: int) -> None:
+    cluster = MachineCluster()
+    cluster.hello()
+    cluster.disconnect(AGENT)
+    cluster.wait(absent_ms)
+    cluster.hello()
+    cluster.submit(lost_after="20s")
+    assert "job.0.0" in cluster.all_running
+    fail_over(cluster)
+    cluster.wait(15_000)
+    assert not is_replaced(cluster)
+    assert cluster.record().is_reachable
+
+
+def test_an_admission_erases_the_outage_under_the_rules_of_release_1_1() -> None:
+    cluster = with_job()
+    cluster.disconnect(AGENT)
+    cluster.wait(RECORDED_MS)
+    cluster.registry.rules_version = 2
+    cluster.decide(AdmitAgent(AGENT, AGENT_INFO, FIRST))
+    assert cluster.record().absence is None
