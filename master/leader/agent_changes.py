@@ -5,6 +5,7 @@ from typing import Final
 from trimast.master.leader.effects import LeaderEffect, LogAgentStall, propose
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.frameworks.status_updates import announce_tasks
+from trimast.master.leader.jobs.ready_agents import update_index_entry
 from trimast.master.leader.liveness.events import AdmissionCommitted, AgentEvent
 from trimast.master.leader.liveness.states import UNKNOWN_AGENT
 from trimast.master.leader.liveness.tracker import StatusChange
@@ -55,6 +56,7 @@ def update_allocator(state: LeaderState, agent_id: AgentId, now_ms: int) -> list
         state.offer_soon((), now_ms)
         return []
     state.allocator.remove_agent(agent_id)
+    update_index_entry(state, agent_id)
     return withdraw_offers_of_agent(state, agent_id)
 
 
@@ -70,6 +72,7 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
         return
     if not state.agents.status(agent_id).is_working:
         state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
+        update_index_entry(state, agent_id)
 
 
 def record_outage_soon(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:

@@ -24,7 +24,6 @@ from trimast.master.leader.effects import (
 )
 from trimast.master.leader.events import AgentDisconnected, CommandDecided
 from trimast.master.leader.frameworks.status_updates import announce_tasks
-from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.link_traffic import UnansweredPing
 from trimast.master.leader.liveness.brake import Purpose
 from trimast.master.leader.liveness.events import (
@@ -78,10 +77,7 @@ def on_agent_disconnected(
     link = state.agents.links.get(event.link_id)
     if link is None:
         return []
-    effects = disconnect(state, link, "its connection was closed", now_ms)
-    # Otherwise one later iteration would do this for all agents behind a failed switch.
-    update_agent_index(state)
-    return effects
+    return disconnect(state, link, "its connection was closed", now_ms)
 
 
 def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEffect]:

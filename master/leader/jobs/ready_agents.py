@@ -24,19 +24,34 @@ def update_agent_index(cluster: Cluster) -> None:
     """Bring the scheduler's index up to date with the agents that are ready for tasks."""
     for changed in (cluster.allocator.changed, cluster.ledger.resized):
         for agent_id in changed:
-            cluster.jobs.backlog.is_cluster_changed = True
-            update_usage_outside(cluster.allocator, cluster.ledger, agent_id)
-            link = cluster.agents.link_of.get(agent_id)
-            agent = cluster.registry.agents.get(agent_id)
-            if link is None or agent is None or agent_id not in cluster.allocator.agents:
-                cluster.jobs.agents.remove(agent_id)
-            else:
-                capacity = Capacity(
-                    total=usable_total(cluster, agent_id),
-                    can_bridge=link.can_bridge,
-                    volume_roots=link.volume_roots,
-                    runs_release_1_0=link.runs_release_1_0,
-                )
-                cluster.jobs.agents.add(agent_id, capacity, agent.attributes)
-                cluster.jobs.backlog.reexamine([agent_id])
+            _index_agent(cluster, agent_id)
         changed.clear()
+
+
+def update_index_entry(cluster: Cluster, agent_id: AgentId) -> None:
+    """Index the change of one agent now, since no allocation follows a loss.
+
+    Otherwise one later iteration would do this for all agents behind a failed switch.
+    """
+    for changed in (cluster.allocator.changed, cluster.ledger.resized):
+        if agent_id in changed:
+            del changed[agent_id]
+            _index_agent(cluster, agent_id)
+
+
+def _index_agent(cluster: Cluster, agent_id: AgentId) -> None:
+    cluster.jobs.backlog.is_cluster_changed = True
+    update_usage_outside(cluster.allocator, cluster.ledger, agent_id)
+    link = cluster.agents.link_of.get(agent_id)
+    agent = cluster.registry.agents.get(agent_id)
+    if link is None or agent is None or agent_id not in cluster.allocator.agents:
+        cluster.jobs.agents.remove(agent_id)
+        return
+    capacity = Capacity(
+        total=usable_total(cluster, agent_id),
+        can_bridge=link.can_bridge,
+        volume_roots=link.volume_roots,
+        runs_release_1_0=link.runs_release_1_0,
+    )
+    cluster.jobs.agents.add(agent_id, capacity, agent.attributes)
+    cluster.jobs.backlog.reexamine([agent_id])

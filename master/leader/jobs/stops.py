@@ -1,7 +1,7 @@
 """Stops instances of jobs: of cancelled and restarted jobs, and on lost or draining agents."""
 
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
@@ -35,7 +35,7 @@ from trimast.model.refusal import Refused
 STOPPED_MAX: Final = 500
 """The most instances to stop in one event loop iteration."""
 EXAMINED_MAX: Final = 500
-"""The most unresponsive agents to examine in one tick."""
+"""The most unresponsive agents to examine in one tick, and to check in one iteration."""
 EXAMINED_TASKS_MAX: Final = 2_500
 """After this many of their tasks, the examination continues in another event loop iteration."""
 _NEVER_MS: Final = 1 << 40
@@ -168,6 +168,9 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     registry = state.registry
     lost = state.jobs.lost
     effects: list[LeaderEffect] = []
+    if not lost.has_backlog:
+        lost.begin_batch(state.agents.outages, EXAMINED_MAX)
+        lost.to_check.extend(state.agents.outages)
     # This comes first, because agents that are given up no longer engage the brake.
     for agent_id in _take_lost_agents(registry, state.agents, lost):
         if agent_id in registry.agents:
@@ -175,42 +178,40 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
             state.brake.assess(agent_id)
         elif not state.agents.status(agent_id).is_connected:
             effects += apply_agent_event(state, agent_id, AgentForgotten(), now_ms)
-    batch = _give_up_instances(
-        registry, state.agents, state.brake, lost, state.listening_ms(now_ms)
-    )
-    is_more = batch.is_full or bool(lost.batch)
-    state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=is_more)
-    return effects + stop_attempts(state, registry.jobs, batch.instances, StopReason.LOST, now_ms)
-
-
-class _OverdueBatch(NamedTuple):
-    instances: list[InstanceId]
-    is_full: bool = False
+    if not lost.batch:
+        listening_ms = state.listening_ms(now_ms)
+        overdue = _give_up_instances(registry, state.agents, state.brake, lost, listening_ms)
+        effects += stop_attempts(state, registry.jobs, overdue, StopReason.LOST, now_ms)
+    state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=lost.has_backlog)
+    return effects
 
 
 def _give_up_instances(
     registry: RegistryState, agents: AgentTracker, brake: Brake, lost: LostAgents, listening_ms: int
-) -> _OverdueBatch:
-    """Return a batch of overdue instances that the brake lets go."""
+) -> list[InstanceId]:
+    """Check a batch of agents, and return their overdue instances that the brake lets go."""
     if brake.holds_replacements(listening_ms):
-        return _OverdueBatch([])
+        lost.to_check.clear()
+        return []
     instances: list[InstanceId] = []
     examined_tasks = 0
-    for agent_id, outage in agents.outages.items():
-        if not lost.is_check_due(agent_id, listening_ms):
+    for _ in range(min(len(lost.to_check), EXAMINED_MAX)):
+        agent_id = lost.to_check.popleft()
+        outage = agents.outages.get(agent_id)
+        if outage is None or not lost.is_check_due(agent_id, listening_ms):
             continue
         if brake.holds_stalled(agent_id, listening_ms):
             continue
         lost_for_ms = listening_ms - outage.lost_since_ms
         overdue = list(_overdue(registry, lost, agent_id, lost_for_ms, listening_ms))
         if overdue and not brake.may_give_up(agent_id, Purpose.REPLACE_INSTANCES, listening_ms):
-            break  # The rate limit is reached.
+            lost.to_check.clear()  # The rate limit is reached.
+            break
         instances += overdue
-        if not overdue:  # The next batch skips only such agents, so others must not use it up.
-            examined_tasks += registry.number_holding_on(agent_id)
+        examined_tasks += registry.number_holding_on(agent_id)
         if len(instances) >= STOPPED_MAX or examined_tasks >= EXAMINED_TASKS_MAX:
-            return _OverdueBatch(instances, is_full=True)
-    return _OverdueBatch(instances)
+            break
+    return instances
 
 
 def stop_attempts(
@@ -238,8 +239,6 @@ def _take_lost_agents(
     registry: RegistryState, agents: AgentTracker, lost: LostAgents
 ) -> Iterator[AgentId]:
     """Yield a batch of the agents with an outage that may have wanted tasks, or were removed."""
-    if not lost.batch:
-        lost.begin_batch(agents.outages, EXAMINED_MAX)
     examined_tasks = 0
     while lost.batch and examined_tasks < EXAMINED_TASKS_MAX:
         agent_id = lost.batch.popleft()

@@ -30,7 +30,6 @@ from tests.harness.leader.load_scenarios import (
     move_a_service,
     reboot_all_agents,
     run_cron_jobs,
-    serve_frameworks,
     update_a_service,
 )
 from tests.harness.line_counter import count_lines
@@ -59,8 +58,6 @@ KNOWN_GROWTH: Final = {
     "DRAIN_AGENTS": 2,
     # `resolve_differences` looks for a link with differences, after a takeover or a restore.
     "RESOLVE_DIFFERENCES": 1,
-    # `_give_up_instances` skips the lost agents that it has checked already.
-    "REPLACE_LOST_INSTANCES": 2,
     # `AgentIndex.search` skips the entries of agents that have become full.
     "MAKE_OFFERS": 3,
     # `task_ids_of` lists the tasks of the framework.
@@ -73,8 +70,6 @@ with 23 lines for each agent. The scenario `reserve_agents` leaves that search o
 """
 
 KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
-    # After the release of the brake, `_give_up_instances` skips all agents instead of half.
-    serve_frameworks: {"REPLACE_LOST_INSTANCES": 4},
     # The first batch of an ACCEPT walks over all of its tasks, as in `_record_waiting`.
     accept_an_offer: {"OffersAccepted": 24},
     run_cron_jobs: {
@@ -88,13 +83,9 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
     reboot_all_agents: {
         # `decide_challenges` looks for a hello that is due among all that wait.
         "DECIDE_CHALLENGES": 3,
-        # `update_agent_index` handles all agents that have changed since its last call.
-        "RETRY_INSTANCES": 18,
-        # In `_give_up_instances`, agents without tasks do not count toward the batch.
-        "REPLACE_LOST_INSTANCES": 18,
+        # `update_agent_index` handles all agents that have returned since its last call.
+        "RETRY_INSTANCES": 7,
     },
-    # These two also grow if agents reboot, and are explained there.
-    forget_all_agents: {"RETRY_INSTANCES": 12, "REPLACE_LOST_INSTANCES": 4},
     update_a_service: {
         # `find_replaceable` compares the service with all eligible agents.
         "ADVANCE_ROLLING_UPDATES": 251,
@@ -109,8 +100,6 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
     drain_all_agents: {
         # `drain.STOPPED_MAX` limits the kills on each agent, but not their sum.
         "DRAIN_AGENTS": 86,
-        # An allocation calls `update_agent_index` too.
-        "MAKE_OFFERS": 15,
     },
 }
 """Like `KNOWN_GROWTH`, but for one scenario. Several exceed `LINES_MAX` in a large cluster."""

@@ -40,12 +40,19 @@ class LostAgents:
         check_at_ms: The listening time at which to check each agent for instances to replace.
         given_up: The agents that have no wanted tasks left.
         batch: The agents to examine in this tick. Some may have returned.
+        to_check: The agents to check for overdue instances after that, oldest outage first.
     """
 
     check_at_ms: dict[AgentId, int] = field(default_factory=dict)
     given_up: set[AgentId] = field(default_factory=set)
     batch: deque[AgentId] = field(default_factory=deque)
+    to_check: deque[AgentId] = field(default_factory=deque)
     _unexamined: dict[AgentId, None] = field(default_factory=dict)
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether the work of this tick needs another event loop iteration."""
+        return bool(self.batch or self.to_check)
 
     def is_check_due(self, agent_id: AgentId, listening_ms: int) -> bool:
         return agent_id not in self.given_up and self.check_at_ms.get(agent_id, 0) <= listening_ms
