@@ -27,7 +27,7 @@ from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.views.agents.addresses import AgentAddresses
-from trimast.master.views.agents.health import describe_health
+from trimast.master.views.agents.health import describe_health, is_rejected
 from trimast.master.views.job_health import summarize_jobs
 from trimast.master.views.orphans import count_orphans
 from trimast.master.views.rows import disk_use_of, machine_report_of
@@ -223,7 +223,8 @@ class StatusRoutes:
         async for agent in self._agents():
             health = describe_health(agent, leader_state)
             state = health.state
-            is_missed = agent.rules.is_missed
+            # A drained agent may be switched off, but one that is rejected was meant to run.
+            is_missed = agent.rules.is_missed or is_rejected(agent, leader_state)
             if not is_missed:  # Nobody relies on it, whatever else is wrong with it.
                 state = agent.phase.value
             is_serving = state in (AgentPhase.ACTIVE, AgentPhase.DRAINING)

@@ -21,6 +21,7 @@ _COLOURS: Final = {
     "starting": "yellow",
     "killing": "yellow",
     "disconnected": "yellow",
+    "registering": "yellow",
     "stopping": "yellow",
     "stopped": "red",
     "unreachable": "red",

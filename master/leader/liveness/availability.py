@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from trimast.master.leader.liveness.states import AgentStatus, Condition
+from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection
 from trimast.master.registry.records import AgentRecord
 from trimast.model.disk_use import DISK_USE_REMEDY
 from trimast.model.refusal import RefusalReason
@@ -49,6 +49,11 @@ claim to be short of space, for the masters of release 1.0."""
 STOPPED: Final = Unavailability("stopped", "stopping or stopped")
 UNREACHABLE: Final = Unavailability("unreachable", "unreachable")
 DRAINING: Final = Unavailability("draining", "draining")
+REGISTERING: Final = Unavailability(
+    "registering",
+    "registering",
+    "wait until it has reported its tasks; if this lasts, check its log and its disk",
+)
 REJECTED: Final = Unavailability(
     "rejected",
     "rejected by the leader",
@@ -80,7 +85,7 @@ _REJECTIONS: Final[Mapping[RefusalReason, Unavailability]] = {
     ),
 }
 UNAVAILABILITY_NAMES: Final = tuple(
-    row.name for row in (*_CONDITION_ROWS, STOPPED, UNREACHABLE, DRAINING, REJECTED)
+    row.name for row in (*_CONDITION_ROWS, STOPPED, UNREACHABLE, DRAINING, REGISTERING, REJECTED)
 )
 
 
@@ -100,6 +105,8 @@ def find_unavailability(agent: AgentRecord, status: AgentStatus) -> Unavailabili
         return STOPPED
     if condition := find_main_condition(status):
         return CONDITIONS[condition]
+    if status.connection is Connection.SYNCING and agent.is_reachable:
+        return REGISTERING
     return UNREACHABLE
 
 

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from trimast.master.leader.liveness.availability import (
+    REGISTERING,
     REJECTED,
     Unavailability,
     find_main_condition,
@@ -37,9 +38,10 @@ _NAMES: Final[Mapping[AgentPhase, _Names]] = {
 }
 """The names of releases 1.x, on which scripts and alerts rely. A condition is listed by value."""
 _DISCONNECTED: Final = "disconnected"
+_KNOWN_TO_LEADER: Final = (_DISCONNECTED, REGISTERING.name, *map(str, Condition))
 
 LISTED_STATES: Final = tuple(
-    sorted({_DISCONNECTED, *map(str, Condition), *(names.listing for names in _NAMES.values())})
+    sorted({*_KNOWN_TO_LEADER, *(names.listing for names in _NAMES.values())})
 )
 METRIC_STATES: Final = tuple(sorted({REJECTED.name, *(names.metric for names in _NAMES.values())}))
 
@@ -61,16 +63,28 @@ def listed_state(agent: AgentRecord, leader: LeaderState | None) -> str:
             return condition.value
         if agent.is_reachable and not status.is_registered:
             return _DISCONNECTED
+        if agent.is_reachable and not status.takes_orders:
+            return REGISTERING.name
     return _NAMES[agent.phase].listing
 
 
 def metric_state(agent: AgentRecord, unavailability: Unavailability | None) -> str:
     """Return one of `METRIC_STATES`."""
-    is_rejected = unavailability is not None and unavailability.name == REJECTED.name
     # After the agent timeout, the alerts about unreachable agents must count it.
-    if is_rejected and agent.is_reachable:
+    if _is_rejection(unavailability) and agent.is_reachable:
         return REJECTED.name
     return _NAMES[agent.phase].metric
+
+
+def is_rejected(agent: AgentRecord, leader: LeaderState | None) -> bool:
+    """Return whether the leader has rejected an agent that no operator has removed."""
+    if leader is None or agent.is_removed:
+        return False
+    return _is_rejection(find_unavailability(agent, leader.agents.status(agent.agent_id)))
+
+
+def _is_rejection(unavailability: Unavailability | None) -> bool:
+    return unavailability is not None and unavailability.name == REJECTED.name
 
 
 def describe_health(agent: AgentRecord, leader: LeaderState | None) -> AgentHealth:

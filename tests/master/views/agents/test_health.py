@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.led_cluster import AGENT
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, LINK
 from tests.harness.leader.machine_cluster import CLONE, MachineCluster, with_job
 from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.liveness.availability import CONDITIONS, find_unavailability
@@ -15,7 +15,7 @@ from trimast.master.metrics.gauges import StateCollector
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.views.agents.health import LISTED_STATES, AgentHealth, describe_health
 from trimast.master.views.job_explanations import explanation
-from trimast.model.agent_link import StopAnnounced
+from trimast.model.agent_link import Hello, Inventory, StopAnnounced
 from trimast.model.refusal import RefusalReason
 from trimast.replication.replicated_log import LogStatus
 
@@ -109,3 +109,13 @@ def test_a_postponed_move_needs_no_operator() -> None:
     cluster.disconnect(AGENT)
     cluster.hello(CLONE)
     assert health_of(cluster).remedy.startswith("wait")
+
+
+def test_an_agent_is_not_active_until_it_has_reported_its_tasks() -> None:
+    cluster = MachineCluster()
+    cluster.feed(Hello(LINK, AGENT, AGENT_INFO, b"other tasks", 0))
+    assert health_of(cluster).state == "registering"
+    assert "1 agent is registering" in explain_new_job(cluster)
+    assert read_gauge(cluster, "agents_unavailable", reason="registering") == 1
+    cluster.feed(Inventory(LINK, ()))
+    assert health_of(cluster) == AgentHealth("active")
