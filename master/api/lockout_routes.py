@@ -4,7 +4,8 @@ Modules that need `cryptography` are imported late; see `master/auth/guard.py`.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Generator, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -19,7 +20,7 @@ from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.registry.auth import FinishRotation, SwitchAuthority
 from trimast.master.registry.auth_state import AccessState
-from trimast.master.registry.autopilot import list_roster
+from trimast.master.registry.autopilot import is_on_roster
 from trimast.master.registry.lockout import (
     EXPOSURES,
     BeginLockout,
@@ -40,6 +41,7 @@ from trimast.master.views.suspect_work import (
 from trimast.model.access import AuthorityRecord, IdentityRecord, Verb
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
+from trimast.process.event_loop import run_in_slices
 from trimast.process.fair_threads import FairThreads
 
 if TYPE_CHECKING:
@@ -145,8 +147,8 @@ class LockoutRoutes:
             raise ApiError(409, "first upgrade all masters, or remove them: trimast master remove")
         if not is_recipient(theft.recipient):
             raise ApiError(400, "recipient: is not the public half of a recovery key")
-        suspects = _find_suspects(call.registry, theft)
-        plan = self._plan(call.registry, suspects)
+        suspects = await run_in_slices(find_suspects(call.registry, theft))
+        plan = await run_in_slices(plan_revocations(call.registry, suspects, self._voters()))
         login = _next_login(access, theft, plan)
         authority = await create_next_authority(self._access, access, theft.authority)
         _check_new_key(access, authority)
@@ -168,43 +170,6 @@ class LockoutRoutes:
         masters = self._leader_check.directory.masters
         return {name: address.http for name, address in masters.items()}
 
-    def _plan(self, registry: RegistryState, suspects: Suspects) -> LockoutPlan:
-        access = registry.access
-        voters = self._voters()
-        kept: list[str] = []
-        revoked: list[str] = []
-        for (kind, name), identity in access.identities.items():
-            if kind is IdentityKind.AGENT and suspects.includes(identity):
-                revoked.append(f"{kind} {name}")
-            if kind is not IdentityKind.MASTER:
-                continue
-            # A spare may be absent or belong to the thief, and is cheap to replace.
-            if name not in voters or name in suspects.stolen:
-                revoked.append(f"{kind} {name}")
-            elif suspects.includes(identity):
-                raise ApiError(
-                    409,
-                    f"master {name} at {voters[name]} has joined since the theft: pass --keep "
-                    f"{name} if it is yours, and otherwise name it as stolen",
-                )
-            else:
-                kept.append(name)
-        if not kept:
-            raise ApiError(
-                409,
-                "no master would remain: first join two new masters, and pass --keep for them",
-            )
-        removed = sorted(voters.keys() - kept)
-        if removed:  # The spares go first, or the autopilot would give them the vacant votes.
-            spares = [master.name for master in list_roster(registry) if master.name not in voters]
-            removed = [*spares, *removed]
-        return LockoutPlan(
-            kept_masters=kept,
-            removed_masters=removed,
-            revoked=revoked,
-            masters_without_agent=_find_masters_without_agent(registry, suspects),
-        )
-
     async def _fetch_key(self, access: AccessState, name: str) -> "EllipticCurvePublicKey":
         from trimast.master.auth.lockout import fetch_public_key
 
@@ -212,8 +177,10 @@ class LockoutRoutes:
         if identity is not None and name == identity.identity.name:
             return identity.private_key.public_key()
         address = self._voters().get(name, "")
-        digest = access.identities[IdentityKind.MASTER, name].keys[0]
-        key = await fetch_public_key(address, digest, access.authorities[0])
+        master = access.identities.get((IdentityKind.MASTER, name))
+        if master is None:
+            raise ApiError(409, f"master {name} has just joined: repeat the lockout")
+        key = await fetch_public_key(address, master.keys[0], access.authorities[0])
         if key is None:
             raise ApiError(
                 409,
@@ -358,48 +325,112 @@ async def filter_in_batches(
     return sorted(found)
 
 
-def _find_masters_without_agent(registry: RegistryState, suspects: Suspects) -> list[str]:
-    access = registry.access
-    hosts = {name: access.retired_hosts.get(name) for name in access.retired_masters}
-    for name in access.master_ids:
-        hosts[name] = access.identities[IdentityKind.MASTER, name].host
-    agent_hosts = {agent.info.hostname for agent in registry.agents.values()}
-    return [name for name in suspects.stolen if name in hosts and hosts[name] not in agent_hosts]
+def plan_revocations(
+    registry: RegistryState, suspects: Suspects, voters: dict[str, str]
+) -> Generator[None, None, LockoutPlan]:
+    """Return the plan in small steps, given the address of each voter. Raises ApiError."""
+    kept: list[str] = []
+    revoked: list[str] = []
+    spares: list[str] = []
+    for identity in list(registry.access.identities.values()):
+        yield
+        name = identity.name
+        if identity.kind is IdentityKind.AGENT and suspects.includes(identity):
+            revoked.append(f"{identity.kind} {name}")
+        if identity.kind is not IdentityKind.MASTER:
+            continue
+        if name not in voters and is_on_roster(registry, name):
+            spares.append(name)
+        # A spare may be absent or belong to the thief, and is cheap to replace.
+        if name not in voters or name in suspects.stolen:
+            revoked.append(f"{identity.kind} {name}")
+        elif suspects.includes(identity):
+            raise ApiError(
+                409,
+                f"master {name} at {voters[name]} has joined since the theft: pass --keep "
+                f"{name} if it is yours, and otherwise name it as stolen",
+            )
+        else:
+            kept.append(name)
+    if not kept:
+        raise ApiError(
+            409, "no master would remain: first join two new masters, and pass --keep for them"
+        )
+    removed = sorted(voters.keys() - kept)
+    if removed:  # The spares go first, or the autopilot would give them the vacant votes.
+        removed = [*spares, *removed]
+    masters_without_agent = yield from _find_masters_without_agent(registry, suspects)
+    return LockoutPlan(kept, removed, revoked, masters_without_agent)
 
 
-def _find_suspects(registry: RegistryState, theft: Theft) -> Suspects:
-    """Return the suspects, including the other processes on the stolen hosts. Raises ApiError."""
+def _find_masters_without_agent(
+    registry: RegistryState, suspects: Suspects
+) -> Generator[None, None, list[str]]:
     access = registry.access
-    # The cluster clock pauses during an outage, which can only make more machines suspect.
-    since_ms = theft.since_ms - registry.clock.skew_ms
-    hosts: list[tuple[str, str]] = [
-        (agent_id, agent.info.hostname) for agent_id, agent in registry.agents.items()
-    ]
-    known = {*access.retired_masters, *registry.agents, *registry.removed_agents}
-    for (kind, name), identity in access.identities.items():
-        if kind is not IdentityKind.USER:
-            known.add(name)
-        if kind is IdentityKind.MASTER:
-            hosts.append((name, identity.host))
-        elif identity.trusted is not None and identity.trusted.hostname:
-            hosts.append((name, identity.trusted.hostname))  # A forgotten agent has no record.
-        # The thief may have moved an agent away from the stolen host.
-        hosts += [(name, host) for host, left_ms in identity.former_hosts if left_ms >= since_ms]
+    agent_hosts: set[str] = set()
+    for agent in list(registry.agents.values()):
+        agent_hosts.add(agent.info.hostname)
+        yield
+    hosts: dict[str, str | None] = {}
+    for name in suspects.stolen:
+        if master := access.identities.get((IdentityKind.MASTER, name)):
+            hosts[name] = master.host
+        elif name in access.retired_masters:
+            hosts[name] = access.retired_hosts.get(name)
+        yield
+    return [name for name, host in hosts.items() if host not in agent_hosts]
+
+
+def find_suspects(registry: RegistryState, theft: Theft) -> Generator[None, None, Suspects]:
+    """Return the suspects in small steps, with all processes on stolen hosts. Raises ApiError."""
+    access = registry.access
     for name in (*theft.stolen, *theft.kept):
-        if name not in known:
+        if not _is_known_machine(registry, name):
             raise ApiError(400, f"there is no master or agent {name}: see trimast access")
         if name in theft.stolen and name in theft.kept:
             raise ApiError(400, f"{name} cannot be both stolen and kept")
-    stolen_hosts = {host for name, host in hosts if name in theft.stolen}
-    neighbors = {name for name, host in hosts if host in stolen_hosts and name not in theft.kept}
-    # A master at the address of a retired one is its replacement, so only agents count there.
+    # The cluster clock pauses during an outage, which can only make more machines suspect.
+    since_ms = theft.since_ms - registry.clock.skew_ms
+    hosts_of = yield from _collect_hosts(registry, since_ms)
+    stolen_hosts = {host for name in theft.stolen for host in hosts_of.get(name, ())}
     retired_hosts = {access.retired_hosts.get(name) for name in theft.stolen}
-    for name, host in hosts:
+    stolen = set(theft.stolen)
+    for name, hosts in hosts_of.items():
+        # A master at the address of a retired one is its replacement, so only agents count there.
         is_agent = (IdentityKind.MASTER, name) not in access.identities
-        if is_agent and host in retired_hosts and name not in theft.kept:
-            neighbors.add(name)
-    stolen = tuple(sorted({*theft.stolen, *neighbors}))
-    return Suspects(stolen, since_ms, theft.kept)
+        if hosts & stolen_hosts or (is_agent and hosts & retired_hosts):
+            stolen.add(name)
+        yield
+    stolen.difference_update(theft.kept)
+    return Suspects(tuple(sorted(stolen)), since_ms, theft.kept)
+
+
+def _is_known_machine(registry: RegistryState, name: str) -> bool:
+    access = registry.access
+    if name in registry.agents or name in registry.removed_agents or name in access.retired_masters:
+        return True
+    kinds = (IdentityKind.MASTER, IdentityKind.AGENT)
+    return any((kind, name) in access.identities for kind in kinds)
+
+
+def _collect_hosts(
+    registry: RegistryState, since_ms: int
+) -> Generator[None, None, dict[str, set[str]]]:
+    """Return the hosts at which each master and agent has been since a cluster time."""
+    hosts_of = defaultdict[str, set[str]](set)
+    for agent in list(registry.agents.values()):
+        hosts_of[agent.agent_id].add(agent.info.hostname)
+        yield
+    for identity in list(registry.access.identities.values()):
+        hosts = hosts_of[identity.name]
+        if identity.kind is IdentityKind.MASTER:
+            hosts.add(identity.host)
+        elif identity.trusted is not None and identity.trusted.hostname:
+            hosts.add(identity.trusted.hostname)  # A forgotten agent has no record.
+        # The thief may have moved an agent away from the stolen host.
+        hosts.update(host for host, left_ms in identity.former_hosts if left_ms >= since_ms)
+        yield
+    return hosts_of
 
 
 def _next_login(access: AccessState, theft: Theft, plan: LockoutPlan) -> IdentityRecord | None:

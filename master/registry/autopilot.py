@@ -78,7 +78,10 @@ class RecordAutopilotDecision(Command):
 
 def list_roster(state: RegistryState) -> list[IdentityRecord]:
     """Return the masters that the autopilot may use, in the order in which they have joined."""
-    if not state.autopilot.size:
-        return []
-    names = [name for name in state.access.master_ids if name not in state.autopilot.removed]
+    names = [name for name in state.access.master_ids if is_on_roster(state, name)]
     return [state.access.identities[IdentityKind.MASTER, name] for name in names]
+
+
+def is_on_roster(state: RegistryState, master_id: str) -> bool:
+    """Return whether the autopilot may use a master that has an identity."""
+    return state.autopilot.size > 0 and master_id not in state.autopilot.removed

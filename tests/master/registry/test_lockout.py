@@ -1,13 +1,17 @@
 """A lockout leaves a thief no credential, also if their commands are already on the way."""
 
+from collections.abc import Iterator
 from dataclasses import fields
 
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.line_counter import count_lines
 from tests.harness.registry import access_commands as examples
 from tests.harness.registry.access_commands import AGENT, ALICE, AUTHORITY, M1, NEXT_AUTHORITY
 from trimast.auth import identity_directory
+from trimast.master.api.access_routes import NextAuthority
+from trimast.master.api.lockout_routes import Theft, find_suspects, plan_revocations
 from trimast.master.registry.auth import (
     CreateToken,
     FinishRotation,
@@ -100,3 +104,20 @@ def test_resealing_does_not_bring_back_the_stolen_value() -> None:
     state = state_after(SetSecret(key, b"changed", is_text=True))
     ResealSecret(key, replaces=b"stolen", sealed=b"stolen, resealed").apply(state, COMMIT)
     assert state.secrets[key].sealed == b"changed"
+
+
+def test_no_step_of_the_plan_walks_over_all_machines() -> None:
+    state = state_after()
+    for name in map(str, range(500)):
+        state.access.put_identity(replace(AGENT, name=name, keys=(name.encode(),)))
+    theft = Theft(("7",), 1 << 50, (), NextAuthority(), recipient="", login_key=b"")
+
+    def check_plan() -> Iterator[None]:
+        suspects = yield from find_suspects(state, theft)
+        plan = yield from plan_revocations(state, suspects, {M1.name: "host:5050"})
+        assert plan.revoked == ["agent 7"]
+
+    steps = check_plan()
+    is_finished: bool | None = False
+    while not is_finished:
+        is_finished, _ = count_lines(lambda: next(steps, True), lines_max=100)

@@ -1,5 +1,6 @@
 """Agents that stay away for weeks, and agents that return at another address."""
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -17,7 +18,7 @@ from tests.harness.leader.led_cluster import (
 from tests.harness.registry.access_commands import AGENT as IDENTITY
 from tests.harness.registry.access_commands import FOR_AGENTS, FOUND
 from trimast.master.api.access_routes import NextAuthority
-from trimast.master.api.lockout_routes import Theft, _find_suspects
+from trimast.master.api.lockout_routes import Theft, find_suspects
 from trimast.master.leader import events as ev
 from trimast.master.leader.agents.foreign_agents import list_foreign, on_agent_key_refused
 from trimast.master.registry import agents
@@ -30,6 +31,7 @@ from trimast.model.agent_link import Hello, Inventory, KillTask, LinkId
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import DAY_MS
+from trimast.process.event_loop import run_in_slices
 
 AGENT = AgentId(IDENTITY.name)
 INFO = replace(an_agent(), hostname="10.0.0.1")
@@ -65,7 +67,7 @@ def find_stolen(cluster: JobCluster, since_ms: int) -> tuple[str, ...]:
     theft = Theft(
         ("m1",), since_ms, kept=(), authority=NextAuthority(), recipient="", login_key=b""
     )
-    return _find_suspects(cluster.registry, theft).stolen
+    return asyncio.run(run_in_slices(find_suspects(cluster.registry, theft))).stolen
 
 
 def test_a_dead_agent_is_forgotten_and_later_its_key_despite_failovers(cluster: JobCluster) -> None:
