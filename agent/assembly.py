@@ -188,6 +188,7 @@ class RunningAgent:
             notice=self._notice,
             fill_pong=pongs.fill,
             cluster_uuid=lambda: self._state.cluster_uuid,
+            on_rejected=self._on_rejected,
         )
         self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
         self._meter = MachineMeter(work_dir.path, lambda: self._gpus.used)
@@ -622,8 +623,17 @@ class RunningAgent:
         self._metrics.fsync.observe(took_s)
         self.submit(ev.RecordsWritten(batch_id))
 
+    def _on_rejected(self, reason: str) -> None:
+        if not self.ended.done():  # The ready file of a refused copy must keep saying so.
+            self._write_ready_file(is_registered=False, rejection=reason)
+
     def _write_ready_file(
-        self, distrusted: str = "", *, is_registered: bool, is_copy: bool = False
+        self,
+        distrusted: str = "",
+        *,
+        is_registered: bool,
+        is_copy: bool = False,
+        rejection: str = "",
     ) -> None:
         path = self._config.ready_file
         if path is None:
@@ -636,6 +646,7 @@ class RunningAgent:
                 registered=is_registered,
                 distrusted=distrusted,
                 copy=is_copy,
+                rejection=rejection,
             )
         except OSError as error:
             log.error("ready_file_not_written", path=str(path), error=str(error))

@@ -120,6 +120,7 @@ class MasterLink:
     Args:
         submit: Receives the events of the link, but none after the core has closed it.
         cluster_uuid: Returns the id of the agent's cluster, or "" if it knows none.
+        on_rejected: Called with the reason whenever a master turns the agent away.
     """
 
     def __init__(
@@ -131,7 +132,9 @@ class MasterLink:
         notice: StandbyNotice,
         fill_pong: Callable[[Pong], Pong] = lambda pong: pong,
         cluster_uuid: Callable[[], str] = lambda: "",
+        on_rejected: Callable[[str], None] = lambda _reason: None,
     ) -> None:
+        self._on_rejected = on_rejected
         self._cluster_uuid = cluster_uuid
         self._fill_pong = fill_pong
         self._notice = notice
@@ -143,7 +146,7 @@ class MasterLink:
         self._outbox: _Outbox | None = None
         self._task: asyncio.Task[bool] | None = None
         self._invitation: Invitation | None = None
-        self._standby = StandbyStreams(finder, random, notice, self._accept)
+        self._standby = StandbyStreams(finder, random, notice, self._accept, on_rejected)
         self._search: asyncio.Task[None] | None = None
         self._epoch_min: int | None = None
         self._is_leaving = False
@@ -288,6 +291,7 @@ class MasterLink:
             self._task = None
             if not is_registered and self._cluster_uuid() not in {"", invitation.cluster_uuid}:
                 reason = "the master leads another cluster; tasks keep running; see trimast status"
+                self._on_rejected(reason)
             self._on_lost(link_id, reason)
         return is_registered
 
@@ -382,6 +386,7 @@ class MasterLink:
                     self._is_welcomed = True
                 elif isinstance(order, AgentRejected):
                     self._standby.on_rejected(invitation.address)
+                    self._on_rejected(order.reason)
                 self._submit(OrderReceived(link_id, epoch, order))
         except BadMessage as error:
             return f"invalid message from the master: {error}", False

@@ -28,6 +28,7 @@ BACKOFF_MAX_MS: Final = 500
 REFUSED_BACKOFF_MAX_MS: Final = 2_000
 REJECTED_BACKOFF_MAX_MS: Final = 8_000
 """Most rejections last until an operator acts, and each attempt may cost the leader a commit."""
+_DENIALS: Final = (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED)
 LINKED_PAUSE_S: Final = 1.0
 """The additional pause between the attempts of an agent that has a leader."""
 SPREAD_PER_AGENT_S: Final = 0.0005
@@ -68,6 +69,7 @@ class StandbyStreams:
     Args:
         accept: Returns the task that serves an invitation, or None to decline it. The result of the
             task says whether the agent was registered.
+        on_denied: Called with the reason if a master refuses the key of an agent without a link.
 
     Attributes:
         cluster_size: The number of agents that a master has last reported.
@@ -81,6 +83,7 @@ class StandbyStreams:
         random: Random,
         notice: StandbyNotice,
         accept: Callable[[Invitation], "asyncio.Task[bool] | None"],
+        on_denied: Callable[[str], None],
     ) -> None:
         self.cluster_size = 0
         self.is_linked = False
@@ -89,6 +92,7 @@ class StandbyStreams:
         self._random = random
         self._notice = notice
         self._accept = accept
+        self._on_denied = on_denied
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._cancelled: set[asyncio.Task[None]] = set()
         self._waiting_at: dict[str, str] = {}
@@ -221,6 +225,8 @@ class StandbyStreams:
             if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED):
                 reason = f"{error.code().name}: {error.details()}"
                 self._log_refusal(address, reason, error.code())
+            if error.code() in _DENIALS and not self.is_linked:
+                self._on_denied(error.details() or error.code().name)
         finally:
             self._notice.remove(call)
             call.cancel()

@@ -17,6 +17,7 @@ from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import read_authorities
 from trimast.auth.paths import RENEW_PATH
 from trimast.cli.auth.permissions import NOTHING
+from trimast.cli.machines import directories, startup
 from trimast.model.identity import MASTER_HOST
 from trimast.net.enrollment import load_or_create_key, request_for
 
@@ -123,20 +124,38 @@ def test_a_pipeline_logs_in_for_the_17th_time(cluster: JoinedCluster) -> None:
     cluster.run("jobs", user="ci")
 
 
+def start_rejected_agent(cluster: JoinedCluster) -> str:
+    """Return the error of `trimast start`, without depending on how long that command waits."""
+    agent = directories.machine(cluster.machines[1], "agent")
+    startup.start(agent, until="rejection")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(startup, "REGISTRATION_WAIT_S", 0)
+        return cluster.run("start", "--dir", str(cluster.machines[1]), code=1)
+
+
 def test_a_removed_agent_needs_a_new_token(cluster: JoinedCluster) -> None:
     directory = ("--dir", str(cluster.machines[1]))
     os.kill(cluster.pid(cluster.machines[1], "agent"), signal.SIGUSR1)
     assert eventually(lambda: '"stopped"' in cluster.run("agents", "--json"))
     cluster.run("stop", *directory)
     cluster.run("agent", "remove", "a1")
-    log = cluster.machines[1] / "agent" / "log"
-    with cluster.begin("start", *directory) as start:
-        is_told = eventually(lambda: "was revoked or removed" in log.read_text())
-        start.kill()
-    assert is_told
+    assert "was revoked or removed" in start_rejected_agent(cluster)
     assert json.loads(cluster.run("agents", "--json")) == []
     cluster.run("join", cluster.token("agent"), *directory)
-    assert '"active"' in cluster.run("agents", "--json")
+    assert eventually(lambda: '"active"' in cluster.run("agents", "--json"))
+
+
+def test_start_and_status_name_the_rejection_of_a_draining_agent(cluster: JoinedCluster) -> None:
+    cluster.run("submit", "--name", "busy", "--cpus", "0.5", "--", "sleep", "600")
+    assert eventually(lambda: "RUNNING" in cluster.run("tasks", "--json").upper())
+    [row] = json.loads(cluster.run("agents", "--json"))
+    cluster.run("agent", "drain", row["id"], "--deadline", "1h")
+    agent = directories.machine(cluster.machines[1], "agent")
+    startup.stop(agent)
+    agent.write_settings({"resources": "cpus:0.1", "reconfiguration": "any"})
+    assert "its tasks use cpus:0.5" in start_rejected_agent(cluster)
+    with cluster.begin("status") as status:
+        assert "rejected for having too few resources" in status.communicate()[0]
 
 
 def test_a_logout_without_a_leader_fails_and_keeps_the_files(cluster: JoinedCluster) -> None:

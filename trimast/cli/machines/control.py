@@ -30,7 +30,7 @@ def start(kind: str | None, directory: Path | None, peers: str | None) -> None:
     """Start the master and the agent that `trimast init` or `trimast join` has set up here.
 
     This uses systemd if the units are installed. `trimast status` shows when the processes are back
-    in service.
+    in service. The command fails if the masters reject the agent.
     """
     if peers is not None:
         if kind not in {None, "master"}:
@@ -39,10 +39,13 @@ def start(kind: str | None, directory: Path | None, peers: str | None) -> None:
         _move_masters(master, peers)
     for server in _find_machines(kind, directory):
         if startup.is_running(server):
-            click.echo(f"the {server.kind} is running already")
+            message = f"the {server.kind} is running already"
         else:
             startup.start(server, until="pid")
-            click.echo(f"started the {server.kind}")
+            message = f"started the {server.kind}"
+        if server.kind == "agent" and not startup.wait_for_registration(server):
+            message += ", but no leader has accepted it yet; see: trimast status"
+        click.echo(message)
 
 
 @click.command()

@@ -16,6 +16,7 @@ from trimast.cli.machines import unit_environment
 from trimast.cli.machines.directories import Machine
 from trimast.local import processes
 from trimast.local.processes import is_alive, start_detached
+from trimast.model.strings import printable
 from trimast.process.modules import IMPORT_ROOT
 from trimast.process.service_account import acting_as, hand_over
 
@@ -24,6 +25,8 @@ SETTINGS_OF_UNITS: Final = Path("/etc/trimast")
 START_TIMEOUT_S: Final = 30.0
 TAKEOVER_TIMEOUT_S: Final = 15.0
 """A disk that has moved to another machine is admitted only after the agent timeout of 30 s."""
+REGISTRATION_WAIT_S: Final = 5.0
+"""`trimast start` waits no longer for a leader, since the other masters may be started later."""
 STOP_TIMEOUT_S: Final = 10.0
 LOG_LINES_SHOWN: Final = 8
 _POLL_S: Final = 0.02
@@ -68,8 +71,7 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
     while True:
         has_exited = process is not None and not is_alive(process)
         ready = _ready(machine)
-        if ready.get("copy"):
-            raise CopyRefused(f"this machine is a copy of agent {ready['id']}; run: trimast join")
+        _check_not_copy(ready)
         if ready.get(until):
             return ready
         if has_exited:
@@ -77,11 +79,43 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
                 f"the {machine.kind} exited; the end of its log:\n{_log_tail(machine.log)}"
             )
         if time.monotonic() >= deadline_s:
+            _check_not_rejected(ready)
             hint = f"see journalctl -u {unit}"
             if process is not None:
                 hint = f"the end of {machine.log}:\n{_log_tail(machine.log)}"
             raise Failed(f"the {machine.kind} was not ready after {timeout_s:g} s; {hint}")
         time.sleep(_POLL_S)
+
+
+def wait_for_registration(agent: Machine) -> bool:
+    """Return whether a leader accepts a started agent soon. Raise Failed if it is rejected."""
+    deadline_s = time.monotonic() + REGISTRATION_WAIT_S
+    process = processes.identify_process(_ready(agent).get("pid", 0))
+    while True:
+        has_exited = process is None or not is_alive(process)
+        ready = _ready(agent)
+        _check_not_copy(ready)
+        if has_exited:
+            raise Failed(f"the agent exited; see {agent.log}, or journalctl -u trimast-agent")
+        if ready.get("registered"):
+            return True
+        if time.monotonic() >= deadline_s:
+            _check_not_rejected(ready)  # An earlier rejection may be that of a deposed leader.
+            return False
+        time.sleep(_POLL_S)
+
+
+def _check_not_copy(ready: dict[str, Any]) -> None:
+    if ready.get("copy"):
+        raise CopyRefused(f"this machine is a copy of agent {ready['id']}; run: trimast join")
+
+
+def _check_not_rejected(ready: dict[str, Any]) -> None:
+    if rejection := ready.get("rejection"):
+        raise Failed(
+            f"the agent runs and keeps trying, but is rejected: {printable(rejection)}; "
+            "see: trimast status"
+        )
 
 
 def is_running(machine: Machine) -> bool:
