@@ -78,10 +78,12 @@ class MemberChange(Body, frozen=True):
     Attributes:
         add: Masters that are running with an empty data directory.
         remove: The ids of members, which may include the leader.
+        keep_size: Keep the wanted size of the autopilot, because replacements will follow.
     """
 
     add: tuple[NewMaster, ...] = ()
     remove: tuple[str, ...] = ()
+    keep_size: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +122,7 @@ class Membership:
 @dataclass(frozen=True, slots=True)
 class MasterRoutes:
     leader_check: LeaderCheck
-    make_change: Callable[[MembershipChange], Awaitable[ChangeOutcome]]
+    make_change: Callable[[MembershipChange, bool], Awaitable[ChangeOutcome]]
 
     @route("GET", "/v1/masters", Verb.VIEW)
     async def show_membership(self, _call: Call) -> Membership:
@@ -142,7 +144,7 @@ class MasterRoutes:
         await call.claim(configuration.number)
         actions = [f"add master {name}" for name in change.add]
         await call.audit(", ".join(actions + [f"remove master {name}" for name in body.remove]))
-        outcome = await self.make_change(change)
+        outcome = await self.make_change(change, body.keep_size)
         if not isinstance(outcome, ChangeRefused):
             return self._describe(outcome.configuration, {})
         if outcome.cause is ChangeRefusalCause.NOT_LEADING:

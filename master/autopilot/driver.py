@@ -98,10 +98,13 @@ class AutopilotDriver:
         size = founding_size or choose_size(configuration.members)
         await self._commit(ConfigureAutopilot(is_new_cluster, size, tuple(removed)))
 
-    async def change_manually(self, change: MembershipChange) -> ChangeOutcome:
+    async def change_manually(self, change: MembershipChange, keep_size: bool) -> ChangeOutcome:
         """Make an operator's change so that the autopilot does not undo it.
 
         The settings come first, since the change ends this leadership. Raises LeadershipLost.
+
+        Args:
+            keep_size: Whether the wanted size stays, whatever the new number of voters is.
         """
         before = self._registry.autopilot
         if not before.size:
@@ -109,7 +112,8 @@ class AutopilotDriver:
         voters = self._log.membership().configuration.members.keys()
         count = len((voters - change.remove) | change.add.keys())
         # Other numbers are steps of a replacement.
-        is_resized = count != len(voters) and count % 2 == 1 and count >= SIZE_DEFAULT
+        is_usual_size = count % 2 == 1 and count >= SIZE_DEFAULT
+        is_resized = is_usual_size and count != len(voters) and not keep_size
         settings = ConfigureAutopilot(
             size=count if is_resized else None,
             remove=tuple(sorted(change.remove.difference(before.removed, change.add))),

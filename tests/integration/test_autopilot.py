@@ -8,8 +8,15 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from tests.harness.cluster import joined_cluster
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
+from trimast.cli.auth import lockout
+from trimast.cli.cluster.member_changes import change_membership
+from trimast.cli.errors import Failed
+from trimast.net.responses import Membership
 
 
 def show(cluster: JoinedCluster, *arguments: str) -> Any:
@@ -130,3 +137,26 @@ def test_a_reinstalled_machine_replaces_the_voter_that_had_its_address(tmp_path:
         cluster.set_up("join", token)
         assert eventually(lambda: find(cluster, is_voter=True) == ["m1", "m2", "m4"])
         assert eventually(lambda: "is healthy" in cluster.run("status"), retry_on=(AssertionError,))
+
+
+@pytest.mark.long
+def test_an_interrupted_lockout_keeps_the_wanted_size(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def change_and_interrupt(*arguments: Any, **options: Any) -> Membership:
+        membership = change_membership(*arguments, **options)
+        if len(membership["members"]) == 3:
+            raise Failed("interrupted")
+        return membership
+
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        cluster.set_up("init")
+        show(cluster, "--size", "5")
+        for _ in range(4):
+            cluster.set_up("join", cluster.token("master"))
+        assert eventually(lambda: len(find(cluster, is_voter=True)) == 5)
+        monkeypatch.setattr(joined_cluster, "IN_PROCESS_COMMANDS", {"lockout"})
+        monkeypatch.setattr(lockout, "change_membership", change_and_interrupt)
+        options = ("--since=1h", "--yes", "--keep=m1", "--keep=m2", "--keep=m3")
+        assert "interrupted" in cluster.run("lockout", "m4", "m5", *options, code=1)
+        assert show(cluster)["size"] == 5

@@ -25,7 +25,6 @@ from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.auth.ca_options import ca_options, describe_next_ca, generate_option, read_ca_files
 from trimast.cli.auth.requests import identity_of, show_access
 from trimast.cli.auth.tokens import parse_duration
-from trimast.cli.cluster.autopilot import fetch_autopilot
 from trimast.cli.cluster.member_changes import change_membership
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
@@ -149,18 +148,11 @@ def _begin(masters: Masters, theft: Document, *, is_confirmed: bool) -> Masters:
 
 def _remove_masters(masters: Masters, names: list[str]) -> Masters:
     """Remove these masters, keep the wanted size, and return the remaining masters."""
-    if not names:
-        return masters
-    before = fetch_autopilot(masters)
     # They are removed singly, because a change must keep at least half of the members.
     for name in names:
-        membership = change_membership(masters, STEP_TIMEOUT_S, remove=[name])
+        membership = change_membership(masters, STEP_TIMEOUT_S, remove=[name], keep_size=True)
         addresses = tuple(member["http"] for member in membership["members"])
         masters = replace(masters, addresses=addresses)
-    # The leader takes a removal for the wish to shrink, so the replacements would not vote.
-    if before is not None:
-        with masters.api() as api:
-            api.write("POST", "/v1/autopilot", {"size": before["size"]})
     return masters
 
 

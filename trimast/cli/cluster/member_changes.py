@@ -33,17 +33,22 @@ def change_membership(
     add: Sequence[Member] = (),
     remove: Sequence[str] = (),
     own_id: str = "",
+    keep_size: bool = False,
 ) -> Membership:
     """Change the membership, wait until the new masters work, and return the new membership.
 
     Args:
         own_id: A new master on this machine. The caller waits until it is ready, since its
             advertised address may be unreachable from here.
+        keep_size: Keep the wanted size of the autopilot, because replacements will follow.
     """
+    change: Document = {"add": add, "remove": remove}
+    if keep_size:  # Leaders before release 1.2 refuse this field.
+        change["keep_size"] = True
     end_s = time.monotonic() + retry_timeout_s
     with masters.api() as api, replace(masters, timeout_s=retry_timeout_s).api() as patient:
         _require_commits(api)
-        done = _request(patient, api, {"add": add, "remove": remove}, end_s)
+        done = _request(patient, api, change, end_s)
     # A commit of the new members proves that the old ones can be shut down.
     addresses = tuple(member["http"] for member in done["members"])
     left_s = max(1.0, end_s - time.monotonic())
