@@ -69,7 +69,10 @@ async def _shake_hands(
         if error.verify_code in _WRONG_TIME:
             remedy = "correct the clock of this machine or of the master"
             return cause, f"{remedy}; {EXPIRED_AUTHORITY_REMEDY}"
-        return cause, f"check that the address is that of this agent's cluster; if it is, {_JOIN}"
+        remedy = f"check that the address is that of this agent's cluster; if it is, {_JOIN}"
+        if identity is not None and not identity.is_valid():
+            remedy = f"after `trimast tls replace`, only wait for a leader; otherwise, {remedy}"
+        return cause, remedy
     except ssl.SSLError as error:
         if identity is None:
             return None

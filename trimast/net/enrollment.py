@@ -218,7 +218,7 @@ async def renew(
             replacement_pem = find_replacement(offered_pem, authorities_pem, datetime.now(UTC))
             if replacement_pem is not None:
                 return context_trusting(replacement_pem)
-            if offered_pem == authorities_pem and _is_untrusted(error):
+            if _is_untrusted(error) and not await _is_certified_by(address, offered_pem):
                 # The client must wait for the majority, rather than give up its identity.
                 raise LeaderUnknown(
                     "its new authority is not in force yet: a majority of the masters must run "
@@ -231,6 +231,20 @@ async def renew(
     if next_authority:
         path += "?next_authority=true"
     return await _request_from_any(addresses, connect, path, {"request": request_for(key)})
+
+
+async def _is_certified_by(address: str, offered_pem: bytes) -> bool:
+    """Return whether a master's certificate is from one of the authorities that it offers.
+
+    Until a replacement is committed, a master offers earlier authorities, or none while it starts.
+    """
+    try:
+        await _get_authorities(address, context_trusting(offered_pem))
+    except aiohttp.ClientConnectorCertificateError as error:
+        return not _is_untrusted(error)
+    except (ValueError, ssl.SSLError):
+        return False
+    return True
 
 
 async def _request_from_any(

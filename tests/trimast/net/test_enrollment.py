@@ -17,7 +17,15 @@ from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
-from trimast.net.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
+from trimast.net.enrollment import (
+    CannotEnroll,
+    Enrolled,
+    LeaderUnknown,
+    UnknownAuthority,
+    join,
+    load_or_create_key,
+    renew,
+)
 from trimast.net.errors import FORWARD_HEADER
 from trimast.net.http_server import HttpServer, json_error, new_application
 from trimast.net.renewal import renew_certificate
@@ -37,6 +45,7 @@ class Masters:
         self.asked: list[dict[str, Any]] = []
         self.respond: Callable[[], web.Response] = lambda: json_error(403, "the token is used up")
         self.leader = ""
+        self.offered_pem = authority("blue").certificate_pem
         app = new_application()
         app.router.add_get(AUTHORITY_PATH, self._authority)
         app.router.add_post(JOIN_PATH, self._join)
@@ -45,7 +54,7 @@ class Masters:
         self.server = HttpServer(app, host="127.0.0.1", port=0, tls=tls)
 
     async def _authority(self, _request: web.Request) -> web.Response:
-        return web.Response(body=authority("blue").certificate_pem)
+        return web.Response(body=self.offered_pem)
 
     async def _join(self, request: web.Request) -> web.Response:
         if self.leader and request.headers.get(FORWARD_HEADER) == "no":
@@ -152,3 +161,31 @@ def test_only_users_learn_the_masters_from_a_renewal(
 
     asyncio.run(main())
     assert list(masters_in(credentials.directory)) == [expected_id]
+
+
+@pytest.mark.parametrize(
+    ("offered", "error"),
+    [
+        pytest.param(["red"], LeaderUnknown, id="expired"),
+        pytest.param(["red", "green"], LeaderUnknown, id="expired-during-a-rotation"),
+        pytest.param(["green"], LeaderUnknown, id="old-snapshot"),
+        pytest.param([], LeaderUnknown, id="no-snapshot"),
+        pytest.param(["blue"], UnknownAuthority, id="another-cluster"),
+    ],
+)
+def test_a_client_keeps_its_identity_until_a_replacement_is_committed(
+    tmp_path: Path, offered: list[str], error: type[CannotEnroll]
+) -> None:
+    masters = Masters(tmp_path)
+    masters.offered_pem = b"".join(authority(name).certificate_pem for name in offered)
+
+    async def main() -> None:
+        await masters.server.start()
+        try:
+            await renew(new_key(), authority("red").certificate_pem, [masters.server.address])
+        finally:
+            await masters.server.stop()
+
+    with pytest.raises(error):
+        asyncio.run(main())
+    assert masters.asked == []
