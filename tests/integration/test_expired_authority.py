@@ -13,15 +13,14 @@ import pytest
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, response_to
 from tests.harness.company_ca import NOW, ROOT, Ca
 from tests.harness.conditions import eventually
+from tests.harness.faults.clocks import Clocks, needs_clocks
 from trimast.auth.authority import Authority, key_to_pem
-from trimast.auth.identity_directory import REPLACEMENT_FILE
-from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.identity_directory import CERTIFICATE_FILE, REPLACEMENT_FILE
 from trimast.local.processes import identify_process
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.timeout(400), needs_clocks]
 
-LIFETIME = timedelta(seconds=70)
-"""The cluster must be set up within this time."""
+LIFETIME_S = 3600
 
 
 @pytest.fixture
@@ -75,7 +74,10 @@ def test_an_expired_authority_is_replaced(
     cluster: JoinedCluster, expiring: str, repair: str
 ) -> None:
     root = cluster.directory
-    until = datetime.now(UTC) + LIFETIME
+    clocks = Clocks(root)
+    clocks.set("all", 0)
+    cluster.variables |= clocks.environment("all")
+    until = datetime.now(UTC) + timedelta(seconds=LIFETIME_S)
     old_ca = write_expiring_ca(root / "old", expiring, until)
     printed = cluster.set_up("init", "--cluster", "prod", *old_ca)
     (root / "key").write_text(RECOVERY_KEY.findall(printed)[0] + "\n")
@@ -83,6 +85,7 @@ def test_an_expired_authority_is_replaced(
     for token in (for_masters, for_masters, for_agents):
         cluster.set_up("join", token)
     masters = cluster.machines[:3]
+    addresses = ",".join(map(cluster.address, masters))
     for user in ("alice", "mallory"):
         cluster.log_in(user, "developer")
     cluster.run("revoke", "user", "mallory")
@@ -90,7 +93,11 @@ def test_an_expired_authority_is_replaced(
     cluster.run("backup", "--out", str(root / "backup"))
     assert read_expiries(cluster)["authority"] == int(until.timestamp())
     assert eventually(lambda: len(json.loads(cluster.run("masters", "--json"))) == 3)
-    assert eventually(lambda: datetime.now(UTC) > until, within_s=120)
+    cluster.run("template", "issue", str(root / "templates"), "--masters", addresses)
+    if expiring == "generated":
+        assert "step 1 of 3" in cluster.run("tls", "rotate")  # It is begun too late.
+    clocks.set("all", 2 * LIFETIME_S)
+    cluster.in_process = False  # The process of the test keeps its clock.
 
     with cluster.begin("status") as status:
         assert "trimast tls replace" in status.communicate()[1]
@@ -102,10 +109,12 @@ def test_an_expired_authority_is_replaced(
         replace_in_place(cluster, masters, new_ca)
         check_everybody_returns(cluster, ledger)
         assert "replace the expired authority" in cluster.run("audit")
+        cluster.in_process = True  # Certificates are backdated, so it accepts the new ones.
         check_token_is_reported(cluster)
     else:
         restore(cluster, masters, new_ca)
         check_everybody_returns(cluster, ledger)
+    cluster.set_up("join", str(root / "templates/agent"))
 
 
 def replace_in_place(cluster: JoinedCluster, masters: list[Path], new_ca: tuple[str, ...]) -> None:
@@ -114,6 +123,13 @@ def replace_in_place(cluster: JoinedCluster, masters: list[Path], new_ca: tuple[
     def replace(master: Path, *options: str) -> str:
         return cluster.run("tls", "replace", "--dir", str(master), *options)
 
+    def replace_and_wait(master: Path, *options: str) -> str:
+        certificate = master / "master/identity" / CERTIFICATE_FILE
+        old_pem = certificate.read_bytes()
+        printed = replace(master, *options)
+        assert eventually(lambda: certificate.read_bytes() != old_pem)
+        return printed
+
     def is_committed(master: Path) -> bool:
         return not (master / "master/identity" / REPLACEMENT_FILE).exists()
 
@@ -121,9 +137,10 @@ def replace_in_place(cluster: JoinedCluster, masters: list[Path], new_ca: tuple[
     cluster.kill(stopped)
     cluster.kill(late)
     if new_ca:
-        replace(running, "--generate")  # The operator corrects this mistake next.
-        assert eventually(lambda: OwnIdentity(running / "master/identity").is_valid())
-    printed = replace(running, *new_ca)
+        replace_and_wait(running, "--generate")  # The operator corrects this mistake next.
+    printed = replace_and_wait(running, *new_ca)
+    with cluster.begin("jobs", user="alice") as jobs:
+        assert "not in force yet" in jobs.communicate()[1]
     for master in (stopped, late):
         printed += replace(master, *new_ca)
         cluster.revive(master)

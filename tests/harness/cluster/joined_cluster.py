@@ -68,7 +68,7 @@ class JoinedCluster:
     def __init__(
         self, directory: Path, *, separates_users: bool = False, in_process: bool = False
     ) -> None:
-        self._in_process = in_process
+        self.in_process = in_process
         self.variables: dict[str, str] = {}
         self.agent_settings: dict[str, str | int | list[str]] = {}
         self.master_settings: dict[str, str | int | list[str]] = {}
@@ -112,7 +112,7 @@ class JoinedCluster:
         shown = [STANDARD_INPUT if TOKEN.match(each) else str(each) for each in arguments]
         stdin = "\n".join(filter(TOKEN.match, arguments))
         environment = self._environment(user) | chosen
-        if self._in_process and arguments[0] in IN_PROCESS_COMMANDS:
+        if self.in_process and arguments[0] in IN_PROCESS_COMMANDS:
             # Like a new process, each command must read its certificates from disk.
             load_identity.cache_clear()
             _context_of.cache_clear()
