@@ -68,7 +68,10 @@ class Signer:
             self._cluster, current.certificate_pem, files, generate=generate, now=now
         )
         if authority.certificate_pem == current.certificate_pem:
-            raise NoAuthority("the cluster uses this CA already")
+            raise NoAuthority(
+                "the cluster uses this CA already; if you have renewed its issuer, let that issue "
+                "a new certificate for the cluster too"
+            )
         return AuthorityRecord(*sealed_authority(authority, self.seal))
 
     def certify(
