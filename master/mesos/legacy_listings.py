@@ -22,7 +22,7 @@ from trimast.master.mesos.legacy_json import (
     task_documents,
 )
 from trimast.master.mesos.master_info import MasterDescription
-from trimast.master.mesos.redirects import NO_LEADER, confirmed_leader
+from trimast.master.mesos.redirects import NO_LEADER, Redirect, confirmed_leader, leader_address
 from trimast.master.registry.records import TaskRecord
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
@@ -54,6 +54,7 @@ from trimast.model.jobs.info import JOBS
 from trimast.model.resources import total_of
 from trimast.model.task_lifecycle import TaskState
 
+_DATADOG: Final = "Datadog Agent/"
 _NUMBER: Final = re.compile(r"-?[0-9]{1,19}")
 
 _Listing = tuple[Hashable, Callable[[RegistryView], Pieces]]
@@ -71,7 +72,6 @@ class Listings:
 
     def mount(self, app: web.Application) -> None:
         listings: dict[str, ListingFactory] = {
-            "/state": self._state,
             "/state-summary": self._summary,
             "/slaves": _agents,
             "/frameworks": _frameworks,
@@ -80,6 +80,18 @@ class Listings:
         }
         for path, make_listing in listings.items():
             add_endpoint(app, MASTER, path, self._make_handler(make_listing))
+        add_endpoint(app, MASTER, "/state", self._handle_state)
+
+    async def _handle_state(self, request: web.Request) -> web.StreamResponse:
+        try:
+            return await self._make_handler(self._state)(request)
+        except Redirect:
+            if not request.headers.get("User-Agent", "").startswith(_DATADOG):
+                raise
+        # Datadog takes a master for the leader if `pid` equals `leader`, which always holds after
+        # a redirect. It would then report the totals of the cluster once for each master.
+        document = self._description.follower_document(leader_address(self._leader_check))
+        return web.json_response(document)
 
     def _make_handler(self, make_listing: ListingFactory) -> Handler:
         async def handle(request: web.Request) -> web.StreamResponse:

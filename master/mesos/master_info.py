@@ -64,6 +64,15 @@ class MasterDescription:
         self.cluster: Final = config.cluster
         self.directory: Final = directory
 
+    def follower_document(self, leader_address: str) -> dict[str, Any]:
+        """Return the fields of `/state` that a follower knows."""
+        return {
+            **version_document(),
+            "pid": master_info(self.directory).pid,
+            "leader": f"{MASTER}@{leader_address}",
+            "cluster": self.cluster,
+        }
+
     def document(self, leader: ActiveLeader) -> dict[str, Any]:
         """Return the fields of `/state` that describe the leader."""
         info = master_info(self.directory)

@@ -5,6 +5,7 @@ import gzip
 import json
 from typing import Any
 from urllib.parse import urlencode
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -171,6 +172,16 @@ def test_followers_redirect_all_but_their_own_pages(served: Served) -> None:
         assert snapshot["master/elected"] == 0.0
 
     served.run(story)
+
+
+def test_datadog_takes_only_the_leader_for_the_leader(served: Served) -> None:
+    for address in (served.leader, served.follower):
+        request = Request(f"http://{address}/state", headers={"User-Agent": "Datadog Agent/7.60.0"})
+        with urlopen(request, timeout=60) as response:
+            state = json.load(response)
+        assert state["pid"] == f"master@{address}"
+        assert state["leader"] == f"master@{served.leader}"
+        assert state["version"] == "1.11.0"
 
 
 def test_redirect_names_the_leader_and_nothing_else(served: Served) -> None:
