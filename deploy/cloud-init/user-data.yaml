@@ -1,6 +1,6 @@
 #cloud-config
 # Makes a Debian machine a master or an agent of a Trimast cluster; see docs/templates.md.
-# Replace the three words between at signs. The template decides what the machine becomes.
+# Replace the four words between at signs. The template decides what the machine becomes.
 write_files:
   - path: /etc/trimast/template
     permissions: "0600"
@@ -41,7 +41,7 @@ write_files:
       [Service]
       Type=exec
       User=root
-      ExecStart=sh -ec 'trimast-install; trimast join /etc/trimast/template; sync --file-system /etc; rm /etc/trimast/template'
+      ExecStart=sh -ec 'trimast-install; trimast join /etc/trimast/template @JOIN_OPTIONS@; sync --file-system /etc; rm /etc/trimast/template'
       SyslogIdentifier=trimast-join
       Restart=on-failure
       RestartSec=5

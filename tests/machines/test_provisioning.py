@@ -11,6 +11,7 @@ from deploy.release import ROOT
 from tests.harness.conditions import eventually
 from tests.harness.machines.bed import Bed
 from tests.harness.machines.cloud import (
+    ZONE,
     format_user_data,
     read_join_log,
     set_user_data,
@@ -47,6 +48,10 @@ def assert_cluster_works(cluster: MachineCluster, job_name: str) -> None:
     cluster.wait_until(lambda: cluster.status().code == 0, "the cluster is healthy")
 
 
+def read_zones(cluster: MachineCluster) -> set[str]:
+    return {master["zone"] for master in cluster.get("/v1/autopilot")["masters"]}
+
+
 def assert_no_template_is_exposed(machine: Machine, templates: Path) -> None:
     """Look in the journal, and in the files that a task could read."""
     journal = machine.run("journalctl --all")
@@ -68,7 +73,8 @@ def test_cloud_init_outlasts_a_wrong_download_and_a_power_cut(
     templates = cluster.create_templates(master.address, size=1)
     url = f"http://{agent.address}:8000/trimast.deb"
     sha256 = run("sha256sum", present_package).split()[0]
-    set_user_data(master, format_user_data(templates / "master", url, sha256))
+    zone_option = '--zone "$(cloud-init query availability_zone)"'
+    set_user_data(master, format_user_data(templates / "master", url, sha256, zone_option))
     set_user_data(agent, format_user_data(templates / "agent", url, sha256))
     served = bed.outside / "trimast.deb"
     served.write_text("not the package")
@@ -87,6 +93,7 @@ def test_cloud_init_outlasts_a_wrong_download_and_a_power_cut(
     wait_until_joined(agent)
     cluster.log_in_with(templates)
     assert_cluster_works(cluster, "first")
+    assert read_zones(cluster) == {ZONE}
 
     for machine in (master, agent):
         machine.cut_power()

@@ -20,6 +20,7 @@ CLOUD_PACKAGES: Final = (
     "dnsmasq-base",
 )
 MASTERS_NAME: Final = "masters.prod.test"
+ZONE: Final = "north-1a"
 _RESOLVER_SETTINGS: Final = "/etc/resolv.conf"
 # The host configures the network, which has no mirror of Debian. The rest only saves time.
 _CLOUD_SETTINGS: Final = """
@@ -44,11 +45,14 @@ def _format_resolver_settings(bed: Bed) -> str:
     return f"nameserver {bed.networks[0].address(1)}\n"
 
 
-def format_user_data(template: Path, package_url: str = "", package_sha256: str = "") -> str:
+def format_user_data(
+    template: Path, package_url: str = "", package_sha256: str = "", join_options: str = ""
+) -> str:
     """Return the cloud-init file of `deploy/`, filled in as docs/templates.md says."""
     text = (ROOT / "deploy/cloud-init/user-data.yaml").read_text()
     text = text.replace("@PACKAGE_URL@", package_url)
     text = text.replace("@PACKAGE_SHA256@", package_sha256)
+    text = text.replace("@JOIN_OPTIONS@", join_options)
     return text.replace("@TEMPLATE@", template.read_text().strip())
 
 
@@ -57,7 +61,9 @@ def set_user_data(machine: Machine, user_data: str) -> None:
     with mounted(machine.disk) as root:
         seed = root / "var/lib/cloud/seed/nocloud"
         seed.mkdir(mode=0o700, parents=True)
-        (seed / "meta-data").write_text(f"instance-id: {machine}\nlocal-hostname: {machine}\n")
+        (seed / "meta-data").write_text(
+            f"instance-id: {machine}\nlocal-hostname: {machine}\navailability_zone: {ZONE}\n"
+        )
         (seed / "user-data").write_text(user_data)
 
 
