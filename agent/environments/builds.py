@@ -252,7 +252,8 @@ class Builder:
         if output is not None:
             reason = (
                 f"uv can neither find nor download Python {python} on {self._rules.hostname};"
-                " install it there, or submit the job with a version that the agent has"
+                " install it in /usr/local/bin or on the agent's PATH, where all users can run it,"
+                f" or pass --python-version 3.{sys.version_info.minor} if your packages allow that"
                 f" ({summarize(output)})"
             )
             raise BuildFailed(reason, output)
@@ -315,7 +316,10 @@ class Builder:
         rules = self._rules
         index = select_index_settings(rules.environ, rules.package_index, request.task.user)
         workspace.write(workspace.uv_settings, index.uv_toml.encode())
-        search_path = (request.task.environment["PATH"], PATH, f"{sys.base_prefix}/bin")
+        search_path = [request.task.environment["PATH"], PATH, f"{sys.base_prefix}/bin"]
+        # Tasks do not inherit this, but it is where conda and environment modules add a Python.
+        if agent_path := rules.environ.get("PATH"):
+            search_path.append(agent_path)
         return index.variables | {
             "PATH": os.pathsep.join(search_path),
             "HOME": str(workspace.home),

@@ -173,6 +173,17 @@ def test_an_index_that_refuses_fails_the_build_without_its_password(status: int)
     tell(story)
 
 
+def test_a_python_that_is_only_on_the_path_of_the_agent_is_found() -> None:
+    async def story(node: BuildNode) -> None:
+        # A name stands for a second version, which this machine may lack.
+        interpreter = node.root / "bin/site-python"
+        interpreter.parent.mkdir()
+        interpreter.symlink_to("/usr/bin/python3")
+        assert await node.finish(node.start(python=interpreter.name)) == "tiny"
+
+    tell(story)
+
+
 @pytest.mark.long
 def test_a_missing_python_and_a_wrong_hash_are_named() -> None:
     async def story(node: BuildNode) -> None:

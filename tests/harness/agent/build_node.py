@@ -114,6 +114,7 @@ class BuildNode:
 
     async def open(self, *, timeout_ms: int = 60_000) -> None:
         environ = {
+            "PATH": str(self.root / "bin"),
             "PIP_CONFIG_FILE": os.devnull,
             "UV_CONFIG_FILE": os.devnull,
             "UV_HTTP_RETRIES": "0",
