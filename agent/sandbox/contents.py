@@ -18,9 +18,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 from msgspec import DecodeError, msgpack
 
 from trimast.agent.sandbox.file_set import FileSet
-from trimast.model.command import is_output_name
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.patterns import has_wildcard, is_within_outputs, matches_output
+from trimast.model.jobs.sandbox_paths import is_output_name
 from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_error, skip_forbidden, walk_tree
 from trimast.process.user_paths import open_beneath
 

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from trimast.agent.sandbox.contents import CACHE, TMP, Contents, FileKind, is_in_cache
 from trimast.agent.sandbox.log_rotation import dropped_bytes
-from trimast.model.command import is_output_name
 from trimast.model.jobs.choices import ROTATED
 from trimast.model.jobs.patterns import unescape_pattern
+from trimast.model.jobs.sandbox_paths import is_output_name
 from trimast.output.protocol import STREAMS, WHOLE, FileRange
 from trimast.process.tree_walk import TreeTooLarge, walk_tree
 from trimast.process.user_paths import (

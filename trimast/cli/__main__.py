@@ -1,5 +1,6 @@
 """The `trimast` command. Subcommands are imported only when they run, to start fast."""
 
+import gc
 import os
 import sys
 from typing import NoReturn
@@ -12,6 +13,8 @@ from trimast.cli.lazy_group import LazyGroup
 
 INTERRUPTED = 130
 """The exit code of shells for SIGINT: 128 + 2."""
+GC_THRESHOLD = 100_000
+"""The new objects before a garbage collection. Imports create nearly as many, but no garbage."""
 
 
 def _print_version(context: click.Context, _option: click.Parameter, is_requested: bool) -> None:
@@ -49,6 +52,7 @@ def cli() -> None:
 
 
 def main() -> None:
+    gc.set_threshold(GC_THRESHOLD)
     if hide_tokens():
         click.echo(
             "warning: other users of this machine can read a token on a command line; better: "

@@ -1,6 +1,5 @@
 """Collects the project and the `files` of a job, and uploads them."""
 
-import logging
 import os
 import stat
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -20,9 +19,10 @@ from trimast.jobs.project_files import (
     is_clutter,
     is_excluded,
     select_implicit,
+    warn_once,
 )
 from trimast.jobs.selection import Cause, Omission, Selection
-from trimast.model.command import Uri, is_link_inside, is_output_name, redact_uri
+from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name
 from trimast.model.units import format_mib
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import InvalidRequest, NotFound
@@ -33,7 +33,6 @@ ENTRIES_MAX: Final = 100_000
 ATTEMPTS_MAX: Final = 3
 """How often the files are collected, if they change during the upload."""
 _EXCLUDE: Final = "leave files out with --exclude PATTERN (`exclude` in Python)"
-_log: Final = logging.getLogger("trimast")
 
 
 def upload_files(
@@ -243,11 +242,11 @@ def _walk(
         if (info.st_dev, info.st_ino) in parents:
             info = os.lstat(path)  # Following this link would never end.
         if stat.S_ISLNK(info.st_mode) and not is_link_inside(name, target := os.readlink(path)):
-            _log.warning("warning: %s is not sent: its link to %s cannot be followed", name, target)
+            warn_once(f"{name} is not sent: its link to {target} cannot be followed")
         elif stat.S_IFMT(info.st_mode) in (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK):
             yield from _walk(name, path, info, exclude, parents)
         else:
-            _log.warning("warning: %s is not sent: it is a socket, a pipe or a device", name)
+            warn_once(f"{name} is not sent: it is a socket, a pipe or a device")
 
 
 def _check_count(entries: Collection[Entry]) -> None:
@@ -269,6 +268,8 @@ class _SandboxNames:
         if fields.get("gang"):
             self._add("hostfile", "the list of the gang's hosts")
         for entry in fields.get("uris") or ():
+            from trimast.model.command import Uri, redact_uri  # It is slow to import.
+
             given = {"value": entry} if isinstance(entry, str) else entry
             uri = Uri(str(given.get("value", "")), output_file=str(given.get("output_file") or ""))
             self._add(uri.path, f"uri {redact_uri(uri.value)}")

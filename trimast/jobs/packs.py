@@ -4,22 +4,23 @@ A pack is generated anew for each reader, so that it needs neither memory nor a 
 See docs/decisions/0113-projects-travel-in-packs.md.
 """
 
-import gzip
 import hashlib
 import io
 import os
 import stat
-import tarfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trimast.jobs.client_cache import locate_cache_entry
 from trimast.model.units import MIB
 from trimast.net.uploads import CHUNK_BYTES, ContentChanged, Upload
+
+if TYPE_CHECKING:  # It is slow to import, and packs that are recalled do not need it.
+    import tarfile
 
 PACK_BYTES: Final = 4 * MIB
 SINGLES_MAX: Final = 64
@@ -30,8 +31,9 @@ REMEMBERED_BYTES_MIN: Final = MIB
 REMEMBERED_MAX: Final = 2_000
 SETTLED_NS: Final = 2_000_000_000
 """A younger file could change again without a new timestamp, on a file system with coarse ones."""
-_HEADER_BYTES: Final = 3 * tarfile.BLOCKSIZE
-_END_OF_ARCHIVE: Final = bytes(2 * tarfile.BLOCKSIZE)
+_BLOCK_BYTES: Final = 512
+_HEADER_BYTES: Final = 3 * _BLOCK_BYTES
+_END_OF_ARCHIVE: Final = bytes(2 * _BLOCK_BYTES)
 
 
 class Entry(NamedTuple):
@@ -87,21 +89,22 @@ def divide(entries: Iterable[Entry]) -> list[list[Entry]]:
     large.sort(key=lambda entry: -entry.size)
     singles = {entry.name: [entry] for entry in large[:SINGLES_MAX]}
     rest = [entry for entry in ordered if not entry.is_directory and entry.name not in singles]
-    shared = _halve(rest, depth=0)
+    hashes = {entry.name: hashlib.sha256(os.fsencode(entry.name)).digest()[0] for entry in rest}
+    shared = _halve(rest, hashes, depth=0)
     # Directories come last, because creating their files changes their times.
     shared[-1] += [entry for entry in ordered if entry.is_directory]
     return [pack for pack in (*singles.values(), *shared) if pack]
 
 
-def _halve(entries: list[Entry], depth: int) -> list[list[Entry]]:
+def _halve(entries: list[Entry], hashes: Mapping[str, int], depth: int) -> list[list[Entry]]:
     """Split by the hashes of the names, so that a new file does not shift all others."""
     if depth == DEPTH_MAX or count_bytes(entries) + len(entries) * _HEADER_BYTES <= PACK_BYTES:
         return [entries]
     halves: list[list[Entry]] = [[], []]
     for entry in entries:
-        bits = hashlib.sha256(os.fsencode(entry.name)).digest()[0]
+        bits = hashes[entry.name]
         halves[(bits >> depth) & 1].append(entry)
-    return [pack for half in halves for pack in _halve(half, depth + 1)]
+    return [pack for half in halves for pack in _halve(half, hashes, depth + 1)]
 
 
 def prepare_pack(
@@ -159,7 +162,7 @@ def _generate_parts(entries: Iterable[Entry]) -> Iterator[bytes]:
         yield _header_of(entry).tobuf()
         if entry.size:
             yield from _read_file(entry)
-            yield bytes(-entry.size % tarfile.BLOCKSIZE)
+            yield bytes(-entry.size % _BLOCK_BYTES)
     yield _END_OF_ARCHIVE
 
 
@@ -178,7 +181,9 @@ def _read_file(entry: Entry) -> Iterator[bytes]:
             yield data
 
 
-def _header_of(entry: Entry) -> tarfile.TarInfo:
+def _header_of(entry: Entry) -> "tarfile.TarInfo":
+    import tarfile
+
     header = tarfile.TarInfo(entry.name)
     header.mode = entry.mode & 0o777
     header.mtime = entry.mtime_s
@@ -193,6 +198,9 @@ def _header_of(entry: Entry) -> tarfile.TarInfo:
 
 def compress(entries: Iterable[Entry]) -> bytes:
     """Return one compressed archive of a few files. Raises OSError, ContentChanged."""
+    import gzip
+    import tarfile
+
     archive = io.BytesIO()
     with (
         gzip.GzipFile(fileobj=archive, mode="wb", compresslevel=1, mtime=0) as packed,

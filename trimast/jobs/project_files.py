@@ -1,6 +1,5 @@
 """Selects the files of a project: what Git would track, less credentials and environments."""
 
-import logging
 import math
 import os
 import stat
@@ -53,8 +52,6 @@ _LFS_POINTER_BYTES: Final = range(120, 150)
 _IDENTITY_FILES: Final = (KEY_FILE, MASTERS_FILE)
 _DIRECTORY_MTIME_S: Final = 946_684_800
 """The year 2000. The real time changes with ignored files, which must not update a service."""
-_log: Final = logging.getLogger("trimast")
-"""Without any configuration, its warnings are printed on stderr."""
 
 
 class _Scope(NamedTuple):
@@ -281,4 +278,7 @@ def format_largest(entries: Sequence[Entry]) -> str:
 @lru_cache(maxsize=1_000)
 def warn_once(message: str) -> None:
     """Print a warning, but not again for each job that a program submits."""
-    _log.warning("warning: %s", message)
+    import logging  # It is slow to import.
+
+    # Without any configuration, warnings are printed on stderr.
+    logging.getLogger("trimast").warning("warning: %s", message)

@@ -7,7 +7,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 from msgspec.structs import replace
 
-from trimast.model.jobs.choices import ROTATED
+from trimast.model.jobs.sandbox_paths import is_output_name
 from trimast.model.strings import hide_credentials, validate_argument
 from trimast.model.value import Value
 
@@ -21,7 +21,6 @@ Clients omit the user, and the leader adds it. Without certificates, the user is
 URIS_MAX: Final = 256
 VALUE_CHARS_MAX: Final = 8 * 1024
 NAME_BYTES_MAX: Final = 255
-RESERVED_NAMES: Final = frozenset({"stdout", "stderr"})
 _STORED_SOURCE: Final = re.compile(rf"{STORED_FILE_URI}[A-Za-z0-9_.~%-]{{0,80}}")
 _HEX_DIGITS: Final = {"sha256": 64, "sha512": 128}
 
@@ -123,26 +122,6 @@ def content_name(sha256: str, uploader: str) -> str:
     if uploader:
         return f"{sha256}.{quote(uploader, safe='')}"
     return sha256
-
-
-def is_output_name(name: str) -> bool:
-    """Return whether this is stdout, stderr, or one of their rotated parts."""
-    stream, infix, number = name.partition(ROTATED)
-    return stream in RESERVED_NAMES and (not infix or number.isdecimal())
-
-
-def is_link_inside(path: str, target: str) -> bool:
-    """Return whether a symlink at this path of a sandbox is sure to stay within the sandbox.
-
-    `..` is allowed only at the start, and only up to the sandbox. After a name, it could follow
-    another symlink.
-    """
-    depth = sum(part not in {"", "."} for part in path.split("/")) - 1
-    parts = [part for part in target.split("/") if part not in {"", "."}]
-    up = 0
-    while up < len(parts) and parts[up] == "..":
-        up += 1
-    return bool(target) and not target.startswith("/") and up <= depth and ".." not in parts[up:]
 
 
 def validate_uri(uri: Uri) -> str | None:

@@ -12,7 +12,7 @@ from typing import Final
 
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.agent.sandbox.file_set import FileSet
-from trimast.model.command import is_link_inside, is_output_name
+from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name
 from trimast.process.user_paths import open_beneath, open_directory, parts_of
 
 Owner = tuple[int, int]

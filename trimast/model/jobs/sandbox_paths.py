@@ -1,0 +1,27 @@
+"""The rules for paths in a sandbox, which clients check before agents enforce them."""
+
+from typing import Final
+
+from trimast.model.jobs.choices import ROTATED
+
+RESERVED_NAMES: Final = frozenset({"stdout", "stderr"})
+
+
+def is_output_name(name: str) -> bool:
+    """Return whether this is stdout, stderr, or one of their rotated parts."""
+    stream, infix, number = name.partition(ROTATED)
+    return stream in RESERVED_NAMES and (not infix or number.isdecimal())
+
+
+def is_link_inside(path: str, target: str) -> bool:
+    """Return whether a symlink at this path of a sandbox is sure to stay within the sandbox.
+
+    `..` is allowed only at the start, and only up to the sandbox. After a name, it could follow
+    another symlink.
+    """
+    depth = sum(part not in {"", "."} for part in path.split("/")) - 1
+    parts = [part for part in target.split("/") if part not in {"", "."}]
+    up = 0
+    while up < len(parts) and parts[up] == "..":
+        up += 1
+    return bool(target) and not target.startswith("/") and up <= depth and ".." not in parts[up:]
