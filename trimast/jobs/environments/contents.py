@@ -23,6 +23,7 @@ class Pin(NamedTuple):
         index_url: The URL of its index, or "".
         files: The hash of each of its files, by URL.
         installed: The installation on this machine for which the pin stands.
+        filenames: The names of its files, which some locks record without URLs.
     """
 
     requirement: Requirement
@@ -30,6 +31,7 @@ class Pin(NamedTuple):
     index_url: str = ""
     files: Mapping[str, str | None] = {}
     installed: Distribution | None = None
+    filenames: tuple[str, ...] = ()
 
     @property
     def version(self) -> str:

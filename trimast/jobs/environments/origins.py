@@ -6,21 +6,29 @@ a namesake. This machine fetches all other packages with its own credentials, an
 
 import json
 import os
-import re
 import sys
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property, partial
 from importlib.metadata import Distribution
+from itertools import chain, compress
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 from packaging.requirements import Requirement
+from packaging.tags import compatible_tags, cpython_tags
+from packaging.utils import parse_wheel_filename
 
 from trimast.jobs.environments.contents import Contents, Pin
-from trimast.jobs.environments.credentials import add_login, find_logins, list_poetry_logins, redact
+from trimast.jobs.environments.credentials import (
+    PYPI_PATH,
+    add_login,
+    find_logins,
+    list_poetry_logins,
+    redact,
+)
 from trimast.jobs.environments.declarations import (
     CannotDescribe,
     Unsatisfiable,
@@ -28,12 +36,13 @@ from trimast.jobs.environments.declarations import (
     read_text,
 )
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request, list_declarations
-from trimast.jobs.environments.public_index import PYPI, PublicIndex, match_wheels
+from trimast.jobs.environments.public_index import PYPI, PublicIndex, match_wheels, name_file
 from trimast.jobs.environments.python_versions import (
     allows_own_python,
     intersect,
     list_lower_bounds,
 )
+from trimast.jobs.environments.summary_text import join_names
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import (
     BYTES_MAX,
@@ -48,8 +57,8 @@ LARGE_BYTES: Final = 64 * 2**20
 """The installed size above which a package is not sent if agents can download it."""
 _PARALLEL_QUERIES: Final = 16
 _PARALLEL_FETCHES: Final = 8
-_PYPI_PATH: Final = re.compile(r"/packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/")
-"""PyPI stores a file under its digest, and its mirrors and proxies keep that path."""
+_MACHINE: Final = os.uname().machine if sys.platform == "linux" else "x86_64"
+"""The processor that agents are assumed to have."""
 _LINUX: Final = {"os_name": "posix", "platform_system": "Linux", "sys_platform": "linux"}
 
 
@@ -87,6 +96,7 @@ class PackageOrigins:
             # The smallest come first, so that few packages are left over if not all fit.
             for pin, distribution in sorted(fetched, key=lambda pair: _measure(pair[1])):
                 self._deliver(pin, distribution, directory)
+        self._warn_about_source_builds()
 
     def format_for_resolver(self, directory: Path, temporary: Path) -> str:
         """Return the pins so far, in a form for which uv reads no namesake's dependencies."""
@@ -124,7 +134,7 @@ class PackageOrigins:
             return ()
         is_from_pypi = pin.index_url.rstrip("/") == PYPI
         if pin.files:
-            is_from_pypi = all(map(_PYPI_PATH.search, pin.files))
+            is_from_pypi = all(map(PYPI_PATH.search, pin.files))
         if is_from_pypi and pin.hashes:
             return pin.hashes
         hashes = self._query_default_index(pin)
@@ -149,6 +159,30 @@ class PackageOrigins:
             return pin.hashes if set(pin.hashes) <= set(release.values()) else ()
         return tuple(sorted(release.values())) if is_from_default else ()
 
+    def _warn_about_source_builds(self) -> None:
+        """Name the packages for whose builds agents download tools, which no lock records."""
+        pins = list(filter(self._has_matching_marker, self._contents.list_pins()))
+        with ThreadPoolExecutor(_PARALLEL_QUERIES) as pool:
+            built = compress(pins, pool.map(self._lacks_wheel, pins))
+            names = [f"{pin.requirement.name}=={pin.version}" for pin in built]
+        if names:
+            self._contents.warnings.append(
+                f"agents build {join_names(names)} from source, with build dependencies from their"
+                " own index that have no hashes; to avoid that, depend on a wheel file (pip wheel"
+                " --no-deps PACKAGE)"
+            )
+
+    def _lacks_wheel(self, pin: Pin) -> bool:
+        if pin.installed:
+            return False  # It has been compared with a published wheel.
+        names = pin.filenames
+        if not names and pin.index_url.rstrip("/") in (PYPI, self._index.url):
+            # Pipenv records only hashes.
+            release = self._index.list_files(pin.requirement.name, pin.version) or {}
+            names = tuple(name_file(url) for url, digest in release.items() if digest in pin.hashes)
+        python = self._choose_python()
+        return bool(names) and not any(_is_wheel_for_agents(name, python) for name in names)
+
     def _choose_python(self) -> str:
         if allows_own_python(self._contents.python):
             return OWN_PYTHON
@@ -156,18 +190,20 @@ class PackageOrigins:
 
     def _applies(self, pin: Pin) -> bool:
         """Return whether agents need a pin. If that depends on their Python, fix its version."""
+        applies = self._has_matching_marker(pin)
+        if "_version" in str(pin.requirement.marker):
+            minor = _minor_of(self._choose_python())
+            self._contents.python = intersect([self._contents.python, minor])
+        return applies
+
+    def _has_matching_marker(self, pin: Pin) -> bool:
         marker = pin.requirement.marker
         if marker is None:
             return True
         python = self._choose_python()
-        minor = ".".join(python.split(".")[:2])
-        if "_version" in str(marker):
-            self._contents.python = intersect([self._contents.python, minor])
-        environment = {**_LINUX, "extra": ""}
+        environment = {**_LINUX, "extra": "", "platform_machine": _MACHINE}
         if python != OWN_PYTHON:
-            environment |= {"python_version": minor, "python_full_version": python}
-        if sys.platform != "linux":
-            environment["platform_machine"] = "x86_64"
+            environment |= {"python_version": _minor_of(python), "python_full_version": python}
         return marker.evaluate(environment)
 
     def _fetch(self, pin: Pin, directory: Path, temporary: Path) -> Distribution:
@@ -221,7 +257,7 @@ class PackageOrigins:
             self._contents.warnings.append(
                 f"{by_version} is too large to send, so the agents' index must have it"
             )
-            self._contents.add_pin(Pin(by_version, pin.hashes))
+            self._contents.add_pin(Pin(by_version, pin.hashes, filenames=pin.filenames))
         else:
             raise _too_large(pin)
 
@@ -265,6 +301,7 @@ def pin_from_lock(package: Mapping[str, Any], directory: Path) -> Pin:
     """Return the pin for an entry of a pylock.toml, whose relative paths start at `directory`."""
     files: dict[str, str | None] = {}
     hashes: set[str] = set()
+    filenames = []
     listed = [package.get("archive"), package.get("sdist"), *package.get("wheels", ())]
     for file in filter(None, listed):
         digests = [f"{kind}:{value}" for kind, value in file.get("hashes", {}).items()]
@@ -272,6 +309,8 @@ def pin_from_lock(package: Mapping[str, Any], directory: Path) -> Pin:
         hashes.update(strong)
         if url := _find_url(file, directory):
             files[url] = min(strong, default=None)
+        if filename := file.get("name") or name_file(url):
+            filenames.append(filename)
     text = f"{package['name']}=={package.get('version')}"
     if direct := package.get("vcs") or package.get("archive"):
         url = _find_url(direct, directory)
@@ -282,7 +321,31 @@ def pin_from_lock(package: Mapping[str, Any], directory: Path) -> Pin:
         text = f"{package['name']} @ {url}"
     if marker := package.get("marker"):
         text += f" ; {marker}"
-    return Pin(Requirement(text), tuple(sorted(hashes)), package.get("index", ""), files)
+    return Pin(
+        requirement=Requirement(text),
+        hashes=tuple(sorted(hashes)),
+        index_url=package.get("index", ""),
+        files=files,
+        filenames=tuple(filenames),
+    )
+
+
+def _minor_of(python: str) -> str:
+    return ".".join(python.split(".")[:2])
+
+
+def _is_wheel_for_agents(filename: str, python: str) -> bool:
+    try:
+        *_, tags = parse_wheel_filename(filename)
+    except ValueError:
+        return False
+    linuxes = [tag.platform for tag in tags if tag.platform.startswith(("manylinux", "linux"))]
+    platforms = ["any", *(platform for platform in linuxes if platform.endswith(_MACHINE))]
+    version = tuple(map(int, _minor_of(python).split(".")))
+    supported = chain(
+        cpython_tags(version, platforms=platforms), compatible_tags(version, platforms=platforms)
+    )
+    return not tags.isdisjoint(supported)
 
 
 def _find_url(file: Mapping[str, Any], directory: Path) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
+from trimast.jobs.environments.credentials import redact_path_tokens
 from trimast.jobs.environments.declarations import (
     CONDA_FILES,
     PIPFILE,
@@ -88,7 +89,7 @@ def _redact(text: str) -> str:
     for sign, pattern in (("@", _LOGIN), ("?", _TOKEN), ("password", _PASSWORD)):
         if sign in text:
             text = pattern.sub(_drop_secret, text)
-    return text
+    return redact_path_tokens(text)
 
 
 def _drop_secret(match: re.Match[str]) -> str:

@@ -20,6 +20,8 @@ from trimast.jobs.environments.own_environment import list_environments
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_summary, warn_about_differences
 
+ON_MIRROR = f"/packages/0a/1b/{'2c' * 30}/a.whl"
+
 
 @pytest.fixture
 def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
@@ -93,11 +95,16 @@ def test_python_is_warned_about_the_rest_of_a_directory(root: Path) -> None:
         ("pip.conf", "index-url = https://ann:hid$d@en@corp/a", "index-url = https://corp/a"),
         ("requirements/a.txt", "a @ git+https://hidden@corp/a@v1", "a @ git+https://corp/a@v1"),
         ("uv.lock", 'a = "http://corp?rev=1&token=hidden"', 'a = "http://corp?rev=1&token="'),
+        ("Pipfile", "https://a.fury.io/1a2B-cdefghijklmn/ann/", "https://a.fury.io/****/ann/"),
+        ("uv.toml", 'url = "https://corp/x7Kq2LmZ9pRt4VwB"', 'url = "https://corp/****"'),
+        ("pdm.lock", f"http://corp/{'3f' * 16}{ON_MIRROR}", f"http://corp/****{ON_MIRROR}"),
         ("pyproject.toml", 'password = "hidden"', 'password = ""'),
     ],
 )
 def test_credentials_are_sent_only_on_request(root: Path, name: str, text: str, sent: str) -> None:
     harmless = "\n# https://ann:${TOKEN}@corp ssh://git@corp é"
+    harmless += f" https://corp{ON_MIRROR} https://github.com/a/b/raw/{'1a' * 20}/c"
+    harmless += " https://corp/MachineLearningTeam/nvidia-cuda-runtime-cu12/typing_extensions/"
     write(name, text + harmless)
     assert UploadSink().send({"project": str(root)}) == {name: sent + harmless}
     assert describe_summary(prepare(root))[-1].endswith(f"--file {name}")
